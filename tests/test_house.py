@@ -24,7 +24,7 @@ if six.PY3:
 FLOORS = ["cli", "web", "clients", "processing", "coordination", "consuming", "producing", "cluster", "connection"]
 FLOORS += ["groups", "zookeeper", "protocol", "sasl", "compression", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
-GROUND |= {"__version__", "durations", "loop_delay", "tracing"}
+GROUND |= {"__version__", "durations", "loop_delay", "tracing", "callbacks"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += ("processing", "web")

@@ -1,0 +1,60 @@
+"""The rule for application callbacks: an awaitable result is awaited or refused, never used as a value."""
+import types
+
+from tornado import gen
+from tornado.concurrent import Future
+
+from kiel.exc import ConfigurationError
+
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any  # noqa: F401
+
+# Calling a generator function runs none of its body.
+_GENERATORS = tuple(getattr(types, name) for name in ("GeneratorType", "AsyncGeneratorType") if hasattr(types, name))
+_CO_ITERABLE_COROUTINE = 0x100  # set by types.coroutine
+
+
+def is_awaitable(result):
+    # type: (Any) -> bool
+    """Whether `result` is a coroutine, a Future (asyncio, Tornado or concurrent.futures) or another awaitable."""
+    if isinstance(result, types.GeneratorType):
+        return bool(result.gi_code.co_flags & _CO_ITERABLE_COROUTINE)
+    return hasattr(type(result), "__await__") or gen.is_future(result)
+
+
+def as_future(result):
+    # type: (Any) -> Any
+    """Return an awaitable `result` as a Future of the current event loop."""
+    future = gen.convert_yielded(result)
+    return future if isinstance(future, Future) else _on_event_loop(future)
+
+
+@gen.coroutine
+def _on_event_loop(future):
+    # type: (Any) -> Any
+    """An executor's Future cannot be awaited, and runs its callbacks on the executor's thread."""
+    raise gen.Return((yield future))
+
+
+def refuse_awaitable(name, result):
+    # type: (str, Any) -> Any
+    """Return the `result` of the synchronous callback `name`, or raise ConfigurationError if it is awaitable."""
+    if is_awaitable(result):
+        if isinstance(result, getattr(types, "CoroutineType", ())):
+            result.close()  # avoids Python's "never awaited" warning
+        raise ConfigurationError(
+            "%s returned an awaitable (%s), but kiel calls it synchronously. "
+            "Use a plain function that returns its result directly." % (name, type(result).__name__)
+        )
+    return result
+
+
+def refuse_generator(name, result):
+    # type: (str, Any) -> Any
+    """Return the `result` of the callback `name`, or raise ConfigurationError if it is a generator."""
+    if isinstance(result, _GENERATORS) and not is_awaitable(result):
+        raise ConfigurationError(
+            "%s returned a generator, so its body did not run. "
+            "Decorate it with @gen.coroutine, or use async def with await instead of yield." % name
+        )
+    return result
