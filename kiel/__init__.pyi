@@ -2,6 +2,7 @@
 import datetime
 import re
 import ssl
+import uuid
 from asyncio import Future
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from types import TracebackType
@@ -69,6 +70,7 @@ _V = TypeVar("_V", default=Any)
 
 _Brokers = str | Sequence[str]
 _Data = str | bytes | bytearray | memoryview
+_Key = _Data | int | uuid.UUID
 _Time = datetime.datetime | int
 _Start = datetime.datetime | datetime.timedelta | int
 _TPs = set[tuple[str, int]]
@@ -225,7 +227,7 @@ class _GroupConsumer(_BaseConsumer[_V]):
         self, topic: str | None = None, start: None = None, max_records: int | None = None
     ) -> Future[list[Record[_V]]]: ...
     def commit_offsets(
-        self, offsets: Mapping[str, Mapping[int, int]] | None = None, metadata: str | None = None
+        self, offsets: Mapping[str, Mapping[int, int]] | str | None = None, metadata: str | None = None
     ) -> Future[None]: ...
     def committed(self, topic: str, partitions: Iterable[int] | None = None) -> Future[dict[int, int | None]]: ...
     def health(self) -> dict[str, Any]: ...
@@ -329,6 +331,7 @@ class GroupedConsumer(_GroupConsumer[_V]):
         zk_session_timeout_ms: float = 10000,
         zk_options: Mapping[str, Any] | None = None,
         offset_storage: Literal["kafka", "zookeeper"] = "kafka",
+        allocator_fn: _Allocator | None = None,
         **options: Unpack[_GroupedSettings],
     ) -> None: ...
 
@@ -340,12 +343,12 @@ class Producer(_Client):
         self,
         brokers: _Brokers,
         serializer: Callable[[Any], _Data | None] | None = None,
-        key_maker: Callable[[Any], _Data | None] | None = None,
-        partitioner: Callable[[bytes | None, list[int]], int] | None = None,
-        batch_size: int = 10000,
+        key_maker: Callable[[Any], _Key | None] | None = None,
+        partitioner: Callable[[Any, list[int]], int] | None = None,
+        batch_size: int | None = 10000,
         batch_bytes: int = ...,
         linger_ms: float = 0,
-        compression: Literal["gzip", "snappy", "lz4", "zstd"] | None = None,
+        compression: Literal["gzip", "snappy", "lz4", "zstd"] | int | None = None,
         compression_level: int | None = None,
         required_acks: Literal["all", -1, 0, 1] = -1,
         ack_timeout: int = 10000,
@@ -365,7 +368,7 @@ class Producer(_Client):
         self,
         topic: str,
         message: Any,
-        key: _Data | None = None,
+        key: _Key | None = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
         headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
@@ -374,7 +377,7 @@ class Producer(_Client):
         self,
         topic: str,
         message: Any,
-        key: _Data | None = None,
+        key: _Key | None = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
         headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
@@ -383,7 +386,7 @@ class Producer(_Client):
         self,
         topic: str,
         messages: Iterable[Any],
-        key: Callable[[Any], _Data | None] | None = None,
+        key: Callable[[Any], _Key | None] | None = None,
         partition: int | None = None,
     ) -> Future[int]: ...
     def transaction(self, consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None = None) -> Transaction: ...

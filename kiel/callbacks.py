@@ -40,7 +40,7 @@ def refuse_awaitable(name, result):
     # type: (str, Any) -> Any
     """Return the `result` of the synchronous callback `name`, or raise ConfigurationError if it is awaitable."""
     if is_awaitable(result):
-        if isinstance(result, getattr(types, "CoroutineType", ())):
+        if type(result) is getattr(types, "CoroutineType", None):
             result.close()  # avoids Python's "never awaited" warning
         raise ConfigurationError(
             "%s returned an awaitable (%s), but kiel calls it synchronously. "

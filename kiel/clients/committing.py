@@ -1,4 +1,5 @@
 """What a consumer and its group agree on by way of Kafka: committed offsets."""
+import six
 from tornado import gen
 
 from kiel import settings
@@ -8,7 +9,7 @@ from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import UsageError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Iterable, Optional, Set  # noqa: F401
+    from typing import Any, Dict, Iterable, Optional, Set, Union  # noqa: F401
 
 
 class Committing(BaseConsumer):
@@ -33,12 +34,14 @@ class Committing(BaseConsumer):
 
     @gen.coroutine
     def commit_offsets(self, offsets=None, metadata=None):
-        # type: (Optional[Dict[str, Dict[int, int]]], Optional[str]) -> Any
+        # type: (Union[Dict[str, Dict[int, int]], str, None], Optional[str]) -> Any
         """Commit {topic: {partition: offset of the next record}} (default: what is acknowledged).
 
         `metadata` is a text to be kept along with them: "committed by NAME" unless given; one that is too large for
         the broker is left out. Tried again until `api_timeout_ms` have passed: DeadlineError then. An offset that was
         handed out is committed with the epoch of its leader, so that whoever starts from it sees if records were lost.
+
+        A string as the only argument is taken as `metadata`.
 
         ``pre_rebalance_callback`` may commit what is about to be given up.
 
@@ -50,6 +53,8 @@ class Committing(BaseConsumer):
         """
         self.check_usable()
         self._check_not_processing()
+        if isinstance(offsets, six.string_types) and metadata is None:
+            offsets, metadata = None, offsets
         text = self._group.offsets.default_metadata if metadata is None else arguments.metadata(metadata)
         tps = arguments.tps(self.acknowledged if offsets is None else offsets)
         for topic, partition in tps:

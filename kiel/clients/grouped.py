@@ -9,7 +9,7 @@ from kiel.clients.group import GroupConsumer
 from kiel.cluster.absences import GONE_SECONDS, Absences
 from kiel.coordination.group_offsets import LANE
 from kiel.coordination.zookeeper_member import ZookeeperMember
-from kiel.exc import DeadlineError, KielError, ZooKeeperError
+from kiel.exc import ConfigurationError, DeadlineError, KielError, ZooKeeperError
 from kiel.groups.protocol import by_topic
 from kiel.zookeeper import PartitionAllocator, naive_allocator
 
@@ -34,6 +34,7 @@ class GroupedConsumer(GroupConsumer):
     :param partition_allocator: function (sorted members, sorted partitions as "topic:number") that gives
         {member: {topic: [numbers]}}. All members have to use the same one, and to get the same from it: it may depend
         on nothing else. ``naive_allocator``, the default, deals partitions out in turn.
+    :param allocator_fn: another name for `partition_allocator`; passing both raises ConfigurationError
     :param topics: a list of topics, or a compiled regular expression that their names have to match from the first
         character on; all topics of the cluster by default
     :param rebalance_drain_ms: how long partitions that are another's by now wait until the application is done with its
@@ -68,8 +69,13 @@ class GroupedConsumer(GroupConsumer):
         zk_session_timeout_ms=10000,
         zk_options=None,
         offset_storage="kafka",
+        allocator_fn=None,
         **options
     ):
+        if allocator_fn is None:
+            allocator_fn = settings.function("partition_allocator", partition_allocator) or naive_allocator
+        elif partition_allocator is not None:
+            raise ConfigurationError("allocator_fn is another name for partition_allocator; pass only one of them")
         super(GroupedConsumer, self).__init__(
             brokers,
             group,
@@ -95,7 +101,7 @@ class GroupedConsumer(GroupConsumer):
             zk_hosts,
             self.group_name,
             self.name,
-            settings.function("partition_allocator", partition_allocator) or naive_allocator,
+            settings.function("allocator_fn", allocator_fn),
             on_rebalance=self._rebalance,
             session_timeout_ms=self.zk_session_timeout_ms,
             zk_options=zk_options,

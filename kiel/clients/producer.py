@@ -56,14 +56,16 @@ class Producer(Client):
     :param serializer: message -> bytes (text is encoded as UTF-8); JSON with sorted keys by default. A message
         that is None isn't handed to it: that is a record with a null value
     :param key_maker: message -> key, for records that are produced without one
-    :param partitioner: (key as bytes or None, sorted list of the topic's partition ids) -> partition id, for
+    :param partitioner: (key, sorted list of the topic's partition ids) -> partition id, for
         records that are produced without a partition. By default a key decides as in the Java client, and records
-        without a key go to one partition a batch, to each as many bytes
-    :param batch_size: the most records of a batch
+        without a key go to one partition a batch, to each as many bytes. Integer and UUID keys are passed unchanged,
+        string keys as bytes
+    :param batch_size: maximum records per batch; 0 and None mean 1, which sends each record without waiting
     :param batch_bytes: the most bytes of a batch, before compression; a larger record has a batch of its own
     :param linger_ms: how long a batch waits for more records; with 0 it goes as soon as the broker's connection
         and its partition (which has one batch in flight at a time) are free
-    :param compression: None, "gzip", "snappy", "lz4" or "zstd" (Kafka 2.1 and later)
+    :param compression: None, "gzip", "snappy", "lz4" or "zstd" (Kafka 2.1 and later), or ``kiel.constants.GZIP`` or
+        ``SNAPPY``
     :param compression_level: the codec's own, None for its default
     :param required_acks: "all" or -1 (all replicas in sync), 1 (the leader), or 0 (none: records are gone
         once they are written, and their offset is -1; a connection's first batch for a partition is acknowledged)
@@ -108,7 +110,7 @@ class Producer(Client):
         self.serializer = settings.function("serializer", serializer) or to_json
         self.key_maker = settings.function("key_maker", key_maker)
         self.partitioner = settings.function("partitioner", partitioner)
-        self.batch_size = settings.whole("batch_size", batch_size, 1)
+        self.batch_size = 1 if batch_size is None else max(1, settings.whole("batch_size", batch_size))
         self.batch_bytes = settings.whole("batch_bytes", batch_bytes, 1)
         self.linger_ms = settings.number("linger_ms", linger_ms)
         self.compression, self.compression_level = compression, compression_level
@@ -212,7 +214,8 @@ class Producer(Client):
         """A Future of the record's RecordMetadata (topic, partition, offset, timestamp): it is acknowledged then.
 
         The record is sent whether or not that is yielded. Calls that aren't yielded one by one share batches, and
-        their order is kept in each partition. `key` is text (encoded as UTF-8), bytes, a bytearray or None.
+        their order is kept in each partition. `key` is text (encoded as UTF-8), bytes, a bytearray or None;
+        an integer or a UUID is stored as its string.
         `timestamp` is a datetime (naive means UTC) or milliseconds since 1970, by default now. `headers` is a
         dict or a list of (text, text or bytes or None).
 
@@ -362,8 +365,9 @@ class Producer(Client):
             if key is None and key_maker is not None:
                 key = key_maker(message)
             value = self._serialize(message)
-            if key is not None:
-                key = partitioning.to_bytes(key)
+            partitioner_key = key
+            if key is not None and type(key) is not bytes:
+                key, partitioner_key = partitioning.encode_key(key)
             timestamp = int(time.time() * 1000) if timestamp is None else milliseconds(timestamp)
             if headers is not None:
                 headers = _to_headers(headers)
@@ -382,7 +386,7 @@ class Producer(Client):
             cost = max(cost, min(cost + waiter.span_bytes, self.buffer_bytes))
         is_plain = key is None and partition is None and headers is None
         if not (is_plain and self._intake.join(waiter, topic, timestamp, value, size, cost)):
-            self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost)
+            self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key)
 
     def _traced(self, waiter, topic, key, value, headers):
         """Begin the record's span: its headers with those of the trace, unless they alone would make it too large."""

@@ -15,8 +15,9 @@ import six
 
 from kiel import exc
 from kiel.compression import gzip, lz4, snappy, zstd
+from kiel.constants import GZIP, LZ4, SNAPPY, ZSTD
 
-NONE, GZIP, SNAPPY, LZ4, ZSTD = range(5)
+NONE = 0
 
 _NAMES = ("none", "gzip", "snappy", "lz4", "zstd")
 _CODECS = {GZIP: gzip, SNAPPY: snappy, LZ4: lz4, ZSTD: zstd}
@@ -30,9 +31,11 @@ def name(number):
 
 
 def number(name):
-    """The number of a codec: ``number("gzip")`` is 1, None is "none". ConfigurationError for others."""
+    """The number of a codec: ``number("gzip")`` and ``number(1)`` are 1, None is 0. ConfigurationError for others."""
     if name is None:
         return NONE
+    if type(name) is int and 0 <= name < len(_NAMES):
+        return name
     if not isinstance(name, six.string_types) or name not in _NAMES:
         raise exc.ConfigurationError("compression is one of %s, not %r" % (", ".join(_NAMES), name))
     return _NAMES.index(name)

@@ -34,7 +34,7 @@ _Entry = collections.namedtuple(
     "_Entry",
     (
         "topic", "waiter", "partition", "timestamp", "key", "value", "headers", "size", "cost", "deadline",
-        "generation",
+        "generation", "partitioner_key",
     ),
 )  # fmt: skip
 
@@ -71,7 +71,7 @@ class Intake(object):
         self._outcomes.unsent[self._accumulator.generation] += 1
         return True
 
-    def put(self, waiter, topic, key, partition, timestamp, value, headers, size, cost):
+    def put(self, waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key=None):
         """Put a record into the accumulator, or where it waits for its topic or for room."""
         if size > self._client.max_request_bytes or cost > self._client.buffer_bytes:
             self._outcomes.refuse([waiter], topic, partition, self._too_large(size, cost), True)
@@ -85,11 +85,11 @@ class Intake(object):
         deadline = known.used_at + self._client.delivery_timeout_ms / 1000.0
         if known.partitions is not None and not self._line and self._has_room(cost):
             self._admit(
-                known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation
+                known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
             )  # fmt: skip
             return
         entry = _Entry(
-            known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation
+            known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
         )  # fmt: skip
         self.waiting_bytes += cost
         if known.partitions is not None:
@@ -112,13 +112,13 @@ class Intake(object):
         return self._accumulator.used_bytes + cost <= self._client.buffer_bytes
 
     def _admit(
-        self, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation
+        self, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
     ):  # fmt: skip
         """Put a record into the accumulator."""
         is_in_turn = partition is None and key is None and self._client.partitioner is None
         try:
             if partition is None:
-                partition = self._choose(topic, key, size, generation)
+                partition = self._choose(topic, key, size, generation, partitioner_key)
             is_news = self._accumulator.append(
                 topic.name, partition, timestamp, key, value, headers, size, cost, waiter, clock.now(),
                 deadline, generation,
@@ -161,9 +161,9 @@ class Intake(object):
         room = min(room, client.buffer_bytes - accumulator.used_bytes, client.max_request_bytes)
         return chosen, generation, most, room
 
-    def _choose(self, topic, key, size, generation):
+    def _choose(self, topic, key, size, generation, partitioner_key=None):
         if self._client.partitioner is not None:
-            partition = self._client.partitioner(key, list(topic.partitions))
+            partition = self._client.partitioner(partitioner_key, list(topic.partitions))
             if partition not in topic.partitions:
                 raise ValueError("partitioner chose %r, which is none of %r" % (partition, topic.partitions))
             return partition

@@ -2,9 +2,16 @@
 
 Nothing here knows of a cluster; partitions are handed in as sorted lists of ids.
 """
+import numbers
+import uuid
+
 from kiel.protocol.records.chosen import murmur2 as hashed
 
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Tuple  # noqa: F401
+
 _POSITIVE = 0x7FFFFFFF
+_STRINGS = (bytes, type(u""), bytearray, memoryview)
 
 
 def to_bytes(data, what="a key"):
@@ -16,6 +23,23 @@ def to_bytes(data, what="a key"):
     if isinstance(data, (bytes, bytearray, memoryview)):
         return bytes(data.tobytes() if isinstance(data, memoryview) else data)
     raise TypeError("%s has to be text, bytes, a bytearray or None, not %s" % (what, type(data).__name__))
+
+
+def encode_key(key):
+    # type: (Any) -> Tuple[bytes, Any]
+    """Return (the bytes to store, the key to pass to a custom partitioner).
+
+    Integers and UUIDs are stored as strings and reach the partitioner unchanged. Other keys reach it as bytes.
+    """
+    if isinstance(key, _STRINGS):
+        stored = to_bytes(key)
+        return stored, stored
+    if isinstance(key, uuid.UUID):
+        return str(key).encode("ascii"), key
+    if isinstance(key, numbers.Integral) and not isinstance(key, bool):
+        # Not str(): its result for an IntEnum depends on the Python version.
+        return b"%d" % int(key), key
+    raise TypeError("a key must be a string, bytes, an integer, a UUID or None, not %s" % type(key).__name__)
 
 
 def murmur2(data):

@@ -459,7 +459,7 @@ def test_a_record_that_cannot_be_serialized_fails_by_itself(logbook):
 
 
 @pytest.mark.parametrize("arguments, text", [
-    (dict(key=5), "int"),
+    (dict(key=1.5), "float"),
     (dict(partition=-1), "partition"),
     (dict(partition="0"), "partition"),
     (dict(timestamp="now"), "timestamp"),
@@ -936,7 +936,7 @@ def test_a_broker_that_is_too_old_is_named(logbook):
     (dict(serializer=5), "serializer"),
     (dict(key_maker="k"), "key_maker"),
     (dict(partitioner=[]), "partitioner"),
-    (dict(batch_size=0), "batch_size"),
+    (dict(batch_size=-1), "batch_size"),
     (dict(batch_bytes=1.5), "batch_bytes"),
     (dict(linger_ms=-1), "linger_ms"),
     (dict(compression="zip"), "compression"),
@@ -998,8 +998,8 @@ def test_the_same_failure_is_logged_once_and_counted(logbook):
 
 
 @pytest.mark.parametrize("settings, record, said", [
-    ({}, {"key": 4711}, "a key has to be text, bytes"),
-    ({"key_maker": lambda message: message["a"]}, {}, "a key has to be text, bytes"),
+    ({}, {"key": 47.11}, "a key must be"),
+    ({"key_maker": lambda message: message}, {}, "a key must be"),
     ({}, {"headers": {"retries": 3}}, "the header retries has to be text, bytes"),
     ({"serializer": lambda message: message}, {}, "what the serializer gives has to be text, bytes"),
     ({"serializer": None}, {"message": {1, 2}}, "a set can't be written as JSON"),

@@ -13,7 +13,7 @@ def test_no_name_is_none():
     assert compression.number(None) == compression.NONE
 
 
-@pytest.mark.parametrize("name", ["brotli", "GZIP", "", 1, b"\xff"])
+@pytest.mark.parametrize("name", ["brotli", "GZIP", "", 5, -1, True, b"\xff"])
 def test_unknown_names(name):
     with pytest.raises(exc.ConfigurationError) as caught:
         compression.number(name)
