@@ -85,7 +85,8 @@ class Intake(object):
         deadline = known.used_at + self._client.delivery_timeout_ms / 1000.0
         if known.partitions is not None and not self._line and self._has_room(cost):
             self._admit(
-                known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
+                known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
+                partitioner_key,
             )  # fmt: skip
             return
         entry = _Entry(
@@ -112,7 +113,8 @@ class Intake(object):
         return self._accumulator.used_bytes + cost <= self._client.buffer_bytes
 
     def _admit(
-        self, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
+        self, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
+        partitioner_key,
     ):  # fmt: skip
         """Put a record into the accumulator."""
         is_in_turn = partition is None and key is None and self._client.partitioner is None
