@@ -111,6 +111,17 @@ class Fetcher(object):
             self._give_to(None, reader)
             self._leaderless.discard(reader)
 
+    def set_read_committed(self, read_committed):
+        """Change the isolation level, discarding buffered and in-flight fetches."""
+        if self._client.read_committed == read_committed:
+            return
+        self._client.read_committed = read_committed
+        for reader in self._all():
+            reader.read_committed = read_committed
+            if reader.position is not None:
+                reader.seek(reader.position)
+        self.wake()
+
     def _changed(self, reader):
         self._ready.look_at(reader)
         if reader.loop is not None:

@@ -167,7 +167,7 @@ class PartitionReader(object):
         self.fetched_since, self.end_known_at = 0, float("-inf")
         self.taken_records = self.fetched_bytes = self.fetched_chunks = 0
         self.buffered = 0
-        self._read_committed, self._max_decompressed_bytes = read_committed, max_decompressed_bytes
+        self.read_committed, self._max_decompressed_bytes = read_committed, max_decompressed_bytes
         self._chunks = collections.deque()
         self._steps = None
         self._piece = None
@@ -227,7 +227,7 @@ class PartitionReader(object):
     @property
     def end(self):
         """The offset after the last record that can be read now; None until a fetch told."""
-        return self.last_stable_offset if self._read_committed else self.high_watermark
+        return self.last_stable_offset if self.read_committed else self.high_watermark
 
     @property
     def lag(self):
