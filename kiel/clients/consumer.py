@@ -1,5 +1,6 @@
 """What all consumers share: handing out batches, acknowledging them, and moving about in the partitions."""
 import collections
+import functools
 import logging
 
 from tornado import gen
@@ -9,7 +10,7 @@ from kiel.clients.json_values import from_json
 from kiel.clients.reading import Reading
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.delivery import Delivery, as_records, as_values
-from kiel.consuming.handover import Handover
+from kiel.consuming.handover import Handover, Returnable
 from kiel.consuming.iterator import RecordIterator
 from kiel.consuming.patience import Awaited, Patience
 from kiel.exc import ClosedError, UsageError
@@ -189,8 +190,11 @@ class BaseConsumer(Reading):
             delivery.take_ready(reader)
             if delivery.values:
                 self.acknowledge(topic)
-                self._assignment.hand_out(topic, delivery.handed_out(), delivery.runs)
-                return futures.resolved(delivery.values[0])
+                in_hand, ready = delivery.handed_out(), Returnable()
+                self._assignment.hand_out(topic, in_hand, delivery.runs)
+                ready.give_back = functools.partial(self._give_back, topic, delivery, in_hand)
+                ready.set_result(delivery.values[0])
+                return ready
         return None
 
     def _delivery(self, form, max_records):
@@ -213,7 +217,7 @@ class BaseConsumer(Reading):
             before = None
         self.acknowledge(topic)
         call = self._calls[topic] = _Call(self._delivery(form, max_records))
-        call.asked.give_back = lambda: self._give_back(topic, call)
+        call.asked.give_back = lambda: self._give_back(topic, call.delivery, call.in_hand)
         call.asked.on_cancel = lambda: self._fetcher.bells.ring(topic)
         if before is None and self._is_prepared(topic, start):
             call.patience = Patience(self.max_wait_time)
@@ -348,12 +352,10 @@ class BaseConsumer(Reading):
             else:
                 asked.set_result(call.delivery.values)
 
-    def _give_back(self, topic, call):
+    def _give_back(self, topic, delivery, in_hand):
         """What a call handed out didn't arrive: let it come again."""
-        if not self.closing and self._in_hand.get(topic) is call.in_hand:
-            del self._in_hand[topic]
-            call.delivery.rewind()
-            self._fetcher.wake()
+        if not self.closing and self._in_hand.get(topic) is in_hand:
+            self._assignment.undo_hand_out(topic, delivery)
 
     def _closed(self):
         return ClosedError("this %s is closed" % type(self).__name__)

@@ -150,6 +150,16 @@ class Assignment(object):
         if self.uncommitted is not None and not self._client.autocommit:
             self.uncommitted.note(topic, runs)
 
+    def undo_hand_out(self, topic, delivery):
+        # type: (str, Any) -> None
+        """Redeliver a batch that never reached the application, including a record whose error it was to raise."""
+        delivery.rewind()
+        for partition in self.take_from_hand(topic):
+            reader = self.reader((topic, partition))
+            if self.uncommitted is not None and reader is not None and reader.position is not None:
+                self.uncommitted.come_again((topic, partition), reader.position)
+        self.fetcher.wake()
+
     def take_from_hand(self, topic):
         # type: (str) -> Dict[int, int]
         """What is in hand of the topic is acknowledged: {partition: offset of the next record}."""

@@ -23,31 +23,29 @@ class RecordIterator(object):
         ready = self._take_ready()
         if ready is not None:
             return ready
-        asked, waiting = Handover(), []
-        asked.add_done_callback(lambda ended: ended.cancelled() and waiting and waiting[0].cancel())
-        self._ask(asked, waiting)
+        asked = Handover()
+        self._ask(asked)
         return asked
 
-    def _ask(self, asked, waiting):
+    def _ask(self, asked):
         try:
             batch = self._take_next()
         except KielError as error:
             _fail(asked, error)
             return
-        asked.give_back = batch.give_back
-        waiting[:] = [batch]
-        batch.add_done_callback(lambda ended: ended.cancelled() or self._answer(asked, waiting, ended))
+        asked.give_back = asked.on_cancel = batch.withdraw
+        batch.add_done_callback(lambda ended: ended.cancelled() or self._answer(asked, ended))
 
-    def _answer(self, asked, waiting, batch):
+    def _answer(self, asked, batch):
         error = batch.exception()
         if asked.done():
-            batch.give_back()
-        elif error is not None:
+            return
+        if error is not None:
             _fail(asked, error)
         elif batch.result():
             asked.set_result(batch.result()[0])
         else:
-            self._ask(asked, waiting)
+            self._ask(asked)
 
 
 def _fail(asked, error):

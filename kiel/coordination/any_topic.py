@@ -1,7 +1,7 @@
 """``consume_records()`` without a topic: the next batch of whichever topic has one."""
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, futures
 from kiel.consuming.handover import Handover
 from kiel.consuming.patience import Patience
 from kiel.exc import ClosedError, UsageError
@@ -60,9 +60,13 @@ class AnyTopic(object):
             asked.set_exception(error)
             return
         self._last = topic
-        asked.give_back = batch.give_back
-        asked.add_done_callback(lambda ended: ended.cancelled() and batch.cancel())
-        batch.add_done_callback(lambda ended: ended.cancelled() or _pass_on(ended, asked, batch))
+        asked.give_back = asked.on_cancel = lambda: self._withdraw(batch)
+        batch.add_done_callback(lambda ended: ended.cancelled() or futures.pass_on(ended, asked))
+
+    def _withdraw(self, batch):
+        """The call delivered nothing, so the next one must not acknowledge its topic."""
+        self._last = None
+        batch.withdraw()
 
     @gen.coroutine
     def _find(self, asked, patience):
@@ -104,13 +108,3 @@ class AnyTopic(object):
             return None
         self._turn += 1
         return topics[self._turn % len(topics)]
-
-
-def _pass_on(batch, asked, given):
-    error = batch.exception()
-    if asked.done():
-        given.give_back()
-    elif error is not None:
-        asked.set_exception(error)
-    else:
-        asked.set_result(batch.result())

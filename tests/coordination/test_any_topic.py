@@ -100,7 +100,7 @@ def test_the_batch_of_a_topic_that_has_one():
     asked = consumer.any.ask(7)
     yield until(lambda: consumer.batches)
     ((topic, max_records, batch),) = consumer.batches
-    assert (topic, max_records) == ("b", 7) and asked.give_back is batch.give_back
+    assert (topic, max_records) == ("b", 7)
     assert not asked.done() and consumer.times_looked == 0
     batch.set_result(["x"])
     assert (yield asked) == ["x"]
