@@ -12,6 +12,8 @@ import sys
 import types
 
 import pytest
+from tornado import httpclient, httpserver
+from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import sasl
@@ -25,7 +27,7 @@ PAGES = ["README.md"] + sorted(
     "docs/" + name for name in os.listdir(os.path.join(blocks.ROOT, "docs")) if name.endswith(".rst")
 )
 # The page of each block that a test below plays, with a text that no other block there has.
-PLAYED = {("README.md", "EmbeddedCluster"), ("docs/index.rst", "asyncio.run")}  # by test_start_py3.py
+PLAYED = {("README.md", "EmbeddedCluster"), ("docs/quickstart.rst", "asyncio.run")}  # by test_start_py3.py
 PLAYED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions_py3.py
 PLAYED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.py
 PLAYED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
@@ -122,17 +124,12 @@ def test_a_handler_of_lists(application, kiel_cluster, code):
     assert application.has_handled_each_once()
 
 
-@plays("docs/consuming.rst", '"events"):\n    handle', "async with kiel.SingleConsumer")
+@plays("docs/consuming.rst", "async with kiel.SingleConsumer")
 def test_records(application, code):
     async def scene():
         async with application.sending("events"):
-            async with kiel.SingleConsumer(application.brokers) as consumer:
-                with pytest.raises(Enough):
-                    await application.play(code[0], consumer=consumer)
-            assert application.has_handled_each_once()
-            application.handled = []
             with pytest.raises(Enough):
-                await application.play(code[1])
+                await application.play(code[0])
             assert application.has_handled_each_once()
 
     asyncio.run(scene())
@@ -154,28 +151,83 @@ def test_a_handler_that_fails(application, code, caplog):
 
     asyncio.run(scene())
     assert application.has_handled_each_once()
-    assert "the rest of this batch is tried again" in caplog.text
+    assert "retrying the rest of the batch" in caplog.text
 
 
-@plays("README.md", "async def bill")
-def test_the_member_of_the_readme(application, code):
+@plays("README.md", "class Orders")
+def test_readme_handler_serves_concurrent_requests(application, code):
     async def scene():
+        site = await (await application.play(code[0]))["make_application"](application.brokers)
+        listener, port = bind_unused_port()
+        server = httpserver.HTTPServer(site)
+        server.add_socket(listener)
+        client, url, numbers = httpclient.AsyncHTTPClient(), "http://127.0.0.1:%d/orders" % port, []
         async with application.sending("orders"):
-            names = await application.play(code[0], print=application.handle)
-            with pytest.raises(Enough):
-                await asyncio.wait_for(names["bill"](application.brokers), 30)
+            while len(numbers) < 3:
+                for response in await asyncio.gather(client.fetch(url), client.fetch(url)):
+                    numbers += [order["number"] for order in json.loads(response.body)["orders"]]
+        server.stop()
+        await server.close_all_connections()
+        await site.settings["consumer"].close()
+        assert sorted(numbers) == list(range(min(numbers), max(numbers) + 1))
 
     asyncio.run(scene())
-    assert application.has_handled_each_once()
 
 
-@plays("docs/index.rst", "gen.coroutine")
+@plays("README.md", "def active_standby")
+def test_readme_allocator(application, code):
+    allocator = asyncio.run(application.play(code[0]))["active_standby"]
+    assert allocator(["a", "b"], ["orders:0", "orders:1"]) == {"a": {"orders": [0, 1]}, "b": {}}
+
+
+@plays("docs/offsets.rst", "commit_offsets()")
+def test_manual_commit_includes_last_batch(application, code):
+    async def scene():
+        async with application.sending("orders"):
+            await application.play(code[0], handle=application.handled.append)
+        async with kiel.Admin(application.brokers) as admin:
+            committed = await admin.committed("billing", "orders")
+        assert committed == {"orders": {0: application.handled[-1]["number"] + 1}}
+
+    asyncio.run(scene())
+
+
+@plays("docs/integration.rst", "FastAPI(")
+def test_fastapi_produces_and_processes(application, kiel_cluster, code):
+    kiel_cluster.create_topic("dlq.billing.orders")
+
+    async def request(app, method, path, query=b""):
+        sent = asyncio.Queue()
+        scope = {"type": "http", "method": method, "path": path, "query_string": query, "headers": []}
+        await app(scope, asyncio.Queue().get, sent.put)
+        return (await sent.get())["status"], json.loads((await sent.get())["body"])
+
+    async def scene():
+        billed = asyncio.Queue()
+        app = (await application.play(code[0], print=lambda _, order: billed.put_nowait(order)))["app"]
+        async with app.router.lifespan_context(app):
+            assert await request(app, "POST", "/orders", b"item=book") == (200, {"partition": 0, "offset": 0})
+            assert await billed.get() == {"item": "book"}
+            assert (await request(app, "GET", "/health"))[0] == 200
+        assert (await request(app, "GET", "/health"))[0] == 503
+
+    asyncio.run(scene())
+
+
+@plays("docs/integration.rst", "run_coroutine_threadsafe")
+def test_producing_from_another_thread(application, code):
+    program = code[0].replace("localhost:9092", application.brokers[0])
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert (done.stdout, done.stderr) == ("0\n", "")
+
+
+@plays("docs/quickstart.rst", "gen.coroutine")
 def test_coroutines_of_tornado(application, code):
     async def scene():
         async with kiel.Producer(application.brokers) as producer:
             await producer.produce("orders", {"number": 1})
         names = await application.play(code[0])
-        assert await names["last_orders"]() == [{"number": 1}]
+        assert await names["first_orders"](application.brokers) == [{"number": 1}]
 
     asyncio.run(scene())
 
@@ -192,8 +244,8 @@ def test_producing(application, code, capsys):
     asyncio.run(scene())
 
 
-@plays("docs/groups.rst", "class Totals", "class FirstTakesAll")
-def test_what_groups_can_be_taught(application, code):
+@plays("docs/offsets.rst", "class Totals")
+def test_offsets_in_external_store(application, code):
     class Store(object):
         async def load(self, place):
             return 0, 0
@@ -214,10 +266,6 @@ def test_what_groups_can_be_taught(application, code):
         await totals.consumer.close()
         assert store.saved == (("orders", 0), 6, 4)
 
-        protocol = (await application.play(code[1]))["FirstTakesAll"]()
-        members = {name: types.SimpleNamespace(topics=["orders"]) for name in ("b", "a")}
-        assert protocol.assign(members, {"orders": [0, 1]}) == {"a": {"orders": [0, 1]}, "b": {}}
-
     asyncio.run(scene())
 
 
@@ -234,7 +282,7 @@ def test_groups_by_way_of_zookeeper(application, zookeeper, code):
         assert shares == {"m1@one:5": {"orders": [0]}, "m2@one:6": {"orders": [2]}, "m3@two:7": {"orders": [1, 3]}}
         options = (await application.play(code[2]))["zk_options"]
         kiel.GroupedConsumer(application.brokers, "billing", application.zookeeper, zk_options=options)
-        names = await application.play(code[3], look_again=lambda: None)
+        names = await application.play(code[3], reschedule=lambda: None)
         assert names["allocator"].allocation == {"sites": list(range(16))}
         await names["allocator"].stop()
 
@@ -274,14 +322,14 @@ def test_kerberos(application, code):
     asyncio.run(application.play(code[0], sasl=sasl))
 
 
-@plays("docs/howto.rst", "logging.basicConfig")
+@plays("docs/troubleshooting.rst", "logging.basicConfig")
 def test_logging(code, tmp_path):
-    program = "import logging\n%s\nlogging.getLogger('kiel.clients').info('joined')\n" % code[0]
+    program = "%s\nlogging.getLogger('kiel.clients').info('joined')\n" % code[0]
     said = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True)
     assert said.stderr.endswith(" INFO kiel.clients: joined\n")
 
 
-@plays("docs/howto.rst", "web.Application")
+@plays("docs/integration.rst", "web.Application")
 def test_a_worker_beside_a_web_application(kiel_cluster, code):
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)
@@ -305,7 +353,7 @@ def test_a_worker_beside_a_web_application(kiel_cluster, code):
         application.close()
 
 
-@plays("docs/howto.rst", "web.Application")
+@plays("docs/integration.rst", "web.Application")
 def test_a_web_application_ends_with_its_worker(kiel_cluster, code):
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)

@@ -72,7 +72,7 @@ def test_each_way_to_install_it(clone, version, tmp_path):
 
     def install(what, expected, *options, **environment):
         call(python, "-m", "pip", "install", "--quiet", *options, what, **environment)
-        assert call(python, program).splitlines() == ["%d {'number': %d}" % (number, number) for number in range(3)]
+        assert sorted(call(python, program).splitlines()) == ["{'number': %d}" % number for number in range(3)]
         assert call(python, "-c", WHICH).strip() == expected
 
     install("git+file://%s" % clone, "compiled", "confluent-kafka")

@@ -37,7 +37,7 @@ def value(text):
     number = re.match(r"([\d,]+) ?(\w*)$", text)
     if number:
         return int(number.group(1).replace(",", "")) * UNITS[number.group(2)]
-    if text == "has to be given":
+    if text == "required":
         return inspect.Parameter.empty
     return getattr(kiel, text.strip("`"), None) or ast.literal_eval(text.strip("`"))
 
@@ -65,7 +65,7 @@ def test_the_defaults_are_those_of_the_code(section):
 def others_names():
     """(section, setting, what Java or librdkafka call it) of all that the page has."""
     for title, text in sections().items():
-        for name, others in re.findall(r"^   \* - ``(\w+)``\n     - .*\n     - (.*``)$", text, re.M):
+        for name, others in re.findall(r"^   \* - ``(\w+)``\n     - .*\n     - .* \((.*``)\)$", text, re.M):
             for other in re.findall(r"``([\w.]+)``", others):
                 yield title, name, other
 

@@ -1,4 +1,5 @@
 """What a stranger reads first: the first programs, as they are pasted, and the figures of the README."""
+import asyncio
 import os
 import re
 import subprocess
@@ -6,17 +7,25 @@ import sys
 
 import pytest
 
+from kiel import Admin
 from tests.docs import blocks
 from tests.support.embedded import embedded_cluster
 
 # With confluent-kafka, of which the cluster in the README's program is made.
 PYTHON = os.environ.get("KIEL_SERVER_PYTHON", sys.executable)
-ORDERS = ["0 {'number': 0}", "1 {'number': 1}", "2 {'number': 2}"]
+ORDERS = ["{'number': 0}", "{'number': 1}", "{'number': 2}"]
 
 
 def run(program, code):
     program.write(code)
-    return subprocess.check_output([PYTHON, str(program)], stderr=subprocess.STDOUT, timeout=60).decode().splitlines()
+    output = subprocess.check_output([PYTHON, str(program)], stderr=subprocess.STDOUT, timeout=60)
+    return sorted(output.decode().splitlines())
+
+
+async def partitions_with_orders(brokers):
+    async with Admin(brokers) as admin:
+        offsets = (await admin.list_offsets("orders"))["orders"]
+    return [partition for partition, (_, end) in offsets.items() if end]
 
 
 @pytest.mark.embedded
@@ -26,10 +35,11 @@ def test_the_first_program_of_the_readme(tmpdir):
 
 @pytest.mark.embedded
 def test_the_first_program_of_the_manual(tmpdir):
-    code = blocks.python("docs/index.rst")[0]
+    code = blocks.python("docs/quickstart.rst")[0]
     with embedded_cluster() as cluster:
-        cluster.create_topic("orders")
+        cluster.create_topic("orders", partitions=3)
         said = run(tmpdir.join("program.py"), code.replace("localhost:9092", cluster.brokers[0]))
+        assert len(asyncio.run(partitions_with_orders(cluster.brokers))) > 1
     assert said == ORDERS
 
 
@@ -41,9 +51,14 @@ def measured(row):
 
 def test_the_figures_of_the_readme_are_those_that_were_measured():
     said = re.sub(r"\s+", " ", blocks.page("README.md"))
-    kiel, _, confluent_kafka, _, aiokafka, _ = measured("raw values, 6 partitions")
-    assert "%.1f times as many records a second as confluent-kafka" % (kiel / confluent_kafka) in said
-    assert "%.1f times as many as aiokafka" % (kiel / aiokafka) in said
+    kiel, pure, confluent_kafka, _, aiokafka, _ = measured("raw values, 6 partitions")
+    assert "%.1f times the throughput of confluent-kafka" % (kiel / confluent_kafka) in said
+    assert "%.1f times that of aiokafka" % (kiel / aiokafka) in said
+    assert "%.1f without the extension" % (pure / confluent_kafka) in said
+    for row, claim in ("raw values of 1 KiB", "%.1f with 1 KiB"), ("json.loads of each value", "%.1f with `json"):
+        assert claim % (measured(row)[0] / measured(row)[2]) in said
+    for row, claim in ("awaited one by one: p50, ms", "%g ms against %g ms"), ("transactions of 1", "%d against %d"):
+        assert claim % (measured(row)[0], measured(row)[2]) in said
     table = blocks.page("docs/measured.inc").split("\nbeside a web server  late, p50")[1]
     late = [re.search(r"^%s +\S+ +\S+ +(\S+)" % name, table, re.MULTILINE).group(1) for name in ("kiel", "aiokafka")]
-    assert "is %s ms late at worst; beside aiokafka it is %s ms late" % tuple(late) in said
+    assert "%s ms with kiel and %s ms with aiokafka" % tuple(late) in said

@@ -1,6 +1,6 @@
 """A group changes from GroupedConsumers to ManagedConsumers, or back, and goes on where it was.
 
-The commands are those of docs/zookeeper.rst: kafka-consumer-groups.sh runs the class GROUPS.
+The commands are those of docs/migration.rst: kafka-consumer-groups.sh runs the class GROUPS.
 """
 import sys
 

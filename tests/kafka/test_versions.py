@@ -42,6 +42,7 @@ FEATURES = (
     "timestamps",
     "headers",
     "idempotence",
+    "transactions",
     "SingleConsumer, from either end",
     "SingleConsumer, from a time",
     "ManagedConsumer",
@@ -369,6 +370,25 @@ def test_headers_and_idempotence(kafka, note, logbook):
         assert not producer._accumulator.numbering.is_on
     yield producer.close()
     yield insistent.close()
+
+
+@on_loop(timeout=60)
+def test_transactions(kafka, note):
+    producer = Producer(kafka.bootstrap, transactional_id="versions")
+    if kafka.number >= (0, 11):
+        yield producer.connect()
+        for value in ("aborted", "committed"):
+            transaction = producer.transaction()
+            yield transaction.begin()
+            yield producer.produce("transactions", value, partition=0)
+            yield transaction.commit() if value == "committed" else transaction.abort()
+        (record,) = yield everything(kafka, "transactions", 1, isolation_level="read_committed")
+        assert record.value == b'"committed"'
+        note("transactions")
+    else:
+        assert (yield needed(producer.connect())) == "0.11"
+        note("transactions", "0.11")
+    yield producer.close()
 
 
 def test_all_of_them_are_there():
