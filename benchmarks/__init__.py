@@ -1,1 +1,1 @@
-"""kiel beside other clients of Kafka: ``make bench``, or ``python -m benchmarks`` with options for a part of it."""
+"""Benchmarks kiel against other Kafka clients: ``make bench``, or ``python -m benchmarks`` for a subset."""

@@ -1,7 +1,7 @@
-"""kiel beside other clients of Kafka.
+"""Benchmark kiel against other Kafka clients.
 
     python -m benchmarks                                   everything, in about 15 minutes
-    python -m benchmarks --only consume-6 --rounds 1       one scenario, or all whose names begin so
+    python -m benchmarks --only consume-6 --rounds 1       scenarios whose names have this prefix
     python -m benchmarks --only json --clients kiel,aiokafka
 
 Scenarios and clients are listed in benchmarks/scenarios.py.
@@ -19,20 +19,20 @@ def main():
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--only", metavar="NAME,...", type=_names, default=[""], help="scenarios that begin so")
-    parser.add_argument("--clients", metavar="NAME,...", type=_names, default=list(CLIENTS), help="these clients")
+    parser.add_argument("--only", metavar="NAME,...", type=_names, default=[""], help="scenario name prefixes")
+    parser.add_argument("--clients", metavar="NAME,...", type=_names, default=list(CLIENTS), help="clients to run")
     parser.add_argument("--rounds", type=int, default=3, metavar="N")
-    parser.add_argument("--seconds", type=float, default=1.0, metavar="S", help="the longest of one measurement")
-    parser.add_argument("--records", type=int, metavar="N", help="at most so many in a topic")
-    parser.add_argument("--port", type=int, help="of a broker on this machine that is up; its topics stay")
-    parser.add_argument("--save", metavar="FILE", help="keep the results, for python -m benchmarks.report")
+    parser.add_argument("--seconds", type=float, default=1.0, metavar="S", help="time limit per measurement")
+    parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
+    parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
+    parser.add_argument("--save", metavar="FILE", help="save the results for python -m benchmarks.report")
     options = parser.parse_args()
     for name in options.only:
         if not any(scenario.startswith(name) for scenario in SCENARIOS):
-            parser.error("no scenario begins with %r; there are %s" % (name, ", ".join(SCENARIOS)))
+            parser.error("no scenario starts with %r; choose from %s" % (name, ", ".join(SCENARIOS)))
     for name in options.clients:
         if name not in CLIENTS:
-            parser.error("no client is named %r; there are %s" % (name, ", ".join(CLIENTS)))
+            parser.error("unknown client %r; choose from %s" % (name, ", ".join(CLIENTS)))
     if options.port:
         return measure(options, options.port)
     with kafka.KafkaServers(jvm=kafka.FAST_JVM) as servers:

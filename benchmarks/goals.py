@@ -61,7 +61,7 @@ def _goals():
     # (The bare loop keeps no order, so it isn't what bounds this.)
     in_order = SCENARIOS["zipf-waiting"]
     most = data.in_order(in_order.data, in_order.job["handler_ms"])
-    yield Goal(6, (in_order.name, KIEL), [], "rate", round(0.9 * most), None, " records a second")
+    yield Goal(6, (in_order.name, KIEL), [], "rate", round(0.9 * most), None, " records/s")
     for scenario in ("handle-nothing", "zipf-nothing"):
         yield _at_most(6, (scenario, KIEL), (scenario, BARE_LOOP), "cpu_us", 2)
     for size in TRANSACTION_SIZES:
@@ -70,9 +70,9 @@ def _goals():
 
 GOALS = list(_goals())
 FIGURES = {
-    "rate": "records a second", "latency_ms": "p50", "peak_mib": "peak memory", "cpu_us": "CPU time a record",
-    "quiet_ms": "CPU time a second",
-    "delay_p99_ms": "the loop's delay, p99", "delay_max_ms": "the loop's delay, longest",
+    "rate": "throughput", "latency_ms": "p50 latency", "peak_mib": "peak memory", "cpu_us": "CPU time per record",
+    "quiet_ms": "CPU time per second",
+    "delay_p99_ms": "p99 event-loop lag", "delay_max_ms": "max event-loop lag",
 }  # fmt: skip
 
 
@@ -96,7 +96,7 @@ def lines(results):
             continue
         is_met = value >= goal.least if goal.least else value <= goal.most
         bound = "at least %g" % goal.least if goal.least else "at most %g" % goal.most
-        yield "%d. %s: %s%s%s; it is %.2f: %s" % (
+        yield "%d. %s: %s%s%s; measured %.2f: %s" % (
             goal.number, _what(goal), bound, goal.unit, _whose(goal), value, "met" if is_met else "NOT MET"
         )  # fmt: skip
 

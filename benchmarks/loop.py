@@ -1,10 +1,10 @@
-"""Measures how long kiel holds the loop: a ticker runs beside a consumer that reads 336,776 flights at full speed.
+"""Measures event-loop lag while kiel produces and consumes 336,776 flights at full speed.
 
-    python benchmarks/loop.py                                            on a cluster inside this process
-    python benchmarks/loop.py --brokers localhost:9092 --topic flights   on yours, in a topic that is there
+    python benchmarks/loop.py                                            on an embedded cluster
+    python benchmarks/loop.py --brokers localhost:9092 --topic flights   on your cluster; the topic must exist
 
-The ticker asks to be woken after about a millisecond, again and again. How late it is woken is what anything else on
-the same loop, a web server for instance, would have waited. For comparison it first runs with nothing beside it.
+A timer is scheduled about every millisecond. Its lag is how long other work on the event loop, such as an HTTP request,
+would have waited. The first measurement, on an idle loop, is the baseline.
 """
 from __future__ import print_function
 
@@ -70,7 +70,7 @@ def measure(what, work, total=None):
 def run(brokers, topic, total):
     """A Future of the most milliseconds that the loop was late while flights were consumed."""
     print("kiel %s, Tornado %s, Python %s" % (kiel.__version__, tornado.version, platform.python_version()))
-    print("how late the loop was, in milliseconds:")
+    print("event-loop lag in milliseconds:")
     print("{:<10}{:>9}{:>9}{:>9}{:>9}{:>12}".format("", "p50", "p99", "p99.9", "max", "records/s"))
     yield measure("idle", lambda: gen.sleep(IDLE_SECONDS))
     yield measure("producing", lambda: produce(brokers, topic, total), total)
@@ -79,11 +79,11 @@ def run(brokers, topic, total):
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Measure how long the loop is held while flights are consumed.")
-    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="use this Kafka, not a cluster inside this process")
-    parser.add_argument("--topic", default="loop-" + uuid.uuid4().hex[:8], help="an empty one; a new one by default")
+    parser = argparse.ArgumentParser(description="Measure event-loop lag while consuming flights.")
+    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: an embedded cluster)")
+    parser.add_argument("--topic", default="loop-" + uuid.uuid4().hex[:8], help="an empty topic (default: a new one)")
     parser.add_argument("--flights", type=int, default=flight_data.TOTAL, metavar="N", help="only the first N flights")
-    parser.add_argument("--limit-ms", type=float, metavar="MS", help="exit 1 if it was later while consuming")
+    parser.add_argument("--limit-ms", type=float, metavar="MS", help="exit 1 if the lag while consuming exceeds this")
     options = parser.parse_args()
     loop = ioloop.IOLoop(make_current=False)
     if options.brokers:
@@ -94,7 +94,7 @@ def main():
             delay = loop.run_sync(lambda: run(cluster.brokers, options.topic, options.flights))
     loop.close()
     if options.limit_ms is not None and delay > options.limit_ms:
-        print("the loop was more than %g ms late" % options.limit_ms)
+        print("event-loop lag exceeded %g ms" % options.limit_ms)
         return 1
     return 0
 

@@ -1,14 +1,14 @@
-"""Measures how soon a large group that ZooKeeper keeps has settled when something changes, on a real Kafka.
+"""Measures rebalance time for a large ZooKeeper-coordinated consumer group, on a real Kafka broker.
 
     python -m benchmarks.members                                       50 members, 500 topics, 5,000 partitions
     python -m benchmarks.members --members 10 --topics 50 --allocator steady_allocator
 
-Each member is a GroupedConsumer in a process of its own (benchmarks/member.py). They join; then there is a new topic,
-it gets more partitions, one more member comes, and one goes. For each of these it prints how long it took until all
-partitions were consumed again, how many had another owner then, and the longest time for which a member's loop was
-held.
+Each member is a GroupedConsumer in its own process (benchmarks/member.py). After they join, the benchmark creates a
+topic, adds partitions, adds a member and removes one. For each change it prints the time until all partitions are
+consumed again, the number of partitions moved, and the maximum event-loop lag of any member.
 
-After that a plain kazoo client makes and deletes as many nodes as partitions have moved when a member came.
+For comparison, a plain kazoo client then creates and deletes one znode per partition that the new member caused to
+move.
 """
 import argparse
 import json
@@ -86,7 +86,7 @@ class Group:
         """Wait until so many partitions are consumed: how many seconds that took, or since the last member began."""
         while not self._share(total) or time.time() < max(began, self._changed) + QUIET_SECONDS:
             if time.time() > began + MOST_SECONDS:
-                raise SystemExit("%d of %d partitions are consumed" % (len(self.owners), total))
+                raise SystemExit("rebalance timed out with %d of %d partitions assigned" % (len(self.owners), total))
             time.sleep(LOOK_SECONDS)
             self._read()
         return self._changed - max(began, self._joined)
@@ -154,17 +154,17 @@ def measure(options: argparse.Namespace, kafka: Any, zookeeper: Any, directory: 
         print(ROW.format(what, "%.1f" % seconds, moved, "%.0f" % (1000 * group.held())), flush=True)
         return moved
 
-    print(ROW.format("", "seconds", "moved", "held (ms)"))
+    print(ROW.format("", "seconds", "moved", "lag (ms)"))
     try:
         row("%d members join" % options.members, lambda: group.come(options.members))
         topic = "topic-%03d-new" % (options.topics // 2)
-        row("a new topic", lambda: kafka.create_topic(topic, partitions=options.partitions), options.partitions)
-        row("it grows", lambda: kafka.create_partitions(topic, 2 * options.partitions), options.partitions)
-        moved = row("one more member", group.come)
-        row("one less", group.go)
+        row("topic created", lambda: kafka.create_topic(topic, partitions=options.partitions), options.partitions)
+        row("partitions added", lambda: kafka.create_partitions(topic, 2 * options.partitions), options.partitions)
+        moved = row("member joins", group.come)
+        row("member leaves", group.go)
     finally:
         group.close()
-    text = "A plain client makes and deletes %d nodes in %.1f s."
+    text = "A plain kazoo client creates and deletes %d znodes in %.1f s."
     print(text % (moved, seconds_of_plain_client(zookeeper.address, moved)))
 
 
@@ -174,7 +174,7 @@ def main() -> None:
     )
     parser.add_argument("--members", type=int, default=50, metavar="N")
     parser.add_argument("--topics", type=int, default=500, metavar="N")
-    parser.add_argument("--partitions", type=int, default=10, metavar="N", help="of each topic")
+    parser.add_argument("--partitions", type=int, default=10, metavar="N", help="partitions per topic")
     parser.add_argument("--allocator", choices=["naive_allocator", "steady_allocator"], default="naive_allocator")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, KafkaServers() as kafka, ZooKeeperServer() as zookeeper:

@@ -1,13 +1,13 @@
-"""Measures what a consumer costs that is given very many partitions, and how long kiel holds the loop for them.
+"""Measures CPU time and event-loop lag for a consumer with thousands of partitions.
 
     python benchmarks/partitions.py                          1,000, 3,000 and 10,000 partitions
-    python benchmarks/partitions.py --partitions 500,50000   others
+    python benchmarks/partitions.py --partitions 500,50000   other counts
 
-Each number of partitions has a process and a cluster inside it of its own. A ManagedConsumer, alone in its group, is
-given all of them and finds where each begins; then it reads 1,000 records, spread over them as evenly as can be.
+Each count runs in its own process with an embedded cluster. A single ManagedConsumer is assigned all partitions, looks
+up their start offsets, and reads 1,000 records spread evenly across them.
 
-A ticker beside it asks to be woken after a millisecond, again and again. The longest gap is told in the time of the
-processor in the loop's thread, which has nothing in it of what else the machine does, and by the clock.
+A timer is scheduled every millisecond. The longest gap between ticks is reported in CPU time of the event loop's
+thread, which excludes other load on the machine, and in wall-clock time.
 """
 from __future__ import print_function
 
@@ -116,16 +116,16 @@ def measure(total: int) -> float:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description="Measure a consumer that is given very many partitions.")
-    parser.add_argument("--partitions", default="1000,3000,10000", metavar="N,N,...", help="how many (%(default)s)")
-    parser.add_argument("--limit-ms", type=float, metavar="MS", help="exit 1 if a gap on the loop is longer")
+    parser = argparse.ArgumentParser(description="Measure a consumer with thousands of partitions.")
+    parser.add_argument("--partitions", default="1000,3000,10000", metavar="N,N,...", help="counts (%(default)s)")
+    parser.add_argument("--limit-ms", type=float, metavar="MS", help="exit 1 if the event loop is blocked for longer")
     parser.add_argument("--row", type=int, help=argparse.SUPPRESS)  # the process that measures one number of them
     options = parser.parse_args()
     if options.row is not None:
         gap = measure(options.row)
         return int(options.limit_ms is not None and gap > options.limit_ms)
     print("kiel %s, Tornado %s, Python %s" % (kiel.__version__, tornado.version, platform.python_version()))
-    columns = "partitions", "", "seconds", "processor", "gap (ms)", "by clock"
+    columns = "partitions", "", "wall s", "CPU s", "CPU gap ms", "wall gap ms"
     print("{:>10} {:<8}{:>9}{:>11}{:>13}{:>13}".format(*columns))
     sys.stdout.flush()
     limit = [] if options.limit_ms is None else ["--limit-ms", str(options.limit_ms)]

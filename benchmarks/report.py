@@ -23,13 +23,13 @@ COLUMNS = (
     ("rate", "records/s", "{:,.0f}"),
     ("cpu_us", "CPU µs", "{:.2f}"),
     ("latency_ms", "p50 ms", "{:.2f}"),
-    ("quiet_ms", "CPU ms a second", "{:.2f}"),
-    ("delay_p50_ms", "delay p50", "{:.1f}"),
+    ("quiet_ms", "CPU ms/s", "{:.2f}"),
+    ("delay_p50_ms", "loop lag p50", "{:.1f}"),
     ("delay_p99_ms", "p99", "{:.1f}"),
-    ("delay_max_ms", "longest ms", "{:.1f}"),
-    ("answer_p50_ms", "answer p50", "{:.1f}"),
+    ("delay_max_ms", "max ms", "{:.1f}"),
+    ("answer_p50_ms", "HTTP p50", "{:.1f}"),
     ("answer_p99_ms", "p99", "{:.1f}"),
-    ("answer_max_ms", "longest ms", "{:.1f}"),
+    ("answer_max_ms", "max ms", "{:.1f}"),
     ("import_ms", "import ms", "{:.0f}"),
     ("first_record_ms", "first record ms", "{:.0f}"),
     ("peak_mib", "peak MiB", "{:.0f}"),
@@ -40,19 +40,19 @@ FORMS = {figure: form for figure, _, form in COLUMNS}
 START = (("import_ms", "import, ms"), ("first_record_ms", "first record, ms"), ("peak_mib", "memory, MiB"))
 # What a web application does: (scenario, figure, what that is)
 SINGLY = (
-    ("produce-awaited", "latency_ms", "p50, ms"), ("produce-awaited", "cpu_us", "CPU, µs"),
-    ("produce-handled", "rate", "records a second"), ("produce-handled", "cpu_us", "CPU, µs"),
-    ("echo", "latency_ms", "p50, ms"), ("echo", "cpu_us", "CPU, µs"),
-    ("quiet", "quiet_ms", "CPU, ms a second"),
+    ("produce-awaited", "latency_ms", "p50 ms"), ("produce-awaited", "cpu_us", "CPU µs"),
+    ("produce-handled", "rate", "records/s"), ("produce-handled", "cpu_us", "CPU µs"),
+    ("echo", "latency_ms", "p50 ms"), ("echo", "cpu_us", "CPU µs"),
+    ("quiet", "quiet_ms", "CPU ms/s"),
 )  # fmt: skip
 # A handler for each record
 HANDLED = (
-    ("handle-waiting", "rate", "records a second"), ("zipf-waiting", "rate", "records a second"),
-    ("handle-nothing", "cpu_us", "CPU, µs"), ("zipf-nothing", "cpu_us", "CPU, µs"),
+    ("handle-waiting", "rate", "records/s"), ("zipf-waiting", "rate", "records/s"),
+    ("handle-nothing", "cpu_us", "CPU µs"), ("zipf-nothing", "cpu_us", "CPU µs"),
 )  # fmt: skip
 LATE = (
-    ("delay_p50_ms", "late, p50"), ("delay_p99_ms", "p99"), ("delay_max_ms", "longest"),
-    ("answer_p50_ms", "request, p50"), ("answer_p99_ms", "p99"), ("answer_max_ms", "longest"),
+    ("delay_p50_ms", "lag p50"), ("delay_p99_ms", "p99"), ("delay_max_ms", "max"),
+    ("answer_p50_ms", "HTTP p50"), ("answer_p99_ms", "p99"), ("answer_max_ms", "max"),
 )  # fmt: skip
 IN_BULK = [name for name in CLIENTS if name not in (CONFLUENT_AIO, FLOOR, BARE_LOOP)]
 PLOTTED = ("consume-6", "records-6", "consume-kib", "json", "orjson", "produce-many")
@@ -70,7 +70,7 @@ def machine():
 
 def about(machine):
     others = ", ".join("%s %s" % item for item in machine["others"].items())
-    text = "kiel %(kiel)s (its records: %(records)s); {}; Python %(python)s; Kafka %(kafka)s; %(cores)d cores"
+    text = "kiel %(kiel)s (%(records)s record codec); {}; Python %(python)s; Kafka %(kafka)s; %(cores)d cores"
     return text.format(others) % machine
 
 
@@ -80,7 +80,7 @@ def text(scenario, clients):
     there = {figure for rounds in clients.values() for each in rounds for figure in each}
     columns = [(figure, heading) for figure, heading, _ in COLUMNS if figure in there]
     rows = list(_by_client(results, scenario.name, columns))
-    rows[0].append("kiel is")
+    rows[0].append("kiel speedup")
     for row in rows[1:]:
         kiels, theirs = [goals.over_rounds(results, (scenario.name, client), "rate") for client in (KIEL, row[0])]
         row.append("%.1f times" % (kiels / theirs) if kiels and theirs and row[0] != KIEL else "")
@@ -121,7 +121,7 @@ def _by_client(results, scenario, columns):
 
 def _growth(results):
     """The scenarios that only kiel was measured in."""
-    yield ["\\", "records a second", "CPU µs a record"]
+    yield ["\\", "records/s", "CPU µs/record"]
     for name, clients in results.items():
         if list(clients) == [KIEL]:
             cells = [(name, KIEL, "rate", "{:,.0f}"), (name, KIEL, "cpu_us", "{:.2f}")]
@@ -138,18 +138,17 @@ def rst(machine, results):
     """The tables of docs/performance.rst."""
     yield "Measured on %s with %s." % (machine["date"], about(machine))
     for title, rows in (
-        ("Records a second:", _by_scenario(results, "rate", "{:,.0f}")),
-        ("Microseconds of the processor's time a record:", _by_scenario(results, "cpu_us", "{:.2f}")),
-        ("From the start to the first record, and the most memory:", _by_client(results, "consume-6", START)),
-        ("A record at a time:", _chosen(results, SINGLY)),
-        ("A handler for each record:", _chosen(results, HANDLED)),
-        ("How late the loop of a web server is while a client reads on it at full speed, and how long requests take, "
-         "in milliseconds:", _by_client(results, "loop", LATE)),
-        ("How kiel's cost grows:", _growth(results)),
+        ("Throughput (records per second)", _by_scenario(results, "rate", "{:,.0f}")),
+        ("CPU time per record (µs)", _by_scenario(results, "cpu_us", "{:.2f}")),
+        ("Startup time and peak memory", _by_client(results, "consume-6", START)),
+        ("Single-record latency and CPU time", _chosen(results, SINGLY)),
+        ("Concurrent processing", _chosen(results, HANDLED)),
+        ("Event-loop lag and HTTP latency while consuming (ms)", _by_client(results, "loop", LATE)),
+        ("Scaling with partitions, topics and batch size", _growth(results)),
     ):  # fmt: skip
         rows = list(rows)
         if len(rows) > 1:
-            yield "\n%s\n\n%s" % (title, _rst_table(rows))
+            yield "\n%s\n%s\n\n%s" % (title, "~" * len(title), _rst_table(rows))
 
 
 def _rst_table(rows):

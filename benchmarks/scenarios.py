@@ -82,7 +82,7 @@ Scenario = collections.namedtuple("Scenario", ("name", "title", "data", "clients
 
 def _scenarios():
     yield Scenario("consume-6", "raw values, 6 partitions", SIX_PARTITIONS, SIX, {})
-    yield Scenario("records-6", "records, 6 partitions", SIX_PARTITIONS, FOUR, {"as_records": True})
+    yield Scenario("records-6", "Record objects, 6 partitions", SIX_PARTITIONS, FOUR, {"as_records": True})
     yield Scenario("consume-1", "raw values, 1 partition", Data(1, 2000000), SIX, {})
     yield Scenario("group-6", "raw values in a group, 6 partitions", SIX_PARTITIONS, SIX, {"group": "six"})
     yield Scenario("group-1", "raw values in a group, 1 partition", Data(1, 2000000), FIVE, {"group": "one"})
@@ -96,37 +96,37 @@ def _scenarios():
     for codec in ("gzip", "snappy", "lz4", "zstd"):
         yield Scenario("codec-" + codec, "raw values, " + codec, Data(6, 1500000, codec=codec), FIVE, {})
     yield Scenario("produce-many", "producing in bulk", OUTPUT, FIVE, {"work": "produce_many"})
-    yield Scenario("produce-futures", "a Future each, 1,000 in flight", OUTPUT, FIVE, {"work": "produce_futures"})
+    yield Scenario("produce-futures", "produce(), 1,000 in flight", OUTPUT, FIVE, {"work": "produce_futures"})
     for size in TRANSACTION_SIZES:
         job = {"work": "transactions", "transaction_size": size}
         yield Scenario("transactions-%d" % size, "transactions of {:,}".format(size), ONE, FOUR, job)
     for name, title, job in (
-        ("produce-awaited", "awaited one by one", {}),
-        ("produce-handled", "100 handlers that await a record each", {}),
-        ("echo", "200 a second, produced and consumed", {"seconds": 3, "group": "echo"}),
-        ("quiet", "a member that gets nothing", {"seconds": 9, "group": "quiet"}),
+        ("produce-awaited", "sequential produce", {}),
+        ("produce-handled", "100 concurrent senders", {}),
+        ("echo", "end-to-end at 200 records/s", {"seconds": 3, "group": "echo"}),
+        ("quiet", "idle group member", {"seconds": 9, "group": "quiet"}),
     ):
         clients = SINGLY + ((CONFLUENT, KAFKA_PYTHON) if name == "produce-awaited" else ())
         yield Scenario(name, title, ONE, clients, dict(job, work=name.replace("-", "_")))
     by_zipf = Data(6, 600000, batch=10000, keys=10000)
     waiting, beside = {"handler_ms": 100}, (KIEL, BARE_LOOP)
     for name, title, data, clients, job in (
-        ("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, beside + (CONFLUENT,), waiting),
-        ("handle-nothing", "handlers that do nothing", SIX_PARTITIONS, beside + (CONFLUENT,), {}),
+        ("handle-waiting", "100 ms handlers", SIX_PARTITIONS, beside + (CONFLUENT,), waiting),
+        ("handle-nothing", "no-op handlers", SIX_PARTITIONS, beside + (CONFLUENT,), {}),
         # At first many records are at work whose keys are rare; then those of the others are what it waits for.
-        ("zipf-waiting", "1,000 of 100 ms, keys by Zipf's law", by_zipf, beside,
+        ("zipf-waiting", "100 ms handlers, Zipf keys", by_zipf, beside,
          dict(waiting, seconds=4, warm_up=0.5)),
-        ("zipf-nothing", "nothing, keys by Zipf's law", by_zipf, beside, {}),
+        ("zipf-nothing", "no-op handlers, Zipf keys", by_zipf, beside, {}),
     ):  # fmt: skip
         yield Scenario(name, title, data, clients, dict(job, work="handle", group="handlers"))
-    yield Scenario("loop", "beside a web server", SIX_PARTITIONS, (KIEL, PURE, AIOKAFKA), {"beside_web": True})
+    yield Scenario("loop", "with a web server", SIX_PARTITIONS, (KIEL, PURE, AIOKAFKA), {"beside_web": True})
     for count in (1, 10, 100, 1000):
         yield Scenario("partitions-%d" % count, "partitions: %d" % count, Data(count, 1000000, batch=500), (KIEL,), {})
     for count in (1, 10, 100):
         data, job = Data(1, 1000000, batch=500, topics=count), {"work": "consume_any", "group": "topics"}
         yield Scenario("topics-%d" % count, "topics: %d" % count, data, (KIEL,), job)
     for count, total in ((1, 30000), (10, 600000), (100, 1000000), (1000, 1000000), (10000, 1000000)):
-        yield Scenario("batch-%d" % count, "records a batch: %d" % count, Data(6, total, batch=count), (KIEL,), {})
+        yield Scenario("batch-%d" % count, "records per batch: %d" % count, Data(6, total, batch=count), (KIEL,), {})
 
 
 SCENARIOS = collections.OrderedDict((scenario.name, scenario) for scenario in _scenarios())

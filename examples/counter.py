@@ -1,13 +1,13 @@
-"""Sends numbers to a topic, has workers that come and go share them, and counts: each has to be handled once.
+"""Produces numbers while workers join and leave a consumer group, and checks that each number is processed once.
 
-    python examples/counter.py                  starts a Kafka and a ZooKeeper for it
+    python examples/counter.py                  starts its own Kafka and ZooKeeper
     python examples/counter.py --brokers localhost:9092 --zookeeper localhost:2181
 
-The first way needs a clone of kiel's repository with what its tests need, which `make workers` sees to, Java 17 and
-Maven. The second one needs a topic (--topic) of a few partitions.
+The first form requires Java 17, Maven and a clone of kiel with its test dependencies (`make workers` installs them).
+The second requires an existing topic (--topic) with several partitions.
 
-The workers are processes of examples/worker.py. They know nothing of each other but what ZooKeeper tells them, and
-nothing of this program: it reads what they print.
+Each worker is a process running examples/worker.py. The workers coordinate only through ZooKeeper; this program reads
+their output.
 """
 from __future__ import print_function
 
@@ -48,7 +48,7 @@ class Worker(object):
         command = [sys.executable, "-u", os.path.join(HERE, "worker.py"), "--weight", str(weight)]
         for option in ("brokers", "zookeeper", "topic", "group"):
             command += ["--" + option, getattr(options, option)]
-        print("%s comes, with weight %d" % (name, weight))
+        print("starting %s with weight %d" % (name, weight))
         self._process = process.Subprocess(command, stdout=process.Subprocess.STREAM)
         self.ended = self._read()
 
@@ -63,7 +63,7 @@ class Worker(object):
                     self._handled[tuple(map(int, match.groups()))] += 1
                     self.count += 1
                 else:
-                    self.is_member = self.is_member or line.startswith("is member ")
+                    self.is_member = self.is_member or line.startswith("joined as ")
                     print("    %s %s" % (self.name, line))
         except iostream.StreamClosedError:
             self._process.proc.wait()
@@ -71,10 +71,10 @@ class Worker(object):
     @gen.coroutine
     def stop(self):
         """Have it end in order."""
-        print("%s is told to stop" % self.name)
+        print("stopping %s" % self.name)
         self._process.proc.terminate()
         yield self.ended
-        print("%s has ended; it has handled %d numbers" % (self.name, self.count))
+        print("%s stopped after processing %d numbers" % (self.name, self.count))
 
     def end(self):
         """Have it end if it hasn't, and wait for that."""
@@ -122,7 +122,7 @@ class Show(object):
         self.workers.append(worker)
         yield until(lambda: worker.is_member or worker.ended.done())
         if not worker.is_member:
-            raise kiel.KielError("%s could not become a member" % worker.name)
+            raise kiel.KielError("%s could not join the consumer group" % worker.name)
         yield gen.sleep(self.options.seconds)
 
     def report(self):
@@ -130,9 +130,9 @@ class Show(object):
         missing = len(self.sent.difference(self.handled))
         doubled = sum(self.handled[place] > 1 for place in self.sent)
         if missing or doubled:
-            print("Of %d numbers %d were never handled, and %d more than once." % (len(self.sent), missing, doubled))
+            print("Of %d numbers, %d were missing and %d were duplicated." % (len(self.sent), missing, doubled))
             return 1
-        print("All %d numbers were handled, each of them once." % len(self.sent))
+        print("All %d numbers were processed, with no duplicates." % len(self.sent))
         return 0
 
 
@@ -155,8 +155,8 @@ def servers(options):
 
     lacking = maven.lacking() or maven.lacking(zookeeper.KAFKA)
     if lacking:
-        sys.exit("no Kafka can be started: %s. Name one with --brokers, and a ZooKeeper with --zookeeper." % lacking)
-    print("Starting a Kafka and a ZooKeeper. The first time Maven has to fetch them, which may take minutes.")
+        sys.exit("Cannot start Kafka: %s. Use existing servers with --brokers and --zookeeper." % lacking)
+    print("Starting Kafka and ZooKeeper. On the first run, Maven may take several minutes to download them.")
     with kafka.KafkaServers() as brokers, zookeeper.ZooKeeperServer() as server:
         brokers.create_topic(options.topic, PARTITIONS)
         options.brokers, options.zookeeper = brokers.bootstrap[0], server.address
@@ -164,12 +164,12 @@ def servers(options):
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Have workers share numbers, and count whether each is handled once.")
-    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="use this Kafka")
-    parser.add_argument("--zookeeper", metavar="HOST:PORT,...", default="localhost:2181", help="(with --brokers)")
+    parser = argparse.ArgumentParser(description="Rebalance a consumer group and check for lost or duplicate records.")
+    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: start a broker)")
+    parser.add_argument("--zookeeper", metavar="HOST:PORT,...", default="localhost:2181", help="used with --brokers")
     parser.add_argument("--topic", default="numbers")
-    parser.add_argument("--group", default="counter", help="of the workers")
-    parser.add_argument("--seconds", type=float, default=3, help="between one change and the next (default: 3)")
+    parser.add_argument("--group", default="counter", help="consumer group of the workers")
+    parser.add_argument("--seconds", type=float, default=3, help="time between membership changes (default: 3)")
     options = parser.parse_args()
     # Whatever ends this program ends the workers as well.
     signal.signal(signal.SIGTERM, signal.default_int_handler)

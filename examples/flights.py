@@ -1,12 +1,12 @@
-"""Sends 336,776 flights through Kafka and back on one IOLoop, and checks that every one of them came once.
+"""Produces and consumes 336,776 flights on one IOLoop, and checks that none is lost or duplicated.
 
-    python examples/flights.py                              on a cluster inside this process
-    python examples/flights.py --brokers localhost:9092     on yours
+    python examples/flights.py                              on an embedded cluster
+    python examples/flights.py --brokers localhost:9092     on your cluster
 
-produce() sends the flights as JSON, keyed by the aircraft's tail number. Two members of a group read them: the first
-begins alone, the second joins it on the way and gets half of the partitions, and at last the first one leaves and the
-second takes over. All three are coroutines that run at the same time. The members could as well be two processes, on
-two machines: all that they share is the name of their group. Ctrl-C closes the clients, which ends everything.
+produce() sends the flights as JSON, keyed by tail number. A consumer group reads them: member 1 starts alone, member 2
+joins and is assigned half of the partitions, then member 1 leaves and member 2 takes over. The producer and both
+members run as concurrent coroutines. The members share only the group id, so they could run on different machines.
+Ctrl-C closes the clients and exits.
 """
 from __future__ import print_function
 
@@ -84,7 +84,7 @@ class Member(object):
         before, self.partitions = self.partitions, sorted(partition for _, partition in new)
         self.empty_batches = 0
         if self.partitions != before:
-            self.say("has" if self.partitions else "waits for its share, and has")
+            self.say("is assigned" if self.partitions else "is waiting for an assignment and has")
 
     @gen.coroutine
     def work(self, until):
@@ -96,7 +96,7 @@ class Member(object):
                 self.summary.add(flight)
             self.progress.add_consumed(self.name, len(flights))
             self.empty_batches = 0 if flights else self.empty_batches + 1
-        self.say("is done and leaves")
+        self.say("leaves the group and releases")
         yield self.consumer.close(acknowledge=True)
         self.partitions = []
 
@@ -135,7 +135,7 @@ class Flights(object):
             # A producer that asks for a topic creates it, if the brokers are set to do that.
             self.partitions = yield self.producer.cluster.topic(self.topic, timeout_ms=10000)
             self.progress.say(
-                "{:,} flights go to a topic of {}, and to a group of two members that share it:".format(
+                "Sending {:,} flights through a topic with {} to a consumer group of two members:".format(
                     self.total, "1 partition" if len(self.partitions) == 1 else "%d partitions" % len(self.partitions)
                 )
             )
@@ -161,7 +161,7 @@ class Flights(object):
         while self.progress.consumed < self.total // 3:
             self.producer.check_usable()
             yield gen.sleep(0.01)
-        self.progress.say("member 2 joins")
+        self.progress.say("member 2 joins the group")
         yield self.second.consumer.connect()
         yield self.second.work(until=self.second_may_leave)
 
@@ -188,12 +188,12 @@ class Flights(object):
     def faults(self):
         """What is wrong with what came, as lines to be shown."""
         faults = []
-        for what, ids in ("never came", self.summary.missing()), ("came more than once", self.summary.doubled()):
+        for what, ids in ("are missing", self.summary.missing()), ("were duplicated", self.summary.doubled()):
             if ids:
                 shown = ", ".join(str(number) for number in ids[:10]) + (", ..." if len(ids) > 10 else "")
                 faults.append("{:,} flights {}: {}".format(len(ids), what, shown))
         if not faults and self.summary.busiest(None) != self.sent.busiest(None):
-            faults.append("what came isn't what was sent: the table is wrong")
+            faults.append("the consumed records differ from the produced records: the totals do not match")
         return faults
 
     def close(self):
@@ -224,14 +224,14 @@ def report(flights):
         print(line.format(carrier, names[carrier], "{:,}".format(count), "-" if late is None else "%.1f" % late))
     print()
     for rate in flights.progress.rates() + flights.read_again:
-        print("{} {:,} flights in {:.1f} s: {:,.0f} a second".format(*rate))
+        print("{} {:,} flights in {:.1f} s: {:,.0f} per second".format(*rate))
     print(" and ".join("%s read %s" % (name, "{:,}".format(n)) for name, n in flights.progress.consumed_by.items()))
     faults = flights.faults()
     for fault in faults:
         print(fault)
     if faults:
         return 1
-    print("All {:,} flights came, each of them once, and the table is right.".format(flights.total))
+    print("All {:,} flights were consumed with no duplicates, and the totals match.".format(flights.total))
     return 0
 
 
@@ -256,7 +256,7 @@ def run(brokers, topic, total, **options):
         if not interrupted:
             print(error, file=sys.stderr)
             if isinstance(error, kiel.UnknownTopicError):
-                hint = "These brokers create no topics by themselves: make one, and name it with --topic."
+                hint = "The brokers do not auto-create topics. Create one and pass it with --topic."
                 print(hint, file=sys.stderr)
             return 1
     finally:
@@ -282,15 +282,15 @@ def session(timeout_ms):
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Send flights through Kafka and back, and check that each came once.")
-    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="use this Kafka, not a cluster inside this process")
-    parser.add_argument("--topic", default="flights-" + uuid.uuid4().hex[:8], help="a new one by default")
-    parser.add_argument("--partitions", type=int, default=8, help="of a topic inside this process (default: 8)")
+    parser = argparse.ArgumentParser(description="Send flights through Kafka and check for lost or duplicate records.")
+    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: an embedded cluster)")
+    parser.add_argument("--topic", default="flights-" + uuid.uuid4().hex[:8], help="topic (default: a new one)")
+    parser.add_argument("--partitions", type=int, default=8, help="partitions on the embedded cluster (default: 8)")
     parser.add_argument("--flights", type=int, default=flight_data.TOTAL, metavar="N", help="only the first N flights")
-    parser.add_argument("--session-timeout-ms", type=int, metavar="MS", help="of the members (default: kiel's)")
+    parser.add_argument("--session-timeout-ms", type=int, metavar="MS", help="session timeout of the consumers")
     options = parser.parse_args()
     if not 1 <= options.flights <= flight_data.TOTAL:
-        parser.error("there are 1 to %d flights" % flight_data.TOTAL)
+        parser.error("--flights must be from 1 to %d" % flight_data.TOTAL)
     logging.basicConfig(format="%(levelname)s: %(message)s")
     try:
         flight_data.folder()

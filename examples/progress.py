@@ -1,4 +1,4 @@
-"""Shows how far producing and consuming are: bars on a terminal, else a line now and then."""
+"""Reports producer and consumer progress: bars on a terminal, periodic lines otherwise."""
 from __future__ import print_function
 
 import collections
@@ -80,7 +80,7 @@ class Progress(object):
         if self._bars:
             self._bars[member].update(count)
         elif before * LINES // self.total < self.consumed * LINES // self.total:
-            self.say("{:,} of {:,} flights are there and back".format(self.consumed, self.total))
+            self.say("{:,} of {:,} flights consumed".format(self.consumed, self.total))
 
     def rates(self):
         """[("produced" or "consumed", how many records, in how many seconds, how many a second)]"""

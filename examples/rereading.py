@@ -1,4 +1,4 @@
-"""How fast records that are there already are read: as they are, and as the objects that their JSON stands for."""
+"""Measures consumer throughput on existing records, as raw bytes and with JSON deserialization."""
 import time
 
 from tornado import gen

@@ -1,4 +1,4 @@
-"""Ending an application in order: signals, as calls on its IOLoop."""
+"""Runs signal handlers on the IOLoop, for graceful shutdown."""
 import signal
 
 from tornado import ioloop

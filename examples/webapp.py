@@ -1,17 +1,18 @@
-"""A Tornado application that takes votes and counts them: each process counts its share of a topic's partitions.
+"""A Tornado application that produces votes and counts them in a consumer group.
 
-    python -m kiel.testing --topic votes:4              a cluster to try it on: it prints where it is
+    python -m kiel.testing --topic votes:4              starts a mock cluster and prints its address
     python examples/webapp.py --brokers HOST:PORT --session-timeout-ms 3000 --port 8888
     python examples/webapp.py --brokers HOST:PORT --session-timeout-ms 3000 --port 8889
 
     curl -d blue localhost:8888         produces a vote
-    curl localhost:8888                 the votes that this process has counted
-    curl localhost:8888/health          how its consumer is doing
+    curl localhost:8888                 shows this process's counts
+    curl localhost:8888/health          shows its consumer's health
 
-Start as many as you like, each with a port of its own: they share the partitions. (That cluster lets a process join
-when the others' sessions would soon end, so after 2 s here. Kafka asks them at once: the default does for it.)
-SIGTERM or Ctrl-C ends one in order: it finishes the batch in hand, commits it and leaves the group, and the others
-take its partitions over.
+Start any number of processes on different ports. Each counts the votes in its assigned partitions. A rebalance on the
+mock cluster takes almost the whole session timeout (2 s here); on Kafka, keep the default timeout.
+
+SIGTERM or Ctrl-C shuts a process down gracefully: it finishes the current batch, commits and leaves the group. The
+other members take over its partitions.
 """
 from __future__ import print_function
 
@@ -100,14 +101,14 @@ def serve(options):
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Take votes over HTTP, and count this process's share of them.")
+    parser = argparse.ArgumentParser(description="Accept votes over HTTP and count them in a consumer group.")
     parser.add_argument("--brokers", metavar="HOST:PORT,...", default="localhost:9092")
     parser.add_argument("--topic", default="votes")
-    parser.add_argument("--group", default="webapp", help="processes with the same one share the topic")
+    parser.add_argument("--group", default="webapp", help="consumer group")
     parser.add_argument("--port", type=int, default=8888)
     parser.add_argument(
         "--session-timeout-ms", type=int, metavar="MS", default=30000,
-        help="after so long without a word the others take this one's partitions (default: %(default)s)",
+        help="time without a heartbeat before partitions are reassigned (default: %(default)s)",
     )  # fmt: skip
     options = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(levelname)s: %(message)s")

@@ -1,13 +1,13 @@
-"""A Tornado application whose processes share the work of a topic; ZooKeeper tells them who the others are.
+"""A Tornado worker in a ZooKeeper-coordinated consumer group, with a custom partition allocator.
 
     python examples/worker.py --brokers localhost:9092 --zookeeper localhost:2181 --topic orders
     python examples/worker.py --brokers localhost:9092 --zookeeper localhost:2181 --topic orders --weight 2
 
-Start it as often as you like, on as many machines: each process gets a share of the topic's partitions, here as its
-weight says. It prints which they are, and each record that it has handled. SIGTERM or Ctrl-C ends one in order: it
-handles what it has in hand, commits that and leaves, and the others have its partitions at once.
+Start any number of workers on any machines. Each is assigned partitions in proportion to its weight, and prints its
+assignment and every record that it processes. SIGTERM or Ctrl-C shuts a worker down gracefully: it finishes the current
+batch, commits and leaves the group. The others take over its partitions immediately.
 
-examples/counter.py sends something to do, and starts some of these.
+examples/counter.py produces records and starts several of these workers.
 """
 from __future__ import print_function
 
@@ -58,12 +58,12 @@ def handle(record):
 
 def tell_given_up(consumer, revoked):
     """Called before another process gets these partitions; what this one has handled of them is committed."""
-    print("gives up partitions: %s" % numbers(revoked))
+    print("revoked partitions: %s" % numbers(revoked))
 
 
 def tell_share(consumer, old, new):
     """Called when there are new partitions, before anything of them is handed out."""
-    print("has partitions: %s" % numbers(new))
+    print("assigned partitions: %s" % numbers(new))
 
 
 def numbers(places):
@@ -90,7 +90,7 @@ def work(options):
         yield consumer.connect()
         for number in (signal.SIGTERM, signal.SIGINT):
             on_signal(number, stopping.set)
-        print("is member %s" % consumer.name)
+        print("joined as %s" % consumer.name)
         while not stopping.is_set():
             # Waits a second at most. Asking for a batch acknowledges the one before, which is committed then.
             for record in (yield consumer.consume_records(options.topic, max_records=BATCH)):
@@ -102,15 +102,15 @@ def work(options):
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Handle this process's share of a topic's records.")
+    parser = argparse.ArgumentParser(description="Process records in a ZooKeeper-coordinated consumer group.")
     parser.add_argument("--brokers", metavar="HOST:PORT,...", default="localhost:9092")
     parser.add_argument("--zookeeper", metavar="HOST:PORT,...", default="localhost:2181")
     parser.add_argument("--topic", default="orders")
-    parser.add_argument("--group", default="workers", help="processes with the same one share the topic")
-    parser.add_argument("--weight", type=int, default=1, help="how much this one gets, as compared with the others")
+    parser.add_argument("--group", default="workers", help="consumer group")
+    parser.add_argument("--weight", type=int, default=1, help="relative number of partitions for this worker")
     options = parser.parse_args()
     if options.weight < 1:
-        parser.error("a weight is 1 at least")
+        parser.error("--weight must be at least 1")
     logging.basicConfig(format="%(levelname)s: %(message)s")
     loop = ioloop.IOLoop(make_current=False)
     try:

@@ -1,11 +1,11 @@
-"""A web application that shows a topic live: flights as they come in, and a form that adds one.
+"""A live dashboard of the flights in a topic, with a form that produces new ones.
 
-    python examples/dashboard/dashboard.py                              on a cluster inside this process
-    python examples/dashboard/dashboard.py --brokers localhost:9092     on yours, which has to have the topic
+    python examples/dashboard/dashboard.py                              on an embedded cluster
+    python examples/dashboard/dashboard.py --brokers localhost:9092     on your cluster; the topic must exist
 
-It prints the address to open. One consumer reads the topic for all browsers (TopicStream), and a page whose connection
-was cut goes on where it was. replay.py stands for the world outside: it sends flights to the first of these clusters,
-and with --rate to yours. Ctrl-C ends all in order.
+The program prints the URL to open. One consumer (TopicStream) reads the topic for all browsers, and a disconnected page
+resumes from its last offsets. replay.py produces sample flights to the embedded cluster, or to yours if you pass
+--rate. Ctrl-C shuts down gracefully.
 """
 import argparse
 import asyncio
@@ -40,10 +40,10 @@ RATE, MOST_PER_SECOND = 5, 1000
 # What the page shows of a flight, and what the form has to say about it
 FIELDS = {
     "carrier": ("[A-Z0-9]{2}", "Choose an airline."),
-    "flight": ("[1-9][0-9]{0,3}", "Give a number from 1 to 9999."),
+    "flight": ("[1-9][0-9]{0,3}", "Enter a number from 1 to 9999."),
     "origin": ("EWR|JFK|LGA", "Choose an airport."),
-    "dest": ("[A-Z]{3}", "Give an airport's three letters, such as SFO."),
-    "dep_delay": ("-?[0-9]{1,3}", "Give whole minutes, such as 15, or -5 for five minutes early."),
+    "dest": ("[A-Z]{3}", "Enter a three-letter airport code, such as SFO."),
+    "dep_delay": ("-?[0-9]{1,3}", "Enter whole minutes, such as 15, or -5 for five minutes early."),
 }
 NUMBERS = "flight", "dep_delay"
 
@@ -130,25 +130,27 @@ async def serve(brokers, options):
             ("/(.*)", Page, {"path": STATIC, "default_filename": "index.html"}),
         ]
         server = web.Application(routes).listen(options.port, options.address)
-        print("The dashboard is at http://%s:%d (Ctrl-C ends it)" % (options.address, options.port), flush=True)
+        print("The dashboard is at http://%s:%d (press Ctrl-C to stop)" % (options.address, options.port), flush=True)
         sending = [replay.replay(brokers, options.topic, options.rate)] if options.rate else []
         await kiel.run_until_stopped(server, stream, producer, *sending)
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Show flights in a browser as they come in.")
-    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="use this Kafka, not a cluster inside this process")
+    parser = argparse.ArgumentParser(description="Serve a live dashboard of the flights in a Kafka topic.")
+    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: an embedded cluster)")
     parser.add_argument("--topic", default="flights")
-    parser.add_argument("--rate", type=float, help="flights to send a second (default: 5, and none with --brokers)")
-    parser.add_argument("--port", type=int, default=8888, help="where to serve (default: 8888)")
-    parser.add_argument("--address", default="127.0.0.1", help="0.0.0.0 lets others in, too (default: 127.0.0.1)")
+    parser.add_argument("--rate", type=float, help="flights to produce per second (default: 5; 0 with --brokers)")
+    parser.add_argument("--port", type=int, default=8888, help="HTTP port (default: 8888)")
+    parser.add_argument(
+        "--address", default="127.0.0.1", help="bind address; 0.0.0.0 allows remote access (default: 127.0.0.1)"
+    )
     options = parser.parse_args()
     if options.rate is None:
         options.rate = RATE if options.brokers is None else 0
     if not 0 <= options.rate <= MOST_PER_SECOND:
-        parser.error("--rate has to be from 0 to %d" % MOST_PER_SECOND)
+        parser.error("--rate must be from 0 to %d" % MOST_PER_SECOND)
     if not 0 < options.port < 65536:
-        parser.error("--port has to be from 1 to 65535")
+        parser.error("--port must be from 1 to 65535")
     logging.basicConfig(format="%(levelname)s: %(message)s")
     # Until it is connected the error that ends it says all.
     logging.disable(logging.WARNING)
@@ -160,11 +162,11 @@ def main():
             cluster.create_topic(options.topic, 4)
             asyncio.run(serve(cluster.brokers, options))
     except kiel.UnknownTopicError as error:
-        sys.exit("%s. Make it: python -m kiel topics create %s -b %s" % (error, options.topic, options.brokers))
+        sys.exit("%s. Create it: python -m kiel topics create %s -b %s" % (error, options.topic, options.brokers))
     except (kiel.KielError, replay.flight_data.NoData) as error:
         sys.exit(str(error))
     except OSError as error:
-        text = "can't serve at %s:%d: %s. Another --port may be free."
+        text = "Cannot listen on %s:%d: %s. Try another --port."
         sys.exit(text % (options.address, options.port, error.strerror))
 
 

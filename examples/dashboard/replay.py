@@ -1,4 +1,4 @@
-"""Stands for the world outside the dashboard: sends the flights that left New York in 2013 as if they left now."""
+"""Produces sample traffic for the dashboard by replaying the 2013 departures from New York."""
 import asyncio
 import contextlib
 import itertools

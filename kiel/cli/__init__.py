@@ -1,5 +1,4 @@
 """``python -m kiel``: what helps whoever runs applications that use kiel."""
-import argparse
 import os
 import sys
 
@@ -7,6 +6,7 @@ import six
 
 from kiel import __version__
 from kiel.cli import doctor, options
+from kiel.cli.arguments import Parser
 from kiel.exc import KielError, NoBrokersError, text_of
 
 if six.PY3:
@@ -17,7 +17,7 @@ else:
 
 def parser():
     """What reads the arguments; "run" in its result is a function of that result, and gives the exit status."""
-    made = argparse.ArgumentParser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
+    made = Parser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
     made.add_argument("--version", action="version", version="kiel %s" % __version__)
     commands = made.add_subparsers(metavar="COMMAND", dest="command")
     commands.required = True
@@ -36,6 +36,6 @@ def main(arguments=None):
     except KeyboardInterrupt:
         return 130
     except KielError as error:
-        hint = "; `doctor` says more" if isinstance(error, NoBrokersError) else ""
+        hint = "; run `kiel doctor` to diagnose the connection" if isinstance(error, NoBrokersError) else ""
         sys.stderr.write(six.ensure_str("kiel %s: %s%s\n" % (chosen.command, text_of(error), hint)))
         return 1

@@ -1,31 +1,31 @@
 """What to do about an address that can't be used: the errors say what is wrong, and this is where to look."""
 from kiel.exc import AuthenticationError
 
-RESOLVE = "See what this machine makes of the name: getent hosts %s. It has to be in DNS or in /etc/hosts."
-REFUSED = "Nothing listens there. See whether the broker runs, and which ports its listeners have."
-SILENT = "See whether the machine is up and can be reached from here, and whether a firewall lets this port through."
-TLS = "See what the broker's log says of the TLS handshake; it may want a certificate (--cert, --key)."
-CERTIFICATE = "Brokers have their certificates from ssl.keystore.location. See whether the right one is there."
+RESOLVE = "Check name resolution: getent hosts %s. The host must be in DNS or /etc/hosts."
+REFUSED = "Nothing is listening on this port. Check that the broker is running and which ports its listeners use."
+SILENT = "Check that the host is up and reachable, and that no firewall blocks the port."
+TLS = "Check the broker log for TLS handshake errors. The listener may require a client certificate (--cert, --key)."
+CERTIFICATE = "Check the certificate in the broker's keystore (ssl.keystore.location)."
 NAMES = (
-    "This shows the names that it is for: "
+    "List the host names in the certificate: "
     "openssl s_client -connect %s </dev/null 2>/dev/null | openssl x509 -noout -ext subjectAltName"
 )
-HANDSHAKE = "Something accepts connections there, but doesn't answer like Kafka: see whether the port is a broker's%s."
-NO_TLS = ", and whether it speaks TLS (--tls)"
-NO_SASL = "Name one of them with --sasl-mechanism, and a --username; the application sets sasl."
-MECHANISM = "Take one that the broker has, or have its listener take this one too (sasl.enabled.mechanisms)."
-PASSWORD = "See whether name and password are right, and what the broker's log says."
+HANDSHAKE = "The port accepts connections but does not speak the Kafka protocol. Check that it is a broker port%s."
+NO_TLS = " and whether it requires TLS (--tls)"
+NO_SASL = "Pass an enabled mechanism with --sasl-mechanism, and --username. In an application, set sasl."
+MECHANISM = "Use a mechanism that the listener enables, or add this one to the broker's sasl.enabled.mechanisms."
+PASSWORD = "Check the username, the password and the broker log."
 SCRAM = (
-    "See whether the user has a password for this very mechanism: "
+    "Check the password, and that the user has credentials for this SCRAM mechanism: "
     "kafka-configs.sh --describe --entity-type users --entity-name %s"
 )
-TOKEN = "See whether the token is still good, and whether the broker takes those of its issuer and for its audience."
-KERBEROS = "See which tickets there are (klist), and whether kinit gets one."
-ODD = "See what the broker's log says."
+TOKEN = "Check that the token has not expired and that the broker accepts its issuer and audience."
+KERBEROS = "Check your Kerberos tickets with klist, or obtain one with kinit."
+ODD = "Check the broker log."
 
-ADVERTISED = "Clients are sent there by the advertised.listeners of broker %d, which have to be right for this network."
-HERE = "The advertised.listeners of broker %d send clients to %s, which is each client's own machine."
-SHARED = "Clients have to reach each broker by itself: give it advertised.listeners that no other one has."
+ADVERTISED = "This address comes from advertised.listeners of broker %d, which must be reachable from this network."
+HERE = "Broker %d advertises %s, which points each client to its own machine. Correct advertised.listeners."
+SHARED = "Clients must reach each broker directly. Give each broker a unique address in advertised.listeners."
 
 # Errors name an application's settings: these are their options here.
 OPTIONS = (
@@ -40,7 +40,7 @@ def on(stage, error, problem, host, settings):
     """Where to look when the `stage` of an examination has failed with `error`, whose text is `problem`."""
     named = ["%s is %s" % (name.split()[-1], option) for name, option in OPTIONS if name in problem]
     if named:
-        return "Here %s." % ", ".join(named)
+        return "On the command line, %s." % ", ".join(named)
     if stage == "sasl":
         return _on_sasl(settings.sasl, problem) if isinstance(error, AuthenticationError) else ODD
     if stage == "connect":

@@ -13,13 +13,14 @@ A section for each cluster has the options that reach it, without the dashes in 
 """
 import io
 import os
+import re
 
 from six.moves import configparser
 
 from kiel.exc import ConfigurationError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Iterable, Optional  # noqa: F401
+    from typing import Any, Dict, Iterable, List, Optional  # noqa: F401
 
 # Where the file is, if not here
 VARIABLE = "KIEL_CONFIG"
@@ -27,42 +28,73 @@ PLACE = os.path.join("~", ".config", "kiel.ini")
 
 DEFAULT = "DEFAULT"
 
+# configparser appends an indented line to the previous value, which errors and prompts may show.
+_MERGED_OPTION = re.compile(r"\n.*=|\npassword\s|\spassword\s*[=:]", re.IGNORECASE)
+
 
 def read(cluster, options, flags):
     # type: (Optional[str], Iterable[str], Iterable[str]) -> Dict[str, Any]
     """{option: value} of a cluster's section; `options` are those that there may be, `flags` those without a value.
 
-    ConfigurationError if the file, or the section, can't be read, or has something else in it.
+    ConfigurationError if the file, or the section, can't be read, or has something else in it. Errors never quote
+    a value or an unknown option name: on a malformed line, either may contain a password.
     """
     path = os.path.expanduser(os.environ.get(VARIABLE) or PLACE)
     if cluster is None and not os.environ.get(VARIABLE) and not os.path.exists(path):
         return {}
-    parser = configparser.RawConfigParser()
-    try:
-        with io.open(path, encoding="utf-8-sig") as source:
-            # (Python 2.7 calls it something else.)
-            (parser.read_file if hasattr(parser, "read_file") else parser.readfp)(source)
-    except configparser.ParsingError as error:
-        # (Its text has the line, which may be a password.)
-        number = error.errors[0][0] if getattr(error, "errors", None) else error.lineno
-        raise ConfigurationError("%s: line %d is neither [a section] nor option = value" % (path, number))
-    except (configparser.Error, EnvironmentError, UnicodeError) as error:
-        raise ConfigurationError("the config file can't be read: %s" % " ".join(str(error).split()))
+    lines = _read_lines(path)
+    parser = _parse(path, lines)
     if cluster is not None and not parser.has_section(cluster):
         known = ", ".join(parser.sections()) or "none"
-        raise ConfigurationError("%s has no section [%s]; it has %s" % (path, cluster, known))
+        raise ConfigurationError("%s has no section [%s]; available sections: %s" % (path, cluster, known))
     found = {}  # type: Dict[str, Any]
     for name, value in parser.items(cluster) if cluster is not None else parser.defaults().items():
         option = name.replace("-", "_")
         if option not in options:
-            raise ConfigurationError("%s: %r is no option that reaches a cluster" % (path, str(name)))
+            number = next(n for n, line in enumerate(lines, 1) if re.split("[=:]", line)[0].strip().lower() == name)
+            known = ", ".join(options).replace("_", "-")
+            raise ConfigurationError("%s: line %d has an unknown option; use one of %s" % (path, number, known))
+        if option != "password" and _MERGED_OPTION.search(value):
+            raise ConfigurationError(
+                "%s: the value of %s runs into another option; put each option on its own unindented line"
+                % (path, name)
+            )
         found[option] = _truth(path, name, value) if option in flags else value
     return found
+
+
+def _read_lines(path):
+    # type: (str) -> List[str]
+    try:
+        with io.open(path, encoding="utf-8-sig") as source:
+            return list(source)
+    except EnvironmentError as error:
+        reason = error.strerror
+    except UnicodeError:
+        reason = "it is not valid UTF-8"
+    # Raised outside the handler, because a UnicodeError holds the file's contents.
+    raise ConfigurationError("cannot read the config file %s: %s" % (path, reason))
+
+
+def _parse(path, lines):
+    # type: (str, List[str]) -> Any
+    parser = configparser.RawConfigParser()
+    try:
+        # Python 2.7 has only readfp.
+        (parser.read_file if hasattr(parser, "read_file") else parser.readfp)(io.StringIO(u"".join(lines)))
+        return parser
+    except configparser.ParsingError as error:
+        number = error.errors[0][0] if getattr(error, "errors", None) else error.lineno
+        problem = "is malformed; expected [section] or option = value"
+    except configparser.Error as error:
+        number, problem = error.lineno, "repeats a section or an option; remove the duplicate"
+    # Raised outside the handler, because configparser's errors quote the line.
+    raise ConfigurationError("%s: line %d %s" % (path, number, problem))
 
 
 def _truth(path, name, value):
     # type: (str, str, str) -> bool
     words = {"yes": True, "true": True, "on": True, "1": True, "no": False, "false": False, "off": False, "0": False}
     if value.lower() not in words:
-        raise ConfigurationError("%s: %s has to be yes or no, not %r" % (path, name, str(value)))
+        raise ConfigurationError("%s: %s must be yes or no" % (path, name))
     return words[value.lower()]

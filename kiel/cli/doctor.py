@@ -11,16 +11,16 @@ from kiel.cli import advice, options, report
 from kiel.cli.examination import examine_all
 
 DESCRIPTION = """\
-See whether the brokers of a cluster can be used from here: those that are named, and then those that the cluster
-sends its clients to. The exit status is 0 if all can, else 1."""
+Check connectivity to the bootstrap brokers, then to every broker that the cluster advertises. The exit status is 0
+if all brokers are usable, otherwise 1."""
 
 
 def add_to(commands):
     parser = commands.add_parser(
-        "doctor", help="see whether a cluster can be used from here, and if not, why", description=DESCRIPTION
+        "doctor", help="diagnose DNS, TCP, TLS and SASL connection problems", description=DESCRIPTION
     )
     options.add_to(parser)
-    parser.add_argument("--json", action="store_true", help="print what is found as one JSON document")
+    parser.add_argument("--json", action="store_true", help="print the results as JSON")
     parser.set_defaults(run=run)
 
 
@@ -73,7 +73,7 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
     brokers = yield _examine_brokers(told, seen, settings)
     others = [finding for finding in brokers if finding["address"] not in {each["address"] for each in bootstrap}]
     if others:
-        show(report.table("Others that clients are sent to", others))
+        show(report.table("Other advertised addresses", others))
     raise gen.Return(
         {
             "ok": all(finding["ok"] for finding in bootstrap + brokers),
@@ -89,10 +89,15 @@ def _compare(finding, response, metadata):
     if response is None:
         return
     if not response.brokers:
-        finding.update(ok=False, problem="it knows of no brokers", advice="It may have just started. See its log.")
+        finding.update(
+            ok=False, problem="the metadata lists no brokers", advice="The broker may still be starting. Check its log."
+        )
     elif None not in (response.cluster_id, metadata.cluster_id) and response.cluster_id != metadata.cluster_id:
-        problem = "it belongs to cluster %s, others to %s" % (response.cluster_id, metadata.cluster_id)
-        finding.update(ok=False, problem=problem, advice="Name the brokers of one cluster.")
+        problem = "the broker belongs to cluster %s, but others belong to cluster %s" % (
+            response.cluster_id,
+            metadata.cluster_id,
+        )
+        finding.update(ok=False, problem=problem, advice="List brokers of only one cluster in --brokers.")
 
 
 @gen.coroutine
@@ -109,6 +114,6 @@ def _examine_brokers(brokers, seen, settings):
         if not finding["ok"]:
             finding["advice"] += " " + advice.on_advertised(each.node_id, each.host, [host for host, _ in seen])
         elif used[place] > 1:
-            finding.update(ok=False, problem="%d brokers are advertised there" % used[place], advice=advice.SHARED)
+            finding.update(ok=False, problem="%d brokers advertise this address" % used[place], advice=advice.SHARED)
         findings.append(finding)
     raise gen.Return(findings)

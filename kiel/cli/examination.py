@@ -149,6 +149,6 @@ def _offer(host, port, settings):
     except KielError as error:
         if isinstance(error, AuthenticationError) and error.reason != handshake.NOT_WANTED:
             wanted = error.reason.partition(", ")[2] or error.reason
-            told = {"problem": "the port wants SASL: %s" % wanted, "advice": advice.NO_SASL}
+            told = {"problem": "the listener requires SASL: %s" % wanted, "advice": advice.NO_SASL}
             raise gen.Return(told)
     raise gen.Return({})

@@ -25,31 +25,31 @@ NAMES += ("principal", "keytab")
 def add_to(parser):
     parser.add_argument(
         "-b", "--brokers", "--bootstrap-server", metavar="HOST:PORT,...",
-        help="where to start from; the port is 9092 by default (or %s)" % BROKERS,
+        help="bootstrap brokers; the port defaults to 9092 (default: $%s)" % BROKERS,
     )
     parser.add_argument(
-        "--cluster", metavar="NAME", help="take what isn't named here from that section of %s" % config.PLACE
+        "--cluster", metavar="NAME", help="read connection options from this section of %s" % config.PLACE
     )
-    parser.add_argument("--timeout-ms", type=float, metavar="MS", help="how long an address may take (default 10000)")
+    parser.add_argument("--timeout-ms", type=float, metavar="MS", help="connection timeout (default: 10000)")
     secured = parser.add_argument_group("TLS")
     secured.add_argument(
-        "--tls", action="store_true", default=None, help="use it, with the system's CAs unless there is a --ca"
+        "--tls", action="store_true", default=None, help="use TLS, with the system CA certificates unless --ca is set"
     )
-    secured.add_argument("--ca", metavar="FILE", help="the CA that has signed the brokers' certificates (PEM)")
-    secured.add_argument("--cert", metavar="FILE", help="this client's certificate (PEM)")
+    secured.add_argument("--ca", metavar="FILE", help="CA certificates for verifying brokers (PEM)")
+    secured.add_argument("--cert", metavar="FILE", help="client certificate for mutual TLS (PEM)")
     secured.add_argument(
-        "--tls-key", "--key", dest="key", metavar="FILE", help="its key, if that isn't in the same file"
+        "--tls-key", "--key", dest="key", metavar="FILE", help="client private key, unless --cert contains it"
     )
     authenticated = parser.add_argument_group(
-        "SASL", "The password (or token) is read from the environment variable %s, or asked for." % PASSWORD
+        "SASL", "kiel reads the password or token from the environment variable %s, or prompts for it." % PASSWORD
     )
     authenticated.add_argument(
         "--sasl-mechanism", choices=MECHANISMS, metavar="MECHANISM", help="one of %s" % ", ".join(MECHANISMS)
     )
-    authenticated.add_argument("--username", metavar="NAME", help="for PLAIN and SCRAM")
-    authenticated.add_argument("--service", metavar="NAME", help="of the brokers' principals (GSSAPI; default kafka)")
-    authenticated.add_argument("--principal", metavar="NAME", help="whose tickets to use (GSSAPI)")
-    authenticated.add_argument("--keytab", metavar="FILE", help="with the principal's keys (GSSAPI)")
+    authenticated.add_argument("--username", metavar="NAME", help="username for PLAIN and SCRAM")
+    authenticated.add_argument("--service", metavar="NAME", help="Kerberos service name (GSSAPI; default: kafka)")
+    authenticated.add_argument("--principal", metavar="NAME", help="Kerberos client principal (GSSAPI)")
+    authenticated.add_argument("--keytab", metavar="FILE", help="Kerberos keytab for the principal (GSSAPI)")
     parser.set_defaults(password=None)
 
 
@@ -63,8 +63,9 @@ def complete(options):
     if PASSWORD in os.environ and (options.cluster is None or options.password is None):
         options.password = os.environ[PASSWORD]
     if options.brokers is None:
-        raise ConfigurationError("no brokers are named: --brokers host:port, %s, or a config file" % BROKERS)
-    settings.one_of("sasl-mechanism", options.sasl_mechanism, (None,) + MECHANISMS)
+        raise ConfigurationError("no brokers specified; use --brokers HOST:PORT, %s or a config file" % BROKERS)
+    if options.sasl_mechanism not in (None,) + MECHANISMS:
+        raise ConfigurationError("sasl-mechanism in the config file must be one of %s" % ", ".join(MECHANISMS))
     options.timeout_ms = _milliseconds(options.timeout_ms)
 
 
@@ -73,7 +74,7 @@ def _milliseconds(value):
     try:
         return settings.number("--timeout-ms", float(value), 1)
     except ValueError:
-        raise ConfigurationError("--timeout-ms has to be a number, not %r" % (value,))
+        raise ConfigurationError("--timeout-ms (timeout-ms in the config file) must be a number of at least 1")
 
 
 def addresses_of(options):
@@ -100,14 +101,14 @@ def client_settings(options):
 def _ssl_of(options):
     named = {"ca_certs": options.ca, "certfile": options.cert, "keyfile": options.key}
     given = {key: path for key, path in named.items() if path is not None}
-    return tls.context("TLS", given or options.tls or None, lambda: _ask("Password of the key: "))
+    return tls.context("TLS", given or options.tls or None, lambda: _ask("Private key password: "))
 
 
 def _sasl_of(options):
     name = options.sasl_mechanism
     if name is None:
         if options.username is not None:
-            raise ConfigurationError("--username needs a --sasl-mechanism: %s" % ", ".join(MECHANISMS[:3]))
+            raise ConfigurationError("--username requires --sasl-mechanism (%s)" % ", ".join(MECHANISMS[:3]))
         return None
     if name == "GSSAPI":
         return sasl.GSSAPI(options.service, options.principal, options.keytab)
@@ -115,18 +116,18 @@ def _sasl_of(options):
         token = _secret(options, "Token: ")
         return sasl.OAuthBearer(lambda: token)
     if options.username is None:
-        raise ConfigurationError("--sasl-mechanism %s needs a --username" % name)
-    password = _secret(options, "Password of %s: " % options.username)
+        raise ConfigurationError("--sasl-mechanism %s requires --username" % name)
+    password = _secret(options, "Password for %s: " % options.username)
     return sasl.Plain(options.username, password) if name == "PLAIN" else sasl.Scram(options.username, password, name)
 
 
 def _secret(options, prompt):
     if options.password is not None:
         return options.password
-    return _ask(prompt, ": set the environment variable %s" % PASSWORD)
+    return _ask(prompt, "; set the environment variable %s" % PASSWORD)
 
 
 def _ask(prompt, otherwise=""):
     if not sys.stdin.isatty():
-        raise ConfigurationError("there is nobody to ask for a password%s" % otherwise)
+        raise ConfigurationError("cannot prompt for a password because stdin is not a terminal%s" % otherwise)
     return getpass.getpass(prompt)

@@ -11,12 +11,12 @@ class _Python3(object):
         self._name = name
 
     def add_to(self, commands):
-        parser = commands.add_parser(self._name, help="(needs Python 3.8 or later)", add_help=False)
+        parser = commands.add_parser(self._name, help="(requires Python 3.8 or later)", add_help=False)
         parser.add_argument("rest", nargs=argparse.REMAINDER)
         parser.set_defaults(run=self._refuse)
 
     def _refuse(self, _):
-        raise UsageError("this command needs Python 3.8 or later")
+        raise UsageError("this command requires Python 3.8 or later")
 
 
 COMMANDS = tuple(_Python3(name) for name in NAMES)

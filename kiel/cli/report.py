@@ -36,13 +36,13 @@ def conclusion(document):
     parts = [sorted({_spoken(finding) for finding in findings if "kafka" in finding})]
     parts += [["%s: %s" % (_label(finding), finding["problem"]), "  " + finding["advice"]] for finding in failed]
     if not failed:
-        parts.append(["All brokers can be used."])
+        parts.append(["All brokers are usable."])
     elif len(failed) == len(findings):
-        parts.append(["No broker can be used."])
+        parts.append(["No broker is usable."])
     else:
-        parts.append(["%d of %d addresses can't be used." % (len(failed), len(findings))])
+        parts.append(["%d of %d addresses are unusable." % (len(failed), len(findings))])
     if chosen.hint is not None:
-        parts.append(["Besides, %s." % chosen.hint])
+        parts.append(["Note: %s." % chosen.hint])
     return "\n".join(_text(part) for part in parts if part)
 
 
@@ -57,13 +57,13 @@ def _time(stage):
 
 
 def _remarks(finding):
-    kinds = (("kafka", "Kafka %s"), ("tls", "%s"), ("certificate_until", "certificate until %s"), ("rack", "rack %s"))
+    kinds = (("kafka", "Kafka %s"), ("tls", "%s"), ("certificate_until", "certificate expires %s"), ("rack", "rack %s"))
     return "".join("  " + text % finding[key] for key, text in kinds if finding.get(key))
 
 
 def _spoken(finding):
     ranges = ["%s %d-%d" % tuple([name] + finding["apis"][name]) for name, _ in APIS if name in finding["apis"]]
-    return "Kafka %s speaks %s" % (finding["kafka"], ", ".join(ranges))
+    return "Kafka %s supports %s" % (finding["kafka"], ", ".join(ranges))
 
 
 def _text(lines):

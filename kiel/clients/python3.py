@@ -4,7 +4,7 @@ from kiel.exc import UsageError
 
 class _Python3(object):
     def __init__(self, *_, **__):
-        raise UsageError("kiel.%s needs Python 3.8 or later" % type(self).__name__)
+        raise UsageError("kiel.%s requires Python 3.8 or later" % type(self).__name__)
 
 
 class Acl(_Python3):

@@ -1,4 +1,4 @@
-"""Kafka for the tests of applications: a cluster inside the test's own process, and a pytest fixture."""
+"""An in-process mock Kafka cluster and a pytest fixture, for testing applications."""
 from kiel.testing.embedded import EmbeddedCluster, SeenRequest
 
 __all__ = ["EmbeddedCluster", "SeenRequest"]

@@ -23,27 +23,27 @@ _open = set()
 
 
 class SeenRequest(collections.namedtuple("SeenRequest", "broker_id api_key api timestamp")):
-    """A request that a broker of an EmbeddedCluster got; `api` is the name of `api_key`.
+    """A request received by an EmbeddedCluster broker. `api` is the name of `api_key`.
 
-    `timestamp` is in milliseconds, on a clock that only tells how far two requests are apart.
+    `timestamp` is in milliseconds on a monotonic clock, so only differences are meaningful.
     """
 
     __slots__ = ()
 
 
 class EmbeddedCluster(object):
-    """A cluster of `brokers` brokers, with the ids 1 to `brokers`, each on a port of 127.0.0.1 that was free.
+    """An in-memory mock Kafka cluster on free ports of 127.0.0.1, backed by librdkafka.
 
-    It is librdkafka's mock cluster: what is produced is kept in memory (the last 5 MiB of each partition) and
-    can be fetched again, consumers can form groups, and it fails as it is told to. docs/testing.rst says what
-    it can't do. It serves from a thread of librdkafka's own, so the IOLoop that uses it may be in the same
-    process. Its methods take a millisecond or two; use them from one thread at a time.
+    It retains the last 5 MiB of each partition; see :doc:`/testing` for its other limits. It runs in its own thread, so
+    clients can share its process. Methods block briefly; call them from one thread at a time.
 
-    `group_rebalance_delay_ms` is how long the first member of a group waits for others.
+    Use it as a context manager or call ``close()``. Otherwise it runs until the interpreter exits.
 
-    Also a context manager. A cluster that is never closed runs until the interpreter exits. Errors:
-    MissingDependencyError without the confluent-kafka package, ConfigurationError for arguments that can't be
-    right (a broker or partition that isn't there is one), UsageError after ``close`` and in a forked child.
+    :param brokers: number of brokers; their ids start at 1
+    :param group_rebalance_delay_ms: how long a consumer group's first rebalance waits for more members
+    :raises MissingDependencyError: confluent-kafka is not installed
+    :raises ConfigurationError: an argument is invalid, such as an unknown broker or partition
+    :raises UsageError: a method is called after ``close()`` or in a forked child
     """
 
     DISCONNECT = names.DISCONNECT
@@ -60,9 +60,9 @@ class EmbeddedCluster(object):
             self._functions.destroy(self._client)
             raise KielError("librdkafka could not open %d listening sockets on 127.0.0.1" % brokers)
         _open.add(self)
-        #: The brokers' addresses, as one "host:port,host:port".
+        #: The broker addresses as one string, "host:port,host:port".
         self.bootstrap = self._functions.mock_cluster_bootstraps(self._cluster).decode("ascii")
-        #: The brokers' addresses, a list of "host:port"; the first is that of broker 1.
+        #: The broker addresses as a list of "host:port", ordered by broker id.
         self.brokers = self.bootstrap.split(",")
         self._functions.mock_group_initial_rebalance_delay_ms(self._cluster, group_rebalance_delay_ms)
         self._spoken = _api_versions(self.brokers[0])
@@ -78,7 +78,7 @@ class EmbeddedCluster(object):
         client = self._functions.new(librdkafka.PRODUCER, conf, reason, len(reason))
         if not client:
             self._functions.conf_destroy(conf)
-            raise KielError("librdkafka did not start: %s" % reason.value.decode("utf-8", "replace"))
+            raise KielError("cannot start librdkafka: %s" % reason.value.decode("utf-8", "replace"))
         return client
 
     def __enter__(self):
@@ -91,7 +91,7 @@ class EmbeddedCluster(object):
         return "<EmbeddedCluster %s%s>" % (self.bootstrap, "" if self._cluster else " (closed)")
 
     def close(self):
-        """End the brokers, with all that was produced, and librdkafka's threads. Closing twice is fine."""
+        """Stop the brokers and librdkafka's threads, and discard all data. Safe to call twice."""
         client, cluster, self._client, self._cluster = self._client, self._cluster, None, None
         _open.discard(self)
         # A forked child has no thread that could answer; what it inherited goes with it.
@@ -102,17 +102,17 @@ class EmbeddedCluster(object):
     # Topics
 
     def create_topic(self, name, partitions=1, replication=1):
-        """Create a topic with that many partitions and replicas of each; leaders are chosen at random."""
+        """Create a topic with this partition count and replication factor. Leaders are chosen at random."""
         settings.whole("partitions", partitions, 1, 10000)
         settings.whole("replication", replication, 1, len(self.brokers))
         self._do("create_topic(%r)" % (name,), "topic_create", _text("name", name), partitions, replication)
 
     def delete_topic(self, name):
-        """Delete a topic with all that is in it. Needs librdkafka 2.15."""
+        """Delete a topic and its records. Requires librdkafka 2.15."""
         self._do("delete_topic(%r)" % (name,), "topic_delete", _text("name", name))
 
     def delete_records(self, topic, partition, before_offset):
-        """Make `before_offset` the first offset of a partition's log. Needs librdkafka 2.15."""
+        """Advance a partition's log start offset to `before_offset`. Requires librdkafka 2.15."""
         settings.whole("partition", partition, 0, 2 ** 31 - 1)
         settings.whole("before_offset", before_offset, 0, 2 ** 63 - 1)
         self._do(
@@ -124,18 +124,17 @@ class EmbeddedCluster(object):
         )
 
     def topic_error(self, topic, error):
-        """Give `error` for that topic in each metadata answer; 0 ends that.
+        """Report `error` for the topic in every Metadata response; 0 clears the error.
 
-        A topic that isn't there is created. `error` is a code, a name or a row of kiel.protocol.errors.
+        Creates the topic if it does not exist. `error` is a code, a name or an entry of ``kiel.protocol.errors``.
         """
         self._do("topic_error", "topic_set_error", _text("topic", topic), names.error_code(error))
 
     def set_leader(self, topic, partition, broker_id):
-        """Make a broker lead a partition (its leader epoch goes up by one); None leaves it without a leader.
+        """Set a partition's leader and increment its leader epoch. None makes the partition leaderless.
 
-        librdkafka can't say "no leader" in Produce 10 and Fetch 12 without taking the process down, so None
-        also limits the whole cluster to Produce 9 and Fetch 11: a connection that had agreed on more is
-        closed at its next such request.
+        None also limits the cluster to Produce 9 and Fetch 11, because librdkafka crashes on leaderless partitions in
+        later versions. A connection that negotiated a later version is closed at its next such request.
         """
         settings.whole("partition", partition, 0, 2 ** 31 - 1)
         broker_id = -1 if broker_id is None else self._broker_id(broker_id)
@@ -155,25 +154,25 @@ class EmbeddedCluster(object):
     # Brokers
 
     def broker_down(self, broker_id=None):
-        """Close a broker's connections and port, and leave it out of metadata; None: every broker's.
+        """Close a broker's connections and port, and remove it from metadata. None stops all brokers.
 
-        Leaders stay as they are: follow up with ``set_leader`` to have partitions move.
+        Leadership does not change; call ``set_leader()`` to move it.
         """
         self._do("broker_down", "broker_set_down", self._broker_id(broker_id))
 
     def broker_up(self, broker_id=None):
-        """Open a broker's port again, the same as before; None: every broker's."""
+        """Restart a broker on its previous port. None restarts all brokers."""
         self._do("broker_up", "broker_set_up", self._broker_id(broker_id))
 
     def set_rtt(self, broker_id, ms):
-        """Let a broker send each answer `ms` milliseconds late; None: every broker."""
+        """Delay each of a broker's responses by `ms` milliseconds. None selects all brokers."""
         settings.whole("ms", ms, 0, 2 ** 31 - 1)
         self._do("set_rtt", "broker_set_rtt", self._broker_id(broker_id), ms)
 
     def set_coordinator(self, kind, key, broker_id):
-        """Make a broker the coordinator of a "group" or of a "transaction", which is what `kind` may be.
+        """Make a broker a group or transaction coordinator.
 
-        `key` is the group's name or the transactional id.
+        `kind` is "group" or "transaction". `key` is the group id or transactional id.
         """
         settings.one_of("kind", kind, ("group", "transaction"))
         settings.whole("broker_id", broker_id, 1, len(self.brokers))
@@ -182,17 +181,18 @@ class EmbeddedCluster(object):
     # Answers
 
     def push_errors(self, api, errors, broker_id=None):
-        """Answer the next requests of that API, to one broker or to any, with these errors, one each.
+        """Fail the next requests of an API, with one of `errors` per request.
 
-        `api` is a request class of kiel's, a name ("produce") or a key. Each error is a code, a name
-        ("NOT_LEADER_OR_FOLLOWER"), a row of kiel.protocol.errors, 0 for an answer as usual, or DISCONNECT,
-        which closes the connection. What is pushed for one broker comes before what is pushed for all.
-        Requests that are answered with an error change nothing. Metadata requests only heed
-        DISCONNECT; see ``topic_error``.
+        A failed request has no effect. Metadata requests support only DISCONNECT; see ``topic_error()``.
+
+        :param api: a name ("produce"), an API key or a kiel request class
+        :param errors: a list of error names ("NOT_LEADER_OR_FOLLOWER"), codes or entries of ``kiel.protocol.errors``. 0
+            responds normally, and ``DISCONNECT`` closes the connection
+        :param broker_id: affect only this broker. Its errors are used before cluster-wide ones
         """
         key = names.api_key(api)
         if not isinstance(errors, (list, tuple)):
-            raise ConfigurationError("errors has to be a list, not %r" % (errors,))
+            raise ConfigurationError("errors must be a list, not %r" % (errors,))
         codes = [names.error_code(error) for error in errors]
         if broker_id is None:
             self._call("push_request_errors_array", key, len(codes), (ctypes.c_int * len(codes))(*codes))
@@ -202,18 +202,18 @@ class EmbeddedCluster(object):
             self._do("push_errors", "broker_push_request_error_rtts", broker_id, key, len(codes), *answers)
 
     def clear_errors(self, api):
-        """Forget what ``push_errors`` still holds for every broker; not what it holds for one broker."""
+        """Discard the API's pending cluster-wide errors. Errors pushed for a single broker remain."""
         self._call("clear_request_errors", names.api_key(api))
 
     def api_versions(self):
-        """The versions that the brokers offer: {API key: (lowest, highest)}."""
+        """Return the advertised API versions as {API key: (lowest, highest)}."""
         self._check_usable()
         return dict(self._limits)
 
     def set_api_versions(self, api, lowest, highest):
-        """Offer only these versions of an API; None and None take it away altogether, as in an older Kafka.
+        """Advertise only these versions of an API. None for both removes the API, as on an older broker.
 
-        A request in another version has its connection closed, also where it was agreed on before.
+        A request with another version closes its connection, even if that version was negotiated earlier.
         """
         key = names.api_key(api)
         if lowest is None and highest is None:
@@ -221,7 +221,7 @@ class EmbeddedCluster(object):
             lowest = highest = -1
         else:
             if key not in self._spoken:
-                raise ConfigurationError("the embedded cluster does not speak %s" % names.api_name(key))
+                raise ConfigurationError("EmbeddedCluster does not support the %s API" % names.api_name(key))
             settings.whole("highest", highest, *self._spoken[key])
             settings.whole("lowest", lowest, self._spoken[key][0], highest)
             self._limits[key] = (lowest, highest)
@@ -230,19 +230,19 @@ class EmbeddedCluster(object):
     # Requests
 
     def track_requests(self):
-        """Keep a list of the requests that come from now on; what was kept before is forgotten."""
+        """Start recording requests, and discard those recorded earlier."""
         self._call("start_request_tracking")
         self._tracking = True
 
     def clear_requests(self):
-        """Forget the requests that were kept, and go on keeping them."""
+        """Discard the recorded requests and keep recording."""
         self._call("clear_requests")
 
     def requests(self, api=None):
-        """The requests (of one API) since ``track_requests``, as SeenRequests in the order they came."""
+        """Return the recorded requests in arrival order as :class:`SeenRequest`, optionally for one API."""
         self._check_usable()
         if not self._tracking:
-            raise UsageError("requests are only kept from a call of track_requests() on")
+            raise UsageError("requests are not being recorded; call track_requests() first")
         wanted = None if api is None else names.api_key(api)
         count = ctypes.c_size_t()
         found = self._call("get_requests", ctypes.byref(count))
@@ -267,7 +267,7 @@ class EmbeddedCluster(object):
         if not self._cluster:
             raise UsageError("this EmbeddedCluster is closed")
         if self._pid != os.getpid():
-            raise UsageError("an EmbeddedCluster serves the process that made it, not one forked from that")
+            raise UsageError("cannot use an EmbeddedCluster in a forked child; create one in this process")
 
     def _call(self, function, *arguments):
         self._check_usable()
@@ -287,7 +287,7 @@ class EmbeddedCluster(object):
 
 def _text(name, value):
     if not isinstance(value, six.string_types) or not value or "\0" in value:
-        raise ConfigurationError("%s has to be a text that isn't empty, not %r" % (name, value))
+        raise ConfigurationError("%s must be a non-empty string without NUL characters, not %r" % (name, value))
     return value.encode("utf-8") if isinstance(value, six.text_type) else value
 
 

@@ -102,7 +102,7 @@ def _find():
         from confluent_kafka import cimpl
     except ImportError as error:
         raise MissingDependencyError(
-            "EmbeddedCluster runs on librdkafka, which the confluent-kafka package brings along; "
+            "EmbeddedCluster requires librdkafka from the confluent-kafka package; "
             "install it with: pip install 'confluent-kafka>=2.6' (%s)" % error
         )
     for path in _candidates(os.path.abspath(cimpl.__file__)):
@@ -110,7 +110,7 @@ def _find():
         if hasattr(library, "rd_kafka_mock_cluster_new"):
             return library
     raise MissingDependencyError(
-        "the librdkafka of %s has no mock cluster; confluent-kafka's wheels do: pip install 'confluent-kafka>=2.6'"
+        "the librdkafka used by %s has no mock cluster; install a wheel: pip install 'confluent-kafka>=2.6'"
         % cimpl.__file__
     )
 
@@ -138,6 +138,6 @@ def _missing(name, since, installed):
 
 def _too_old(what, since, installed):
     return (
-        "%s needs librdkafka %d.%d.%d or later, and the one of confluent-kafka here is %d.%d.%d: "
+        "%s requires librdkafka %d.%d.%d or later, but confluent-kafka provides %d.%d.%d; run "
         "pip install --upgrade confluent-kafka" % ((what,) + since + installed)
     )

@@ -49,7 +49,7 @@ def api_key(api):
     if isinstance(api, numbers.Integral) and not isinstance(api, bool) and 0 <= api < 2 ** 15:
         return api
     raise ConfigurationError(
-        "%r is no API: give a request class, a key, or one of %s" % (api, ", ".join(sorted(KEYS)))
+        "unknown API %r; pass a request class, an API key, or one of %s" % (api, ", ".join(sorted(KEYS)))
     )
 
 
@@ -62,4 +62,4 @@ def error_code(error):
     elif isinstance(error, numbers.Integral) and not isinstance(error, bool):
         if error == DISCONNECT or -1 <= error < 2 ** 15:
             return error
-    raise ConfigurationError("%r is no error of Kafka's: give its code, its name, or DISCONNECT" % (error,))
+    raise ConfigurationError("unknown Kafka error %r; pass an error code, an error name or DISCONNECT" % (error,))

@@ -5,13 +5,13 @@ import pytest
 def pytest_configure(config):
     config.addinivalue_line(
         "markers",
-        "kiel_cluster(brokers=1, **options): how to make the EmbeddedCluster of the fixture kiel_cluster",
+        "kiel_cluster(brokers=1, **options): EmbeddedCluster arguments for the kiel_cluster fixture",
     )
 
 
 @pytest.fixture
 def kiel_cluster(request):
-    """An EmbeddedCluster of one broker, or as the marker says: ``@pytest.mark.kiel_cluster(brokers=3)``."""
+    """A new single-broker EmbeddedCluster. Configure it with ``@pytest.mark.kiel_cluster(brokers=3)``."""
     from kiel.testing import EmbeddedCluster
 
     marker = request.node.get_closest_marker("kiel_cluster")

@@ -31,7 +31,9 @@ def answer(cluster, line):
     try:
         command = json.loads(line)
         if not isinstance(command, dict) or command.get("call") not in COMMANDS:
-            raise ConfigurationError('a command looks like {"call": "create_topic", "args": ["events", 3]}')
+            raise ConfigurationError(
+                'invalid command; expected JSON such as {"call": "create_topic", "args": ["events", 3]}'
+            )
         method = getattr(cluster, command["call"])
         return {"result": method(*command.get("args", []), **command.get("kwargs", {}))}
     except (KielError, TypeError, ValueError) as error:
@@ -39,11 +41,11 @@ def answer(cluster, line):
 
 
 def main(arguments=None):
-    """Run a cluster until stdin closes, so that it never outlives whoever started it."""
+    """Run a mock Kafka cluster until stdin closes. Read commands from stdin, one JSON object per line."""
     parser = argparse.ArgumentParser(prog="python -m kiel.testing", description=main.__doc__)
-    parser.add_argument("--brokers", type=int, default=1, metavar="N", help="how many brokers (default 1)")
+    parser.add_argument("--brokers", type=int, default=1, metavar="N", help="number of brokers (default: 1)")
     parser.add_argument(
-        "--topic", action="append", default=[], metavar="NAME[:PARTITIONS]", help="create it; may be repeated"
+        "--topic", action="append", default=[], metavar="NAME[:PARTITIONS]", help="topic to create; repeatable"
     )
     options = parser.parse_args(arguments)
     try:

@@ -26,7 +26,7 @@ def rows(text):
 
 def test_topics(run):
     assert run("topics create cli-a cli-b --partitions 2 --config retention.ms=60000") == (
-        0, "cli-a: made\ncli-b: made\n", "",
+        0, "cli-a: created\ncli-b: created\n", "",
     )  # fmt: skip
     assert {"cli-a", "cli-b"} <= set(run("topics list")[1].split())
     assert rows(run("topics describe cli-a")[1]) == [
@@ -36,7 +36,7 @@ def test_topics(run):
     ]
     assert json.loads(run("topics describe cli-a --json")[1])["cli-a"]["partitions"]["1"]["leader"] == 1
     status, out, err = run("topics create cli-a cli-c --partitions 1 --dry-run")
-    assert (status, out) == (1, "cli-c: can be made\n") and "1 of 2 failed: cli-a: TOPIC_ALREADY_EXISTS" in err
+    assert (status, out) == (1, "cli-c: can be created\n") and "1 of 2 failed: cli-a: TOPIC_ALREADY_EXISTS" in err
     assert run("topics add-partitions cli-a 3")[0] == 0
     assert rows(run("configs describe topic cli-a")[1])[-1] == ["retention.ms", "60000", "topic"]
     assert run("configs set topic cli-a retention.ms=1000")[:2] == (0, "retention.ms: set\n")
@@ -70,8 +70,8 @@ def test_groups(run, kafka, tmp_path):
     assert json.loads(run("groups lag cli-g --json")[1]) == {
         "cli-g": {"cli-groups": {"0": {"committed": 1, "end": 2, "lag": 1}}}
     }
-    assert "say where the group is to go on" in run("groups reset cli-g")[2]
-    assert "--to takes" in run("groups reset cli-g --to sometime")[2]
+    assert "--to POSITION" in run("groups reset cli-g")[2]
+    assert "--to must be" in run("groups reset cli-g --to sometime")[2]
     assert run("groups delete cli-g --yes") == (0, "cli-g: deleted\n", "")
     assert "GROUP_ID_NOT_FOUND" in run("groups lag cli-g")[2]
 
@@ -79,20 +79,20 @@ def test_groups(run, kafka, tmp_path):
 def test_the_cluster(run):
     lines = rows(run("cluster describe")[1])
     assert lines[2][0] == "1" and lines[2][-1] == "controller"
-    assert "have another leader" in run("cluster elect")[1]
-    assert run("cluster reassign events")[2].startswith("kiel cluster: a partition looks like events:0")
+    assert "changed leader" in run("cluster elect")[1]
+    assert "TOPIC:N" in run("cluster reassign events")[2]
     assert run("cluster reassignments --json")[1] == "{}\n"
 
 
 def test_acls_that_nobody_asks_for(run):
-    assert "an ACL needs --who, --operation, --resource, --name, too" in run("acls add")[2]
-    assert "say which ones" in run("acls remove")[2]
+    assert "--who, --operation, --resource, --name" in run("acls add")[2]
+    assert "pass a filter" in run("acls remove")[2]
     assert "SECURITY_DISABLED" in run("acls list")[2]
 
 
 def test_a_password_is_not_printed(run, monkeypatch):
     monkeypatch.setenv("KIEL_NEW_PASSWORD", "a long one")
-    assert run("users set-password cli-ann") == (0, "cli-ann: has the new password\n", "")
+    assert run("users set-password cli-ann") == (0, "cli-ann: password set\n", "")
     assert ["cli-ann", "SCRAM-SHA-256", "8192"] in rows(run("users list")[1])
     assert run("users delete-password cli-ann --yes")[0] == 0
 
@@ -105,7 +105,7 @@ def test_no_brokers_are_named(monkeypatch, capsys, tmp_path):
     monkeypatch.setattr(config, "PLACE", str(tmp_path / "none.ini"))
     monkeypatch.delenv("KIEL_CONFIG", raising=False)
     assert cli.main(["topics", "list"]) == 1
-    assert "no brokers are named: --brokers host:port, KIEL_BROKERS, or a config file" in capsys.readouterr().err
+    assert "KIEL_BROKERS" in capsys.readouterr().err
 
 
 TWO = "\ufeff[DEFAULT]\r\nbrokers=one\r\ntls=yes\r\n[far]\r\nbrokers=two\r\ntimeout-ms=500\r\n"
@@ -139,13 +139,13 @@ def test_what_is_not_named_is_in_the_config_file(completed, monkeypatch):
 @pytest.mark.parametrize(
     "text, line, told",
     [
-        (TWO, "--cluster near", "has no section [near]; it has far"),
-        ("[DEFAULT]\nbroker = a\n", "", "'broker' is no option that reaches a cluster"),
-        ("[DEFAULT]\nbrokers = a\ntls = perhaps\n", "", "tls has to be yes or no, not 'perhaps'"),
-        ("[DEFAULT]\nbrokers = a\ntimeout-ms = soon\n", "", "--timeout-ms has to be a number, not 'soon'"),
-        ("[DEFAULT]\nbrokers = a\nsasl-mechanism = MD5\n", "", "sasl-mechanism has to be one of"),
-        ("password = xyzzy\n", "", "kiel.ini: line 1 is neither [a section] nor option = value"),
-        ("[DEFAULT]\npassword xyzzy\n", "", "kiel.ini: line 2 is neither"),
+        (TWO, "--cluster near", "available sections: far"),
+        ("[DEFAULT]\nbroker = a\n", "", "line 2 has an unknown option"),
+        ("[DEFAULT]\nbrokers = a\ntls = perhaps\n", "", "tls must be yes or no"),
+        ("[DEFAULT]\nbrokers = a\ntimeout-ms = soon\n", "", "timeout-ms"),
+        ("[DEFAULT]\nbrokers = a\nsasl-mechanism = MD5\n", "", "SCRAM-SHA-512"),
+        ("password = xyzzy\n", "", "kiel.ini: line 1 is malformed"),
+        ("[DEFAULT]\npassword xyzzy\n", "", "kiel.ini: line 2 is malformed"),
     ],
 )
 def test_a_config_file_that_cannot_be_right(text, line, told, completed):

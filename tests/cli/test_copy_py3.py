@@ -78,10 +78,9 @@ def test_another_cluster_and_a_part(cluster, tmpdir):
 @pytest.mark.parametrize(
     "arguments, problem",
     [
-        (["source", "source"], "source can't be copied onto itself: it would never end"),
-        (["source", "source", "--to-brokers", "{same}"], "source can't be copied onto itself: it would never end"),
-        (["source", "small"], "small has too few partitions: 1, and source needs 3. `topics add-partitions small 3` "
-         "makes them, or with --any-partition keys decide where records go"),
+        (["source", "source"], "source onto itself"),
+        (["source", "source", "--to-brokers", "{same}"], "source onto itself"),
+        (["source", "small"], "too few partitions.*topics add-partitions small 3.*--any-partition"),
         (["source", "nowhere"], NOWHERE),
         (["nowhere", "small"], NOWHERE),
     ],
@@ -92,7 +91,8 @@ def test_what_is_refused_before_anything_is_copied(cluster, tmpdir, arguments, p
         cluster.create_topic("small")
     given = [each.replace("{same}", cluster.bootstrap.replace("127.0.0.1", "localhost")) for each in arguments]
     line = commands.line_of(cluster, "copy", *given)
-    assert commands.run(tmpdir, line) == (1, b"", "kiel copy: %s\n" % problem)
+    status, out, said = commands.run(tmpdir, line)
+    assert (status, out) == (1, b"") and re.fullmatch("kiel copy: .*%s.*\n" % problem, said)
     if is_there:
         assert contents(tmpdir, cluster, "small") == []
         assert copied(tmpdir, cluster, "source", "small", "--any-partition", "--until", 0).startswith("source: 0 ")

@@ -64,8 +64,8 @@ def test_all_brokers_are_seen_from_one_of_them():
             assert each["apis"]["Fetch"] == [4, 18]
         assert [len(broker.connections) for broker in cluster.brokers] == [1, 1, 1]
         assert "%s (broker 3)" % cluster.addresses[2] in text and "rack b" in text
-        assert "speaks Produce 0-13, Fetch 4-18" in text
-        assert text.endswith("\nAll brokers can be used.\n")
+        assert "Produce 0-13, Fetch 4-18" in text
+        assert text.endswith("\nAll brokers are usable.\n")
 
 
 @on_loop()
@@ -77,7 +77,7 @@ def test_tls_and_sasl_are_stages_of_their_own(authority):
         document, text = yield doctor(["localhost:%d" % broker.port], *arguments)
         assert document["ok"], text
         assert stages(document["brokers"][0]) == ["resolve", "connect", "tls", "handshake", "sasl", "metadata"]
-        assert "  TLSv1." in text and "  certificate until 20" in text
+        assert "  TLSv1." in text and "  certificate expires 20" in text
         assert PASSWORD not in text + json.dumps(document)
 
 
@@ -107,7 +107,7 @@ def test_an_address_that_does_not_lead_anywhere(host):
         assert not finding["stages"][-1]["ok"]
         assert finding["advice"] in (advice.RESOLVE % host, advice.REFUSED)
         assert finding["problem"] in text and finding["advice"] in text and "FAILED" in text
-        assert text.endswith("\n1 of 2 addresses can't be used.\n")
+        assert text.endswith("\n1 of 2 addresses are unusable.\n")
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_an_address_that_does_not_lead_anywhere(host):
         ("api_versions", HangUp(), advice.HANDSHAKE % advice.NO_TLS),
         ("api_versions", Never(), advice.HANDSHAKE % advice.NO_TLS),
         ("api_versions", Frame(scripted.HTTP_ANSWER, hang_up=True), "HTTP"),
-        ("api_versions", Frame(scripted.TLS_ALERT, hang_up=True), "Here ssl_options is --tls"),
+        ("api_versions", Frame(scripted.TLS_ALERT, hang_up=True), "ssl_options is --tls"),
         ("metadata", HangUp(), advice.ODD),
         ("metadata", Never(), advice.ODD),
     ],
@@ -129,7 +129,7 @@ def test_a_port_that_does_not_answer_as_it_should(api, answer, hint, logbook):
             broker.on("metadata", answer)
         document, text = yield doctor([broker.address], "--timeout-ms", "1000")
         assert not document["ok"] and document["brokers"] == [] and document["cluster_id"] is None
-        assert hint in text and text.endswith("\nNo broker can be used.\n")
+        assert hint in text and text.endswith("\nNo broker is usable.\n")
 
 
 @on_loop()
@@ -138,8 +138,8 @@ def test_certificates_that_are_not_right(authority, tmpdir):
     for name, settings, arguments, hint in (
         ("expired", {"expired": True}, ["--ca", authority.path], advice.CERTIFICATE if six.PY3 else "--ca"),
         ("elsewhere", {"hosts": ["kafka.example"]}, ["--ca", authority.path], "openssl s_client -connect localhost:"),
-        ("server", {}, ["--ca", stranger.path], "Here ca_certs is --ca."),
-        ("server", {}, ["--tls"], "Here ca_certs is --ca."),
+        ("server", {}, ["--ca", stranger.path], "ca_certs is --ca."),
+        ("server", {}, ["--tls"], "ca_certs is --ca."),
     ):
         with secured(authority.issue(name, **settings)) as broker:
             document, text = yield doctor(["localhost:%d" % broker.port], *arguments)
@@ -171,7 +171,7 @@ def test_a_broker_that_wants_a_certificate(authority):
     [
         (["PLAIN", "--username", "thief"], "Invalid username or password", advice.PASSWORD),
         (["SCRAM-SHA-512", "--username", "clerk"], "only PLAIN", advice.MECHANISM),
-        ([], "the port wants SASL: only PLAIN", advice.NO_SASL),
+        ([], "requires SASL: only PLAIN", advice.NO_SASL),
     ],
 )
 @on_loop()
@@ -187,7 +187,7 @@ def test_credentials_that_are_refused(arguments, problem, hint):
 def test_credentials_that_nobody_wants():
     with ScriptedBroker() as broker:
         _, text = yield doctor([broker.address], "--sasl-mechanism", "PLAIN", "--username", "clerk")
-        assert "the port wants no authentication" in text and "Here sasl is --sasl-mechanism." in text
+        assert "the port wants no authentication" in text and "sasl is --sasl-mechanism." in text
 
 
 def test_where_to_look_depends_on_the_mechanism():
@@ -213,7 +213,7 @@ def test_an_advertised_address_that_cannot_be_reached():
 
 
 def test_an_advertised_address_that_is_everybodys_own():
-    assert "each client's own machine" in advice.on_advertised(1, "localhost", ["kafka.example"])
+    assert "own machine" in advice.on_advertised(1, "localhost", ["kafka.example"])
     assert advice.on_advertised(1, "localhost", ["localhost"]) == advice.ADVERTISED % 1
 
 
@@ -224,7 +224,7 @@ def test_brokers_that_are_advertised_at_one_address():
         second.advertised = first.host, first.port
         document, text = yield doctor([first.address])
         assert not document["ok"]
-        assert "2 brokers are advertised there" in text and advice.SHARED in text
+        assert "2 brokers advertise" in text and advice.SHARED in text
 
 
 @on_loop()
@@ -233,7 +233,7 @@ def test_brokers_of_different_clusters():
         other.brokers[0].on("metadata", lambda call: _renamed(other.brokers[0].usual(call)))
         document, text = yield doctor(one.addresses + other.addresses)
         assert [finding["ok"] for finding in document["bootstrap"]] == [True, False]
-        assert "it belongs to cluster another" in text
+        assert "belongs to cluster another" in text
 
 
 def _renamed(response):
@@ -246,7 +246,7 @@ def test_a_broker_that_knows_no_brokers():
     with ScriptedBroker() as broker:
         broker.on("metadata", lambda call: _emptied(broker.usual(call)))
         document, text = yield doctor([broker.address])
-        assert not document["ok"] and "it knows of no brokers" in text
+        assert not document["ok"] and "no brokers" in text
 
 
 def _emptied(response):
@@ -269,7 +269,7 @@ def test_a_broker_cannot_write_to_the_terminal_as_it_likes():
 def test_the_command(capsys):
     with embedded_cluster(2) as cluster:
         assert cli.main(["doctor", "--brokers", cluster.bootstrap]) == 0
-        assert capsys.readouterr()[0].endswith("All brokers can be used.\n")
+        assert capsys.readouterr()[0].endswith("All brokers are usable.\n")
         assert cli.main(["doctor", "--brokers", "127.0.0.1:1," + cluster.brokers[0], "--json"]) == 1
         document = json.loads(capsys.readouterr()[0])
         assert [finding["ok"] for finding in document["bootstrap"]] == [False, True]
@@ -281,7 +281,7 @@ def test_the_process():
     with embedded_cluster() as cluster:
         command = [sys.executable, "-m", "kiel", "doctor", "--brokers", cluster.bootstrap]
         text = subprocess.check_output(command, stderr=subprocess.STDOUT, env=dict(os.environ, PYTHONPATH=ROOT))
-        assert text.endswith(b"All brokers can be used.\n")
+        assert text.endswith(b"All brokers are usable.\n")
 
 
 @pytest.mark.parametrize(
@@ -309,6 +309,6 @@ def test_a_password_is_asked_for_only_on_a_terminal(monkeypatch, capsys):
 @pytest.mark.skipif(six.PY3, reason="they are there")
 def test_the_other_commands_say_what_they_need(capsys):
     assert cli.main(["topics", "list", "--json"]) == 1
-    assert capsys.readouterr().err == "kiel topics: this command needs Python 3.8 or later\n"
+    assert capsys.readouterr().err == "kiel topics: this command requires Python 3.8 or later\n"
     with pytest.raises(UsageError):
         Admin("localhost")

@@ -48,5 +48,5 @@ def test_fields_of_json_values(value, field, is_let_through):
 
 @pytest.mark.parametrize("text", ["status", "=paid"])
 def test_what_is_no_field(text):
-    with pytest.raises(ConfigurationError, match="--where takes FIELD=VALUE, like status=paid, not '%s'" % text):
+    with pytest.raises(ConfigurationError, match="--where must be FIELD=VALUE"):
         passes(b"", fields=[text])

@@ -72,12 +72,12 @@ def test_a_template_on_a_terminal():
 @pytest.mark.parametrize(
     "form, problem",
     [
-        ("{offset} {vaule}", "{vaule} is no field; there are {topic}, {partition}, {offset}, {timestamp}, {key}, "),
-        ("{value.__class__}", "{ is no field"),
-        ("{}", "{} is no field"),
-        ("values", "value, json, or a template like "),
-        (r"{key}\q", r"\\q is no escape"),
-        ("{key}}", "} is no field"),
+        ("{offset} {vaule}", "unknown field {vaule}; use {topic}, {partition}, {offset}, {timestamp}, {key}, "),
+        ("{value.__class__}", "unknown field {"),
+        ("{}", "unknown field {}"),
+        ("values", "value, json, or a template"),
+        (r"{key}\q", r"unknown escape \\q"),
+        ("{key}}", "unknown field }"),
     ],
 )
 def test_what_is_no_format(form, problem):

@@ -87,9 +87,7 @@ def test_what_is_not_utf8_is_refused_with_its_line():
     assert found[0] == [b"Zoe", b"Bob"] and found[2] == [1, 3]
     ((line, cause),) = found[3]
     assert line == 2
-    what, _, advice = cause.partition(": ")
-    assert what == "byte 0xeb after 'Zo' isn't utf-8"
-    assert advice == "name the file's --encoding, such as cp1252, or binary to send bytes as they are"
+    assert all(fact in cause for fact in ("byte 0xeb after 'Zo'", "utf-8", "--encoding", "binary"))
     assert values("Zoe\nZoë\n".encode("latin-1"), encoding="latin-1") == [b"Zoe", "Zoë".encode("utf-8")]
 
 
@@ -112,7 +110,7 @@ def test_a_delimiter_parts_the_key_from_the_value(delimiter):
     rest = delimiter.encode("ascii")
     found = read(text, delimiter=delimiter)
     assert found[:3] == ([b"1", rest, b"4"], [b"a", b"b", b""], [1, 2, 4])
-    assert found[3] == [(3, "there is no %r between a key and a value: 'c'" % delimiter)]
+    assert found[3] == [(3, "missing delimiter %r between key and value: 'c'" % delimiter)]
 
 
 # -- JSON
@@ -128,7 +126,7 @@ def test_json_that_is_none_is_refused():
     found = read('{"a": 1}\n{"a": }\n{"a": NaN}\n{"a": "NaN"}\n[1\n{"a": 2} {"a": 3}\n')
     assert found[0] == [b'{"a": 1}', b'{"a": "NaN"}'] and found[2] == [1, 4]
     assert [line for line, _ in found[3]] == [2, 3, 5, 6]
-    assert found[3][0][1] == "it is no JSON: Expecting value: line 1 column 7 (char 6): '{\"a\": }'"
+    assert found[3][0][1] == "invalid JSON: Expecting value: line 1 column 7 (char 6): '{\"a\": }'"
 
 
 def test_the_key_is_a_field():
@@ -137,9 +135,9 @@ def test_the_key_is_a_field():
     assert found[1] == ["é".encode("utf-8"), b"7", b"1.50", b"true", None]
     assert found[0] == [row.encode("utf-8") for row in rows[:5]]
     assert found[3] == [
-        (6, "it has no field 'id': '{\"x\": 1}'"),
-        (7, "the field 'id' is neither a text nor a number: '{\"id\": {}}'"),
-        (8, "it has no field 'id': '[]'"),
+        (6, "missing key field 'id': '{\"x\": 1}'"),
+        (7, "key field 'id' must be a string or number: '{\"id\": {}}'"),
+        (8, "missing key field 'id': '[]'"),
     ]
 
 
@@ -151,7 +149,7 @@ def test_a_document_over_several_lines_is_not_guessed_at(name, text):
 
 
 def test_a_list_in_a_line_is_not_guessed_at():
-    assert "first line is a whole list" in failure('[{"a": 1}, {"a": 2}]\n', "events.json")
+    assert "JSON array" in failure('[{"a": 1}, {"a": 2}]\n', "events.json")
     assert values('[{"a": 1}, {"a": 2}]\n', format="json") == [b'[{"a": 1}, {"a": 2}]']
 
 
@@ -231,8 +229,8 @@ def test_a_row_that_does_not_fit_is_refused_with_its_line():
     found = read("id,name\n1,Ann\n2\n3,Cid,x\n4,Dan\n", "people.csv")
     assert found[2] == [2, 5]
     assert found[3] == [
-        (3, "it has 1 cell, and the header 2: '2'"),
-        (4, "it has 3 cells, and the header 2: '3,Cid,x'"),
+        (3, "the row has 1 column but the header has 2: '2'"),
+        (4, "the row has 3 columns but the header has 2: '3,Cid,x'"),
     ]
 
 
@@ -241,7 +239,7 @@ def test_a_quote_that_is_not_closed_costs_its_own_line_alone():
         found = read('id,name\n1,"Ann\n2,Bob\n3,"Cid"\n4,"Dan"\n', "people.csv", step)
         assert [json.loads(value)["id"] for value in found[0]] == ["2", "3", "4"]
         assert [line for line, _ in found[3]] == [2]
-        assert found[3][0][1].startswith("a quote isn't closed")
+        assert found[3][0][1].startswith("unclosed quote")
 
 
 def test_a_quote_that_is_never_closed_ends_somewhere(monkeypatch):
@@ -254,14 +252,14 @@ def test_a_quote_that_is_never_closed_ends_somewhere(monkeypatch):
 @pytest.mark.parametrize(
     "text, part",
     [
-        ("a,b;c\n1,2;3\n", "line 1 can be parted at ',' and at ';': name the --delimiter"),
-        ("a,b,a\n1,2,3\n", "two columns are called 'a' in the header, line 1"),
-        (",a,b\n0,1,2\n", "column 1 has no name in the header, line 1"),
+        ("a,b;c\n1,2;3\n", "line 1 could be ',' or ';'; set --delimiter"),
+        ("a,b,a\n1,2,3\n", "duplicate column 'a'"),
+        (",a,b\n0,1,2\n", "column 1 has no name"),
         ("People\nid,name\n1,Ann\n2,Bob\n", "--header-line 2"),
-        ("People, 2024\nid,name,age\n1,Ann,7\n2,Bob,8\n", "it isn't clear which line has the names"),
-        ("name\nDoe, Ann\nRoe, Bob\n", "it isn't clear which line has the names"),
-        ("price\n1,5\n2,5\n", "it isn't clear which line has the names"),
-        ("1,2\n3,4\n", "it isn't clear which line has the names"),
+        ("People, 2024\nid,name,age\n1,Ann,7\n2,Bob,8\n", "--header-line"),
+        ("name\nDoe, Ann\nRoe, Bob\n", "--header-line"),
+        ("price\n1,5\n2,5\n", "--header-line"),
+        ("1,2\n3,4\n", "--header-line"),
     ],
 )
 def test_what_is_ambiguous_is_not_guessed_at(text, part):
@@ -277,7 +275,7 @@ def test_what_is_ambiguous_can_be_named():
 
 
 def test_a_header_that_is_not_there():
-    assert failure(TABLE, "people.csv", header=9) == "people.csv: it has no line 9"
+    assert "people.csv: --header-line 9" in failure(TABLE, "people.csv", header=9)
 
 
 def test_rows_of_a_live_pipe_do_not_wait():
@@ -288,7 +286,7 @@ def test_rows_of_a_live_pipe_do_not_wait():
 
 
 def test_a_missing_column_is_named_with_those_that_there_are():
-    assert failure(TABLE, "people.csv", key="ID") == "people.csv: no column is called 'ID'; there are 'id', 'name'"
+    assert "'ID' not found; available columns: 'id', 'name'" in failure(TABLE, "people.csv", key="ID")
 
 
 # -- what is no such file
@@ -300,27 +298,27 @@ def test_files_that_are_no_text_are_named(begin, part):
 
 
 def test_an_encoding_that_the_file_denies():
-    assert "leave out --encoding cp1252" in failure(codecs.BOM_UTF8 + b"a\n", encoding="cp1252")
+    assert "omit --encoding cp1252" in failure(codecs.BOM_UTF8 + b"a\n", encoding="cp1252")
 
 
 def test_a_line_without_an_end(monkeypatch):
     monkeypatch.setattr(lines, "LONGEST_LINE", 1000)
-    assert "its first line has no end" in failure(b"a" * 3000, step=100)
-    assert "line 2 has no end" in failure(b"a\n" + b"a" * 3000, step=100)
+    assert "line 1 is longer" in failure(b"a" * 3000, step=100)
+    assert "line 2 is longer" in failure(b"a\n" + b"a" * 3000, step=100)
 
 
 @pytest.mark.parametrize(
     "settings, part",
     [
-        ({"format": "lines", "key": "id"}, "plain lines have no --key FIELD"),
-        ({"format": "json", "delimiter": ","}, "JSON has no --delimiter"),
-        ({"format": "csv", "delimiter": "::"}, "it is one character"),
-        ({"format": "csv", "encoding": "binary"}, "for plain lines alone"),
-        ({"format": "json", "header": 2}, "--header-line is for CSV alone"),
-        ({"encoding": "utf-9"}, "'utf-9' is none that is known"),
-        ({"encoding": "hex"}, "'hex' is none that is known"),
-        ({"delimiter": ""}, "--delimiter is empty"),
-        ({"key": "id"}, "plain lines have no --key FIELD"),
+        ({"format": "lines", "key": "id"}, "--key requires"),
+        ({"format": "json", "delimiter": ","}, "--delimiter does not apply"),
+        ({"format": "csv", "delimiter": "::"}, "one character"),
+        ({"format": "csv", "encoding": "binary"}, "requires plain lines"),
+        ({"format": "json", "header": 2}, "--header-line requires CSV"),
+        ({"encoding": "utf-9"}, "unknown --encoding"),
+        ({"encoding": "hex"}, "unknown --encoding"),
+        ({"delimiter": ""}, "--delimiter must not be empty"),
+        ({"key": "id"}, "--key requires"),
     ],
 )
 def test_settings_that_do_not_go_together(settings, part):

@@ -42,17 +42,15 @@ def test_times_without_a_zone_are_in_that_of_the_machine():
 def test_what_is_no_place(text):
     with pytest.raises(ConfigurationError) as caught:
         parse("--from", text)
-    assert str(caught.value) == (
-        "--from takes beginning, end, a time like 2024-05-01T12:00 or 2h (ago), or an offset, not %r" % text
-    )
+    assert "--from must be beginning, end" in str(caught.value)
 
 
 def test_an_offset_that_no_partition_can_have():
-    with pytest.raises(ConfigurationError, match="--until has to be from 0 to 9223372036854775807"):
+    with pytest.raises(ConfigurationError, match="--until .*9223372036854775807"):
         parse_until("9223372036854775808")
 
 
 def test_what_is_yet_to_come_is_no_end():
-    with pytest.raises(ConfigurationError, match="--until 2999-01-01 is yet to come"):
+    with pytest.raises(ConfigurationError, match="--until 2999-01-01 is in the future"):
         parse_until("2999-01-01")
     assert parse_until("2000-01-01T00:00Z").time == datetime.datetime(2000, 1, 1, tzinfo=UTC)

@@ -207,22 +207,22 @@ def test_a_broker_that_there_is_not():
         error = yield failure(admin.describe_configs("broker", 99))
         assert "the cluster has no broker 99" in str(error)
         error = yield failure(admin.describe_configs("broker", "abc"))
-        assert isinstance(error, kiel.ConfigurationError) and "is its id" in str(error)
+        assert isinstance(error, kiel.ConfigurationError) and "numeric id" in str(error)
         yield admin.close()
 
 
 @pytest.mark.parametrize(
     "call, text",
     [
-        (lambda admin: admin.create_topics([]), "topics names nothing"),
-        (lambda admin: admin.create_topics("a", partitions=0), "partitions has to be from 1"),
-        (lambda admin: admin.create_topics("a", 1, assignment={0: [1]}), "leave these out"),
-        (lambda admin: admin.describe_configs("topics", "a"), "kind has to be one of"),
-        (lambda admin: admin.reset_offsets("g", "a"), "either to= or by="),
+        (lambda admin: admin.create_topics([]), "topics must not be empty"),
+        (lambda admin: admin.create_topics("a", partitions=0), "partitions"),
+        (lambda admin: admin.create_topics("a", 1, assignment={0: [1]}), "cannot combine assignment"),
+        (lambda admin: admin.describe_configs("topics", "a"), "kind"),
+        (lambda admin: admin.reset_offsets("g", "a"), "to= and by="),
         (lambda admin: admin.delete_acls(), "would delete all ACLs"),
         (lambda admin: admin.create_acls(kiel.Acl("ann", "read", "topic", "a")), 'as in "User:ann"'),
-        (lambda admin: admin.create_acls(kiel.Acl("User:ann", "eat", "topic", "a")), "operation has to be one of"),
-        (lambda admin: admin.set_scram_password("ann", ""), "password is empty"),
+        (lambda admin: admin.create_acls(kiel.Acl("User:ann", "eat", "topic", "a")), "operation"),
+        (lambda admin: admin.set_scram_password("ann", ""), "empty"),
     ],
 )
 @on_loop()

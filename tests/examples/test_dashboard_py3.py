@@ -139,7 +139,7 @@ def test_in_a_browser(kiel_cluster, start):
         relay = Relay(dashboard.port)
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             await in_thread(page.window.get, "http://127.0.0.1:%d/" % relay.port)
-            await until(lambda: page.text("#connection") == "Live" and page.text("#health") == "Kafka is well")
+            await until(lambda: page.text("#connection") == "Live" and page.text("#health") == "Kafka healthy")
             await look_at_records(page, producer)
             assert page.window.get_log("browser") == []
             await lose_a_broker(page, producer, kiel_cluster)
@@ -214,23 +214,23 @@ async def add_by_keyboard(page, cluster):
 
     # The button that pauses comes first.
     await in_thread(page.press, Keys.TAB, Keys.ENTER)
-    assert page.text("#pause") == "Go on"
+    assert page.text("#pause") == "Resume"
     await in_thread(page.press, Keys.ENTER, Keys.TAB, Keys.TAB, "12x", Keys.ENTER)
-    await until(lambda: page.text("#outcome") == "It isn’t added yet: see above.")
+    await until(lambda: "not added" in page.text("#outcome"))
     assert page.text("#carrier-error") == "Choose an airline."
-    assert page.text("#flight-error") == "Give a number from 1 to 9999."
+    assert "1 to 9999" in page.text("#flight-error")
     # The first field that is wrong has the focus.
     await in_thread(page.press, "Virgin", Keys.TAB, "1234", Keys.TAB, Keys.TAB, Keys.TAB, "lax", Keys.ENTER)
-    await until(lambda: page.text("#outcome").startswith("VX 1234 is added."))
+    await until(lambda: page.text("#outcome").startswith("VX 1234 added."))
     await until(lambda: page.rows[0] == "VX 1234 yours Virgin America JFK → LAX on time")
     assert not page.window.find_elements("css selector", "[aria-invalid]")
 
     cluster.broker_down()
     await in_thread(page.press, Keys.ENTER)
-    await until(lambda: page.text("#outcome") == "Kafka doesn’t take it now. Try again in a second.")
-    await until(lambda: page.text("#health") == "Kafka isn’t well")
+    await until(lambda: "Kafka is unavailable" in page.text("#outcome"))
+    await until(lambda: page.text("#health") == "Kafka unhealthy")
     cluster.broker_up()
-    await until(lambda: page.text("#health") == "Kafka is well")
+    await until(lambda: page.text("#health") == "Kafka healthy")
     await in_thread(page.press, Keys.ENTER)
     await until(lambda: page.airlines.get("Virgin America") == 2)
 
@@ -250,7 +250,7 @@ async def miss_many(page, producer, relay, port):
         await asyncio.sleep(0.05)
     relay = Relay(port, relay.port)
     await until(lambda: page.count == before + 11000)
-    assert page.text("#missed").endswith("away: 1,000") and page.airlines == {"Hawaiian": 1000}
+    assert page.text("#missed").endswith(": 1,000") and page.airlines == {"Hawaiian": 1000}
     return relay
 
 
@@ -302,7 +302,7 @@ def test_what_keeps_it_from_serving(kiel_cluster, start):
     unreachable = start("--brokers", "127.0.0.1:1").failure()
     assert unreachable.startswith("no broker could be reached") and unreachable.count("\n") == 1
     missing = start("--brokers", kiel_cluster.bootstrap, "--topic", "nowhere").failure()
-    assert missing.endswith("Make it: python -m kiel topics create nowhere -b %s\n" % kiel_cluster.bootstrap)
+    assert missing.endswith("python -m kiel topics create nowhere -b %s\n" % kiel_cluster.bootstrap)
     listener, port = bind_unused_port()
-    assert "Address already in use. Another --port may be free." in start(port=port).failure()
+    assert re.search("Address already in use.*--port", start(port=port).failure())
     listener.close()

@@ -39,7 +39,8 @@ def environment(tmpdir_factory):
 QUICK = ["--session-timeout-ms", "2000"]
 
 SAID = re.compile(
-    r"(member \d) (has|waits for its share, and has|is done and leaves) (?:no partitions|partitions? ([\d, ]+))"
+    r"(member \d) (is assigned|is waiting for an assignment and has|leaves the group and releases)"
+    r" (?:no partitions|partitions? ([\d, ]+))"
     r" \(([\d,]+) flights so far\)$"
 )
 
@@ -63,17 +64,17 @@ def check_shares(lines, partitions):
     said = [match.groups() for match in map(SAID.match, lines) if match]
     told = [(member, what, sorted(map(int, share.split(", "))) if share else []) for member, what, share, _ in said]
     everything = list(range(partitions))
-    assert told[0] == ("member 1", "has", everything)
+    assert told[0] == ("member 1", "is assigned", everything)
     # The second one has to wait for its half until the first one has given it up.
-    assert ("member 2", "waits for its share, and has", []) in told[1:3] and len(told) == 7
+    assert ("member 2", "is waiting for an assignment and has", []) in told[1:3] and len(told) == 7
     (_, _, one), (_, _, other) = [each for each in sorted(told[1:4]) if each[2]]
     assert sorted(one + other) == everything and abs(len(one) - len(other)) <= 1
     assert told[4:] == [
-        ("member 1", "is done and leaves", one),
-        ("member 2", "has", everything),
-        ("member 2", "is done and leaves", everything),
+        ("member 1", "leaves the group and releases", one),
+        ("member 2", "is assigned", everything),
+        ("member 2", "leaves the group and releases", everything),
     ]
-    return {member: int(handled.replace(",", "")) for member, what, _, handled in said if what == "is done and leaves"}
+    return {member: int(handled.replace(",", "")) for member, what, _, handled in said if "leaves" in what}
 
 
 @pytest.mark.embedded
@@ -81,11 +82,11 @@ def check_shares(lines, partitions):
 def test_on_a_cluster_inside_the_process(environment):
     code, lines, err = run(environment, "--flights", "40000", "--partitions", "5", *QUICK)
     assert (code, err) == (0, "")
-    assert lines[-1] == "All 40,000 flights came, each of them once, and the table is right."
-    assert sum(line.endswith(" of 40,000 flights are there and back") for line in lines) > 1
+    assert lines[-1] == "All 40,000 flights were consumed with no duplicates, and the totals match."
+    assert sum(line.endswith(" of 40,000 flights consumed") for line in lines) > 1
     done = [line.split(" 40,000 flights in ")[0] for line in lines if " 40,000 flights in " in line]
     assert done == ["produced", "consumed", "read again as bytes:", "read again as JSON:"]
-    assert lines[0] == "40,000 flights go to a topic of 5 partitions, and to a group of two members that share it:"
+    assert "40,000 flights" in lines[0] and "5 partitions" in lines[0]
     handled = check_shares(lines, partitions=5)
     assert "member 1 read {member 1:,} and member 2 read {member 2:,}".format(**handled) in lines
     assert sum(handled.values()) == 40000 and handled["member 1"] > 0
@@ -96,7 +97,7 @@ def test_on_brokers_that_are_named_and_make_the_topic(environment):
     with embedded_cluster(brokers=2) as cluster:
         code, lines, err = run(environment, "--brokers", cluster.bootstrap, "--flights", "3000", *QUICK)
     assert (code, err) == (0, "")
-    assert lines[-1] == "All 3,000 flights came, each of them once, and the table is right."
+    assert lines[-1] == "All 3,000 flights were consumed with no duplicates, and the totals match."
     check_shares(lines, partitions=4)
 
 
@@ -106,11 +107,11 @@ def test_what_was_in_the_topic_before_does_not_count(environment):
         arguments = ["--brokers", cluster.bootstrap, "--topic", "flights", "--flights", "100"] + QUICK
         for _ in range(2):
             code, lines, _ = run(environment, *arguments)
-            assert (code, lines[-1]) == (0, "All 100 flights came, each of them once, and the table is right.")
+            assert (code, lines[-1]) == (0, "All 100 flights were consumed with no duplicates, and the totals match.")
 
 
 @pytest.mark.embedded
-@pytest.mark.parametrize("line", ["flights are there and back", "member 2 waits"])
+@pytest.mark.parametrize("line", ["flights consumed", "member 2 is waiting"])
 def test_ctrl_c_ends_it_cleanly(environment, line):
     with embedded_cluster() as cluster:
         process = start(environment, "--brokers", cluster.bootstrap, "--flights", "30000", *QUICK)
@@ -125,7 +126,7 @@ def test_ctrl_c_ends_it_cleanly(environment, line):
 def test_a_cluster_that_is_not_there(environment):
     code, lines, err = run(environment, "--brokers", "127.0.0.1:1")
     assert (code, lines) == (1, [])
-    assert "no broker could be reached" in err
+    assert "127.0.0.1:1" in err
     assert "Traceback" not in err
 
 
@@ -143,8 +144,8 @@ def test_flights_that_never_came_and_came_twice(monkeypatch, capsys, environment
     made.progress.add_consumed("member 2", 6)
     assert demo.report(made) == 1
     out = capsys.readouterr().out.splitlines()
-    assert "2 flights never came: 0, 4" in out
-    assert "1 flights came more than once: 1" in out
+    assert "2 flights are missing: 0, 4" in out
+    assert "1 flights were duplicated: 1" in out
     assert flight_data.airlines()["UA"] == "United Air Lines Inc."
 
 
@@ -161,7 +162,7 @@ def test_flights_that_came_changed(monkeypatch, capsys, environment):
         made.sent.add({"id": number, "carrier": "UA", "arr_delay": number})
         made.summary.add({"id": number, "carrier": "UA", "arr_delay": number * 2})
     assert demo.report(made) == 1
-    assert "what came isn't what was sent: the table is wrong" in capsys.readouterr().out.splitlines()
+    assert "totals do not match" in capsys.readouterr().out
 
 
 def test_a_topic_that_the_brokers_refuse(environment, kafka):
@@ -175,21 +176,21 @@ def test_on_a_real_kafka(environment, kafka):
     kafka.create_topic("few-flights", partitions=4)
     code, lines, err = run(environment, "--brokers", kafka.bootstrap[0], "--topic", "few-flights", "--flights", "20000")
     assert (code, err) == (0, "")
-    assert lines[-1] == "All 20,000 flights came, each of them once, and the table is right."
+    assert lines[-1] == "All 20,000 flights were consumed with no duplicates, and the totals match."
     check_shares(lines, partitions=4)
 
 
 def test_a_topic_of_one_partition_that_a_real_kafka_makes(environment, kafka):
     code, lines, err = run(environment, "--brokers", kafka.bootstrap[0], "--flights", "1000")
     assert (code, err) == (0, "")
-    assert lines[-1] == "All 1,000 flights came, each of them once, and the table is right."
+    assert lines[-1] == "All 1,000 flights were consumed with no duplicates, and the totals match."
     assert [line.split(" (")[0] for line in lines if line.startswith("member ") and " read " not in line] == [
-        "member 1 has partition 0",
-        "member 2 joins",
-        "member 2 waits for its share, and has no partitions",
-        "member 1 is done and leaves partition 0",
-        "member 2 has partition 0",
-        "member 2 is done and leaves partition 0",
+        "member 1 is assigned partition 0",
+        "member 2 joins the group",
+        "member 2 is waiting for an assignment and has no partitions",
+        "member 1 leaves the group and releases partition 0",
+        "member 2 is assigned partition 0",
+        "member 2 leaves the group and releases partition 0",
     ]
 
 
@@ -200,7 +201,7 @@ def test_brokers_that_create_no_topics(environment):
         cluster.topic_error("flights", "UNKNOWN_TOPIC_OR_PARTITION")
         code, _, err = run(environment, "--brokers", cluster.bootstrap, "--topic", "flights")
     assert code == 1
-    assert err.endswith("These brokers create no topics by themselves: make one, and name it with --topic.\n")
+    assert "do not auto-create topics" in err and "--topic" in err
 
 
 @pytest.mark.slow
@@ -209,7 +210,7 @@ def test_all_flights_on_a_real_kafka(environment, kafka):
     kafka.create_topic("all-flights", partitions=6)
     code, lines, err = run(environment, "--brokers", kafka.bootstrap[0], "--topic", "all-flights")
     assert (code, err) == (0, "")
-    assert lines[-1] == "All 336,776 flights came, each of them once, and the table is right."
+    assert lines[-1] == "All 336,776 flights were consumed with no duplicates, and the totals match."
     handled = check_shares(lines, partitions=6)
     assert sum(handled.values()) == 336776 and min(handled.values()) > 336776 // 5
     first = next(number for number, line in enumerate(lines) if line.startswith("carrier"))

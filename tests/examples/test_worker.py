@@ -36,9 +36,9 @@ class Worker(process.Server):
         share = set()
         for line in self.log().splitlines():
             what, _, named = line.partition(" partitions: ")
-            if what == "has":
+            if what == "assigned":
                 share = set(named.split(", "))
-            elif what == "gives up":
+            elif what == "revoked":
                 share = share.difference(named.split(", "))
         return share
 
@@ -49,7 +49,7 @@ class Worker(process.Server):
         """It has ended in order, and has said nothing but what it should."""
         assert self._process.wait() == 0, self.log()
         others = [line for line in self.log().splitlines() if not RECORD.match(line)]
-        assert [line for line in others if not re.match("is member |has |gives up ", line)] == []
+        assert [line for line in others if not re.match("joined as |assigned |revoked ", line)] == []
 
 
 @pytest.fixture
@@ -119,10 +119,10 @@ def test_the_counter_has_three_workers_share_numbers(kafka, zookeeper):
         "--brokers", kafka.bootstrap[0], "--zookeeper", zookeeper.address, "--group", "counted",
     ])  # fmt: skip
     lines = out.decode("ascii").splitlines()
-    ended = [re.match(r"worker (\d) has ended; it has handled (\d+) numbers", line) for line in lines]
+    ended = [re.match(r"worker (\d) stopped after processing (\d+) numbers", line) for line in lines]
     counts = {match.group(1): int(match.group(2)) for match in ended if match}
     assert sorted(counts) == ["1", "2", "3"]
-    assert lines[-1] == "All %d numbers were handled, each of them once." % sum(counts.values())
+    assert lines[-1] == "All %d numbers were processed, with no duplicates." % sum(counts.values())
 
 
 def test_a_worker_without_a_kafka():

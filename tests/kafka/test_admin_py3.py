@@ -207,7 +207,7 @@ def test_groups_are_as_kafka_consumer_groups_shows_them(kafka):
         lambda: admin.delete_offsets("admin-g", {"admin-groups": [0]}),
     ):
         error = yield failure(call())
-        assert isinstance(error, kiel.UsageError) and "has 1 members" in str(error)
+        assert isinstance(error, kiel.UsageError) and "1 active member" in str(error)
     yield member.close()
     noon = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc)
     for given, offset in (
@@ -359,8 +359,8 @@ def check_commands(cluster, run):
             rows = [" ".join(row.split()) for row in out.splitlines()]
             assert status == 0 and any(re.fullmatch(told, row) for row in rows), (line, status, rows, said)
 
-    typed("topics create typed --partitions 1 --replication 1", "typed: made")
-    typed("topics add-partitions typed 2", "typed: changed")
+    typed("topics create typed --partitions 1 --replication 1", "typed: created")
+    typed("topics add-partitions typed 2", "typed: partitions added")
     wait_for_partitions([int(cluster.bootstrap[0].split(":")[1])], "typed", 2)
     typed("topics list", "typed")
     typed("topics describe typed", "typed 1 1 1 1 -")
@@ -389,19 +389,19 @@ def check_commands(cluster, run):
     typed("configs describe topic typed --all", "cleanup.policy delete default")
 
     typed("cluster describe", r"1 127.0.0.1 \d+ - controller")
-    typed("cluster elect typed", "0 of 2 partitions have another leader", "2.2")
-    typed("cluster reassign typed:0=1 --yes", "typed:0=1: begun", "2.4")
+    typed("cluster elect typed", "0 of 2 partitions changed leader", "2.2")
+    typed("cluster reassign typed:0=1 --yes", "typed:0=1: reassignment submitted", "2.4")
     typed("cluster reassignments", "TOPIC PARTITION REPLICAS ADDING REMOVING COPIED", "2.4")
 
     acl = r"User:ann read topic typed literal \* allow"
     typed("acls add --who User:ann --operation read --resource topic --name typed", acl)
     typed("acls list --who User:ann", acl)
     typed("acls remove --who User:ann --yes", acl)
-    typed("acls remove --who User:ann --yes", "there are none like that")
+    typed("acls remove --who User:ann --yes", "no ACLs match.*")
 
-    typed("users set-password ann", "ann: has the new password", "2.7")
+    typed("users set-password ann", "ann: password set", "2.7")
     typed("users list", "ann SCRAM-SHA-256 8192", "2.7")
-    typed("users delete-password ann --yes", "ann: has no password any more", "2.7")
+    typed("users delete-password ann --yes", "ann: password deleted", "2.7")
     typed("topics delete typed --yes", "typed: deleted")
 
 
@@ -573,7 +573,8 @@ def test_the_command_line_with_an_older_kafka(old, tmpdir):
         return out.decode("utf-8")
 
     (tmpdir / "people.csv").write("id;name\n1;Ann\n2;Bob\n")
-    assert typed("topics create people copies --partitions 2 --replication 1") == "people: made\ncopies: made\n"
+    created = typed("topics create people copies --partitions 2 --replication 1")
+    assert created == "people: created\ncopies: created\n"
     wait_for_partitions([old.port], "copies", 2)
     typed("produce people %s --key id --header-line 1" % (tmpdir / "people.csv"))
     typed("copy people copies")

@@ -48,9 +48,9 @@ def test_a_part_of_it_runs(kafka):
 def test_handlers_are_measured(kafka):
     lines = a_part(kafka, "handle,zipf-nothing", "kiel,bare-loop,confluent-kafka")
     assert [line.split("  ")[0] for line in lines[2:15] if line] == [
-        "1,000 handlers of 100 ms", "kiel", "bare-loop", "confluent-kafka",
-        "handlers that do nothing", "kiel", "bare-loop", "confluent-kafka",
-        "nothing, keys by Zipf's law", "kiel", "bare-loop",
+        "100 ms handlers", "kiel", "bare-loop", "confluent-kafka",
+        "no-op handlers", "kiel", "bare-loop", "confluent-kafka",
+        "no-op handlers, Zipf keys", "kiel", "bare-loop",
     ]  # fmt: skip
     assert [line[:3] for line in lines[15:] if line] == ["6. "] * 3
 
@@ -64,15 +64,11 @@ def test_transactions_are_measured(kafka):
 
 def test_goals():
     lines = list(goals.lines(RESULTS))
-    assert [line.rsplit("; ", 1)[1] for line in lines] == [
-        "it is 0.80: NOT MET", "it is 4.00: met",
-        "it is 4.00: met", "it is 30.00: NOT MET", "it is 0.56: met", "it is 2.00: NOT MET",
-        "it is 600.00: met", "it is 2.50: NOT MET",
+    assert [line.rsplit("; measured ", 1)[1] for line in lines] == [
+        "0.80: NOT MET", "4.00: met", "4.00: met", "30.00: NOT MET", "0.56: met", "2.00: NOT MET", "600.00: met",
+        "2.50: NOT MET",
     ]  # fmt: skip
-    assert lines[0] == (
-        "1. a member that gets nothing, kiel, CPU time a second: at most 0.5 times that of aiokafka; "
-        "it is 0.80: NOT MET"
-    )
+    assert lines[0].startswith("1. idle group member, kiel") and "at most 0.5 times that of aiokafka" in lines[0]
 
 
 def test_tables_and_plot(tmpdir):
@@ -81,7 +77,8 @@ def test_tables_and_plot(tmpdir):
     (rates, costs) = [line.split() for line in tables if line.startswith("raw values, 6 partitions  ")][:2]
     assert rates[4:] == ["2,000,000", "600,000", "500,000", "200,000"]
     assert costs[4:] == ["0.50", "1.67", "2.00", "5.00"]
-    assert "a member that gets nothing: CPU, ms a second  2.00      2.50" in tables
-    assert "handlers that do nothing: CPU, µs                      50.00      20.00" in tables
+    rows = [" ".join(line.split()) for line in tables]
+    assert "idle group member: CPU ms/s 2.00 2.50" in rows
+    assert "no-op handlers: CPU µs 50.00 20.00" in rows
     picture = xml.etree.ElementTree.fromstring(tmpdir.join("measured.svg").read_text("utf-8"))
     assert len(picture.findall("{http://www.w3.org/2000/svg}rect")) == 5

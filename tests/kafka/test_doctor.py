@@ -28,4 +28,4 @@ def test_every_listener_and_mechanism(secured_kafka, monkeypatch):
 def test_a_listener_that_wants_sasl(secured_kafka):
     document, text = yield doctor(secured_kafka.security.brokers("SASL_PLAINTEXT"))
     assert not document["ok"]
-    assert "the port wants SASL: only " in text and "SCRAM-SHA-512" in text
+    assert "requires SASL: only " in text and "SCRAM-SHA-512" in text

@@ -43,4 +43,4 @@ def test_a_limit_that_cannot_be_kept(kafka, environment):
     code, lines, err = run(environment, *(arguments + ["--limit-ms", "0.5"]))
     assert (code, err) == (1, "")
     assert [line.split()[0] for line in lines[3:6]] == ["idle", "producing", "consuming"]
-    assert lines[-1] == "the loop was more than 0.5 ms late"
+    assert lines[-1] == "event-loop lag exceeded 0.5 ms"

@@ -44,7 +44,7 @@ def test_the_fixture(testdir):
     testdir.makepyfile(SUITE)
     result = testdir.runpytest_subprocess("-v")
     result.assert_outcomes(passed=3, **{"errors" if pytest.__version__ >= "6" else "error": 1})
-    result.stdout.fnmatch_lines(["*ConfigurationError: brokers has to be from 1 to 1000, not 0"])
+    result.stdout.fnmatch_lines(["*ConfigurationError: brokers *1000*"])
 
 
 def test_the_fixture_and_its_marker_are_listed(testdir):

@@ -68,7 +68,7 @@ async function checkHealth() {
     clockAhead = Math.abs(ahead) > 2000 ? ahead : 0;
     const { problems } = await answer.json();
     isWell = answer.ok;
-    tell("health", isWell ? "good" : "bad", isWell ? "Kafka is well" : "Kafka isn’t well");
+    tell("health", isWell ? "good" : "bad", isWell ? "Kafka healthy" : "Kafka unhealthy");
     byId("problem").textContent = problems.join("; ");
     byId("problem").hidden = isWell;
     if (isCut) {
@@ -119,7 +119,7 @@ function drawFigures() {
   byId("punctual").textContent = punctual === null ? "–" : number(punctual) + "%";
   byId("delay").textContent = delay === null ? "–" : number(delay) + " min";
   byId("missed").hidden = !missed;
-  byId("missed").textContent = `Flights not shown, since too many came while this page was away: ${number(missed)}`;
+  byId("missed").textContent = `Flights skipped because this page fell behind: ${number(missed)}`;
 }
 
 const bars = Array.from({ length: SECONDS }, (_, index) => {
@@ -143,7 +143,7 @@ function drawChart() {
     bars[index].setAttribute("y", 100 - (100 * value) / top + "%");
   });
   byId("chart").setAttribute("aria-label",
-    `Bars, one a second: ${values.at(-1)} flights in the last second, ` +
+    `Bar chart of flights per second: ${values.at(-1)} flights in the last second, ` +
     `${number(average(values), 1)} on average, ${peak} at most`);
 }
 
@@ -235,13 +235,13 @@ function summarize() {
   if (isPaused || !flights.length) return;
   const { rate, punctual } = figures();
   byId("summary").textContent =
-    `${number(count)} flights so far, ${number(rate, 1)} a second, ` +
+    `${number(count)} flights so far, ${number(rate, 1)} per second, ` +
     `${punctual === null ? "" : number(punctual) + "% on time, "}most by ${nameOf(busiest()[0][0])}`;
 }
 
 byId("pause").addEventListener("click", () => {
   isPaused = !isPaused;
-  byId("pause").textContent = isPaused ? "Go on" : "Pause";
+  byId("pause").textContent = isPaused ? "Resume" : "Pause";
   byId("pause").classList.toggle("is-on", isPaused);
   draw();
 });
@@ -275,15 +275,15 @@ async function add(flight) {
   });
   if (answer.status === 503) {
     const seconds = Number(answer.headers.get("Retry-After")) || 1;
-    return `Kafka doesn’t take it now. Try again in ${seconds === 1 ? "a second" : seconds + " seconds"}.`;
+    return `Kafka is unavailable. Try again in ${seconds === 1 ? "a second" : seconds + " seconds"}.`;
   }
   const told = answer.status === 200 || answer.status === 400 ? await answer.json() : {};
   showErrors(told.errors ?? {});
-  if (told.errors) return "It isn’t added yet: see above.";
-  if (!answer.ok) return `The server can’t add it: ${answer.status} ${answer.statusText}`;
+  if (told.errors) return "Flight not added. Correct the errors above.";
+  if (!answer.ok) return `The server could not add the flight: ${answer.status} ${answer.statusText}`;
   own.add(told.place);
-  const where = isPaused ? "It shows when you go on." : "It is at the top of the latest flights.";
-  return `${flight.carrier} ${flight.flight} is added. ${where}`;
+  const where = isPaused ? "Resume to see it." : "It is at the top of the latest flights.";
+  return `${flight.carrier} ${flight.flight} added. ${where}`;
 }
 
 form.addEventListener("submit", async (event) => {
@@ -295,7 +295,7 @@ form.addEventListener("submit", async (event) => {
   try {
     byId("outcome").textContent = await add(Object.fromEntries(new FormData(form)));
   } catch {
-    byId("outcome").textContent = "The server can’t be reached. Try again when this page is live.";
+    byId("outcome").textContent = "The server is unreachable. Try again after the page reconnects.";
   }
   button.removeAttribute("aria-disabled");
   draw();

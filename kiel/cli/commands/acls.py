@@ -15,11 +15,11 @@ REQUIRED = (("who", "principal"), ("operation", "operation"), ("resource", "reso
 
 
 def add_to(commands: Any) -> None:
-    action = running.actions(commands, "acls", "list, add and remove what users may do")
-    removed = action("remove", _remove, "remove all ACLs like that")
+    action = running.actions(commands, "acls", "list, add and remove ACLs")
+    removed = action("remove", _remove, "remove all ACLs that match the filter")
     for parser in (
-        action("list", _list, "list ACLs (all by default)"),
-        action("add", _add, "let a user do something, or forbid it"),
+        action("list", _list, "list ACLs that match the filter (default: all)"),
+        action("add", _add, "add an ACL that allows or denies an operation"),
         removed,
     ):
         _add_filter(parser)
@@ -27,15 +27,17 @@ def add_to(commands: Any) -> None:
 
 
 def _add_filter(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--who", metavar="TYPE:NAME", help='for instance "User:ann"')
-    parser.add_argument("--operation", choices=sorted(OPERATIONS), metavar="WHAT", help=_one_of(OPERATIONS))
-    parser.add_argument("--resource", choices=sorted(RESOURCES), metavar="KIND", help=_one_of(RESOURCES))
-    parser.add_argument("--name", metavar="NAME", help='of the resource; "*" stands for all')
+    parser.add_argument("--who", metavar="TYPE:NAME", help='principal, such as "User:ann"')
+    parser.add_argument("--operation", choices=sorted(OPERATIONS), metavar="OPERATION", help=_one_of(OPERATIONS))
+    parser.add_argument("--resource", choices=sorted(RESOURCES), metavar="TYPE", help=_one_of(RESOURCES))
+    parser.add_argument("--name", metavar="NAME", help='resource name, or "*" for all')
     parser.add_argument(
-        "--pattern", choices=sorted(PATTERNS), help="whether the name is that of one, or of what begins so"
+        "--pattern",
+        choices=sorted(PATTERNS),
+        help="resource pattern type; match selects every ACL that applies to --name",
     )
-    parser.add_argument("--host", metavar="ADDRESS", help="from where")
-    parser.add_argument("--permission", choices=sorted(PERMISSIONS))
+    parser.add_argument("--host", metavar="ADDRESS", help="client IP address (default: any)")
+    parser.add_argument("--permission", choices=sorted(PERMISSIONS), help="permission type (default for add: allow)")
 
 
 def _one_of(names: Iterable[str]) -> str:
@@ -61,7 +63,7 @@ async def _add(chosen: Any, admin: Admin) -> None:
     if "name" not in given and given.get("resource") != "cluster":
         missing.append("name")
     if missing:
-        raise ConfigurationError("an ACL needs --%s, too" % ", --".join(missing))
+        raise ConfigurationError("cannot add the ACL; missing options: --%s" % ", --".join(missing))
     acl = Acl(**given)
     await admin.create_acls(acl)
     _show(chosen, [acl])
@@ -70,14 +72,14 @@ async def _add(chosen: Any, admin: Admin) -> None:
 async def _remove(chosen: Any, admin: Admin) -> None:
     named = _named(chosen)
     if not any(named.values()):
-        raise ConfigurationError("that would remove all ACLs: say which ones")
+        raise ConfigurationError("refusing to remove all ACLs; pass a filter such as --who or --name")
     found = await admin.list_acls(**named)
     if found:
         if not chosen.json:
             _show(chosen, found)
-        running.confirm(chosen, "Remove these %d?" % len(found))
+        running.confirm(chosen, "Remove %d matching ACL(s)?" % len(found))
         found = await admin.delete_acls(**named)
     if chosen.json:
         _show(chosen, found)
     elif not found:
-        output.show("there are none like that")
+        output.show("no ACLs match the filter")

@@ -11,18 +11,23 @@ from kiel.exc import ConfigurationError
 
 
 def add_to(commands: Any) -> None:
-    action = running.actions(commands, "cluster", "show brokers and features, have others lead, and move partitions")
+    action = running.actions(commands, "cluster", "describe the cluster, elect leaders, reassign partitions")
     action("describe", _describe, "show brokers, the controller, and features")
-    elected = action("elect", _elect, "have the first of each partition's replicas lead it again")
-    elected.add_argument("partitions", metavar="TOPIC[:N]", nargs="*", help="all by default")
-    elected.add_argument("--unclean", action="store_true", help="one that isn't in sync, where there is no leader")
+    elected = action("elect", _elect, "run a preferred leader election")
+    elected.add_argument("partitions", metavar="TOPIC[:N]", nargs="*", help="topics or partitions (default: all)")
+    elected.add_argument(
+        "--unclean", action="store_true", help="elect out-of-sync replicas for leaderless partitions; may lose records"
+    )
     running.add_yes(elected)
-    moved = action("reassign", _reassign, "move partitions to other brokers")
+    moved = action("reassign", _reassign, "reassign partitions to other brokers")
     moved.add_argument(
-        "moves", metavar="TOPIC:N=ID,ID", nargs="+", help="the first one leads; without ids it is called off"
+        "moves",
+        metavar="TOPIC:N=ID,ID",
+        nargs="+",
+        help="replica broker ids, preferred leader first; an empty list cancels the reassignment",
     )
     running.add_yes(moved)
-    action("reassignments", _reassignments, "show what is on its way, and how much of it is there")
+    action("reassignments", _reassignments, "show the progress of partition reassignments")
 
 
 async def _describe(chosen: Any, admin: Admin) -> None:
@@ -30,7 +35,7 @@ async def _describe(chosen: Any, admin: Admin) -> None:
     if chosen.json:
         output.show_json(found)
         return
-    output.show("cluster %s" % output.plain(found.id or "without an id"))
+    output.show("cluster %s" % output.plain(found.id or "(no id)"))
     rows: List[Tuple[Any, ...]] = [
         (number, each.host, each.port, each.rack, "controller" if number == found.controller else "")
         for number, each in found.brokers.items()
@@ -41,14 +46,14 @@ async def _describe(chosen: Any, admin: Admin) -> None:
     if found.features:
         output.show("")
         output.show_table(
-            ("FEATURE", "LEVEL", "LEAST", "MOST"), [(name,) + each for name, each in found.features.items()]
+            ("FEATURE", "LEVEL", "MIN", "MAX"), [(name,) + each for name, each in found.features.items()]
         )
 
 
 def _place(text: str) -> Tuple[str, int]:
     topic, colon, number = text.rpartition(":")
     if not (topic and colon and re.fullmatch("[0-9]+", number)):
-        raise ConfigurationError("a partition looks like events:0, not %r" % text)
+        raise ConfigurationError("invalid partition %r; use TOPIC:N, such as events:0" % text)
     return topic, int(number)
 
 
@@ -61,13 +66,13 @@ async def _elect(chosen: Any, admin: Admin) -> None:
         else:
             wanted.setdefault(each, set()).update((await admin.describe_topics(each))[each].partitions)
     if chosen.unclean:
-        running.confirm(chosen, "Lose what the new leaders lack?")
+        running.confirm(chosen, "An unclean leader election may lose records. Continue?")
     changed = await admin.elect_leaders(wanted or None, chosen.unclean)
     if chosen.json:
         output.show_json(changed)
         return
     rows = [(topic, number) for topic, each in changed.items() for number, is_new in each.items() if is_new]
-    output.show("%d of %d partitions have another leader" % (len(rows), sum(map(len, changed.values()))))
+    output.show("%d of %d partitions changed leader" % (len(rows), sum(map(len, changed.values()))))
     if rows:
         output.show_table(("TOPIC", "PARTITION"), rows)
 
@@ -79,11 +84,11 @@ async def _reassign(chosen: Any, admin: Admin) -> None:
         topic, number = _place(where)
         brokers = [part for part in ids.split(",") if part]
         if not equals or not all(re.fullmatch("[0-9]+", part.strip()) for part in brokers):
-            raise ConfigurationError("a move looks like events:0=1,2, not %r" % each)
+            raise ConfigurationError("invalid reassignment %r; use TOPIC:N=ID,ID, such as events:0=1,2" % each)
         moves.setdefault(topic, {})[number] = [int(part) for part in brokers] or None
-    running.confirm(chosen, "Move %d partitions?" % sum(map(len, moves.values())))
+    running.confirm(chosen, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
     await admin.reassign_partitions(moves)
-    running.done(chosen, "begun", chosen.moves)
+    running.done(chosen, "begun", chosen.moves, "reassignment submitted")
 
 
 async def _reassignments(chosen: Any, admin: Admin) -> None:

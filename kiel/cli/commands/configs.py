@@ -7,26 +7,27 @@ from typing import Any
 from kiel import Admin
 from kiel.cli.commands import running
 from kiel.clients.admin.configs import KINDS, OWN
+from kiel.exc import ConfigurationError
 
 
 def add_to(commands: Any) -> None:
-    action = running.actions(commands, "configs", "show and change settings of topics, brokers and groups")
-    shown = action("describe", _describe, "show settings that differ from the defaults")
-    shown.add_argument("--all", action="store_true", help="all of them")
-    changed = action("set", _set, "change settings; all others stay")
-    reset = action("unset", _unset, "have settings be the default again")
+    action = running.actions(commands, "configs", "describe and alter topic, broker and group configs")
+    shown = action("describe", _describe, "show config overrides")
+    shown.add_argument("--all", action="store_true", help="include default and static configs")
+    changed = action("set", _set, "set configs, leaving the others unchanged")
+    reset = action("unset", _unset, "reset configs to their defaults")
     for each in (shown, changed, reset):
         each.add_argument("kind", choices=sorted(KINDS), metavar="KIND", help="one of %s" % ", ".join(sorted(KINDS)))
-        each.add_argument("name", metavar="NAME", help='of a topic or group, or a broker\'s id ("" for all brokers)')
-    changed.add_argument("settings", metavar="SETTING=VALUE", nargs="+")
-    reset.add_argument("settings", metavar="SETTING", nargs="+")
+        each.add_argument("name", metavar="NAME", help='topic, group or broker id ("" for all brokers)')
+    changed.add_argument("settings", metavar="CONFIG=VALUE", nargs="+", help="such as retention.ms=60000")
+    reset.add_argument("settings", metavar="CONFIG", nargs="+", help="such as retention.ms")
 
 
 async def _describe(chosen: Any, admin: Admin) -> None:
     found = (await admin.describe_configs(chosen.kind, chosen.name))[chosen.name]
     wanted = {name: each for name, each in found.items() if chosen.all or each.source in OWN}
     rows = [(name, "(secret)" if each.is_secret else each.value, each.source) for name, each in wanted.items()]
-    running.present(chosen, wanted, ("SETTING", "VALUE", "FROM"), rows)
+    running.present(chosen, wanted, ("CONFIG", "VALUE", "SOURCE"), rows)
 
 
 async def _set(chosen: Any, admin: Admin) -> None:
@@ -36,5 +37,7 @@ async def _set(chosen: Any, admin: Admin) -> None:
 
 
 async def _unset(chosen: Any, admin: Admin) -> None:
+    if any("=" in name for name in chosen.settings):
+        raise ConfigurationError("unset requires config names without values; use `kiel configs set` for NAME=VALUE")
     await admin.alter_configs(chosen.kind, {chosen.name: dict.fromkeys(chosen.settings)})
     running.done(chosen, "unset", chosen.settings)

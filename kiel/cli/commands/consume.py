@@ -16,8 +16,8 @@ from kiel.cli.commands.records.stretch import LOOK_MS, Stretch
 from kiel.exc import ConfigurationError
 
 DESCRIPTION = """\
-Print the records of a topic: what comes from now on, or with --from what is there already. It goes on until Ctrl-C,
-unless --until or --count says where it ends."""
+Print the records of a topic. By default, print new records until Ctrl-C. Use --from to read existing records, and
+--until or --count to stop."""
 
 
 def add_to(commands: Any) -> None:
@@ -26,26 +26,26 @@ def add_to(commands: Any) -> None:
     )
     parser.add_argument("topic", metavar="TOPIC")
     places.add_to(parser, "end", "never")
-    parser.add_argument("--count", type=int, metavar="N", help="end after so many records")
+    parser.add_argument("--count", type=int, metavar="N", help="stop after N records")
     parser.add_argument(
         "--format",
         default=formats.VALUE,
         metavar="FORMAT",
-        help="value (default), json (an object a line), or a template: '{offset} {key}: {value}\\n'. There are also "
-        "{topic}, {partition}, {timestamp} (ms) and {headers}",
+        help="value (default), json (one object per line), or a template such as '{offset} {key}: {value}\\n'. Other "
+        "fields: {topic}, {partition}, {timestamp} (ms) and {headers}",
     )
     filters.add_to(parser)
     parser.add_argument(
         "--group",
         metavar="NAME",
-        help="share the partitions with that group's other members, go on where it has committed, and commit what is "
-        "printed; --from (beginning or end) is for a group that hasn't committed yet",
+        help="join this consumer group, resume from its committed offsets and commit printed records; --from "
+        "(beginning or end) applies only if the group has no committed offsets",
     )
     parser.add_argument(
         "--isolation",
         choices=("read_uncommitted", "read_committed"),
         default="read_uncommitted",
-        help="read_committed leaves out what transactions haven't committed",
+        help="isolation level; read_committed omits open and aborted transactions (default: read_uncommitted)",
     )
     options.add_to(parser)
     parser.set_defaults(run=run)
@@ -88,11 +88,11 @@ class Printout:
 
     def _member(self, chosen: Any, common: Dict[str, Any]) -> Any:
         if self._numbers:
-            raise ConfigurationError("a group shares the partitions out itself: leave out --partition, or --group")
+            raise ConfigurationError("cannot combine --partition with --group: the consumer group assigns partitions")
         if self._begin not in (places.Place(places.BEGINNING), places.Place(places.END)):
             raise ConfigurationError(
-                "a group goes on where it has committed, and where it hasn't --from is beginning or end, not %s; "
-                "`groups reset` has it go on elsewhere" % chosen.begin
+                "with --group, --from must be beginning or end, not %s; use `kiel groups reset` to change the "
+                "committed offsets" % chosen.begin
             )
         common["auto_offset_reset"] = "earliest" if self._begin.time == places.BEGINNING else "latest"
         return ManagedConsumer(group=chosen.group, topics=[self._topic], **common)

@@ -17,9 +17,8 @@ from kiel.cli.commands.records.stretch import LOOK_MS, Stretch, begin
 from kiel.exc import DeadlineError, KielError, UsageError
 
 DESCRIPTION = """\
-Copy the records of a topic into another one, which has to be there: keys, values, headers, timestamps and partitions
-stay as they are, and the order in each partition. It ends with what was there when it began, unless --until says
-otherwise."""
+Copy records to an existing topic, preserving keys, values, headers, timestamps, partitions and the order within each
+partition. By default, stop at the end offsets found when the command starts."""
 
 # So many records are on their way at a time, in so many batches: each takes a kilobyte or so beside its bytes.
 AT_A_TIME, BATCHES = 2000, 10
@@ -29,27 +28,27 @@ CODECS = ("gzip", "snappy", "lz4", "zstd")
 
 def add_to(commands: Any) -> None:
     parser: argparse.ArgumentParser = commands.add_parser(
-        "copy", help="copy the records of a topic into another one", description=DESCRIPTION
+        "copy", help="copy records to another topic or cluster", description=DESCRIPTION
     )
-    parser.add_argument("source", metavar="TOPIC", help="where they are")
-    parser.add_argument("target", metavar="TOPIC", help="where they go")
+    parser.add_argument("source", metavar="SOURCE", help="topic to read")
+    parser.add_argument("target", metavar="TARGET", help="topic to write")
     places.add_to(parser, "beginning", "end")
     parser.add_argument(
         "--any-partition",
         action="store_true",
-        help="have keys decide which partition a record goes to, as for new records, and not where it is now",
+        help="partition records by key instead of preserving the source partition",
     )
-    parser.add_argument("--compression", choices=CODECS, help="of what is written (default: none)")
+    parser.add_argument("--compression", choices=CODECS, help="compression codec for the target (default: none)")
     parser.add_argument(
         "--isolation",
         choices=("read_uncommitted", "read_committed"),
         default="read_committed",
-        help="read_uncommitted copies what transactions haven't committed, too",
+        help="isolation level; read_uncommitted also copies open and aborted transactions (default: read_committed)",
     )
-    parser.add_argument("--json", action="store_true", help="print what was copied as one JSON document")
-    other = parser.add_argument_group("another cluster to copy to")
-    other.add_argument("--to-brokers", metavar="HOST:PORT,...", help="its brokers, if they need no TLS or SASL")
-    other.add_argument("--to-cluster", metavar="NAME", help="take them, and TLS and SASL, from the config file")
+    parser.add_argument("--json", action="store_true", help="print the summary as JSON")
+    other = parser.add_argument_group("target cluster")
+    other.add_argument("--to-brokers", metavar="HOST:PORT,...", help="bootstrap brokers, if they need no TLS or SASL")
+    other.add_argument("--to-cluster", metavar="NAME", help="config file section with brokers, TLS and SASL options")
     options.add_to(parser)
     parser.set_defaults(run=run)
 
@@ -75,7 +74,7 @@ def _there(chosen: Any) -> Dict[str, Any]:
 
 
 def _onto_itself(topic: str) -> UsageError:
-    return UsageError("%s can't be copied onto itself: it would never end" % topic)
+    return UsageError("cannot copy topic %s onto itself; choose another target topic or cluster" % topic)
 
 
 class Copy:
@@ -150,8 +149,8 @@ class Copy:
         there = await places.partitions_of(self._producer, self._target)
         if self._keeps_partitions and not set(numbers) <= set(there):
             raise UsageError(
-                "%s has too few partitions: %d, and %s needs %d. `topics add-partitions %s %d` makes them, or with "
-                "--any-partition keys decide where records go"
+                "target topic %s has too few partitions (%d): copying %s requires %d; run `kiel topics "
+                "add-partitions %s %d`, or use --any-partition to partition by key"
                 % (self._target, len(there), self._source, numbers[-1] + 1, self._target, numbers[-1] + 1)
             )
 
@@ -231,8 +230,10 @@ class Copy:
     def _state(self, has_gaps: bool) -> str:
         """What is copied, and how to go on."""
         offsets = ",".join("%d=%d" % item for item in sorted(self._copied.items()))
-        text = "%d records were copied. To go on behind them: the same command, with --from %s" % (self._count, offsets)
-        return text + ("\nSome that follow may have arrived, too: these would come twice." if has_gaps else "")
+        text = "%d records were copied. To resume, repeat the command with --from %s" % (self._count, offsets)
+        return text + (
+            "\nSome later records may also have been copied; resuming would duplicate them." if has_gaps else ""
+        )
 
 
 _Sent = Tuple[Sequence[Record], List[Any]]

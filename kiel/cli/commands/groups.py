@@ -19,31 +19,42 @@ CLEAR = "\x1b[H\x1b[2J"
 
 
 def add_to(commands: Any) -> None:
-    add = running.actions(commands, "groups", "list, describe and reset groups of consumers, and show their lag")
+    add = running.actions(commands, "groups", "list, describe and delete consumer groups, show lag, reset offsets")
 
     def action(name: str, work: Any, text: str, *arguments: Tuple[str, str]) -> argparse.ArgumentParser:
         made = add(name, work, text)
-        made.add_argument("--zookeeper", metavar="HOST:PORT,...", help="where the groups of GroupedConsumers are")
+        made.add_argument("--zookeeper", metavar="HOST:PORT,...", help="ZooKeeper hosts, for GroupedConsumer groups")
         for dest, number in arguments:
             made.add_argument(dest, metavar=dest.rstrip("s").upper(), nargs=number or None)
         return made
 
-    action("list", _list, "list all groups")
-    action("describe", _describe, "show a group's members, and what each has", ("groups", "+"))
-    lag = action("lag", _lag, "show how far behind groups are (all by default)", ("groups", "*"))
-    lag.add_argument("--watch", type=float, nargs="?", const=2.0, metavar="SECONDS", help="again and again (default 2)")
-    reset = action("reset", _reset, "have a group without members go on somewhere else", ("group", ""))
-    reset.add_argument("--topic", action="append", metavar="TOPIC", help="may be repeated (default: all it has read)")
-    reset.add_argument("--partition", type=int, action="append", metavar="N", help="only there; may be repeated")
-    reset.add_argument("--to", metavar="PLACE", help=places.FORMS)
-    reset.add_argument("--by", type=int, metavar="N", help="so many records further, or back (-N)")
-    reset.add_argument("--dry-run", action="store_true", help="only say where that would be")
+    action("list", _list, "list consumer groups")
+    action("describe", _describe, "show group members and their assignments", ("groups", "+"))
+    lag = action("lag", _lag, "show consumer lag (default: all groups)", ("groups", "*"))
+    lag.add_argument(
+        "--watch", type=float, nargs="?", const=2.0, metavar="SECONDS", help="refresh at this interval (default: 2)"
+    )
+    reset = action("reset", _reset, "reset the offsets of an inactive consumer group", ("group", ""))
+    reset.add_argument(
+        "--topic",
+        action="append",
+        metavar="TOPIC",
+        help="topic to reset; repeatable (default: all with committed offsets)",
+    )
+    reset.add_argument("--partition", type=int, action="append", metavar="N", help="partition to reset; repeatable")
+    reset.add_argument("--to", metavar="POSITION", help=places.FORMS)
+    reset.add_argument("--by", type=int, metavar="N", help="shift offsets by N; a negative N rewinds")
+    reset.add_argument("--dry-run", action="store_true", help="show the new offsets without committing them")
     running.add_yes(reset)
     removed = action(
-        "remove-members", _remove_members, "have members leave their group", ("group", ""), ("members", "*")
+        "remove-members",
+        _remove_members,
+        "remove members from a consumer group (default: all)",
+        ("group", ""),
+        ("members", "*"),
     )
     running.add_yes(removed)
-    running.add_yes(action("delete", _delete, "delete groups, with their offsets", ("groups", "+")))
+    running.add_yes(action("delete", _delete, "delete consumer groups and their offsets", ("groups", "+")))
 
 
 async def _list(chosen: Any, admin: Admin) -> None:
@@ -88,19 +99,19 @@ async def _lag(chosen: Any, admin: Admin) -> None:
 
 async def _reset(chosen: Any, admin: Admin) -> None:
     if (chosen.to is None) == (chosen.by is None):
-        raise ConfigurationError("say where the group is to go on: --to PLACE, or --by N")
+        raise ConfigurationError("resetting offsets requires exactly one of --to POSITION and --by N")
     committed = await admin.committed(chosen.group)
     names = chosen.topic or list(committed)
     if not names:
-        raise ConfigurationError("group %s has committed nothing yet: say for which --topic" % chosen.group)
+        raise ConfigurationError("group %s has no committed offsets; pass --topic" % chosen.group)
     topics = {name: chosen.partition for name in names} if chosen.partition else names
     to = None if chosen.to is None else _start(chosen.to)
     planned = await admin.reset_offsets(chosen.group, topics, to, chosen.by, dry_run=True)
     if not committed:
-        sys.stderr.write("group %s has committed nothing so far\n" % output.plain(chosen.group))
+        sys.stderr.write("group %s has no committed offsets yet\n" % output.plain(chosen.group))
     if not chosen.dry_run:
         count = sum(map(len, planned.values()))
-        running.confirm(chosen, "Have group %s go on elsewhere in %d partitions of %s?" % (
+        running.confirm(chosen, "Reset the offsets of group %s for %d partition(s) of %s?" % (
             chosen.group, count, ", ".join(planned)
         ))  # fmt: skip
         planned = await admin.reset_offsets(chosen.group, topics, to, chosen.by)
@@ -119,16 +130,16 @@ def _start(text: str) -> Any:
         return place.time
     if isinstance(place.offsets, int) and place.offsets >= 0:
         return place.offsets
-    raise ConfigurationError("--to takes %s, not %r" % (places.FORMS, text))
+    raise ConfigurationError("--to must be %s, not %r" % (places.FORMS, text))
 
 
 async def _remove_members(chosen: Any, admin: Admin) -> None:
     whom = "members %s" % ", ".join(chosen.members) if chosen.members else "all members"
-    running.confirm(chosen, "Have %s leave group %s?" % (whom, chosen.group))
+    running.confirm(chosen, "Remove %s from group %s?" % (whom, chosen.group))
     await admin.remove_members(chosen.group, chosen.members or None)
     running.done(chosen, "removed", chosen.members or ["all members"])
 
 
 async def _delete(chosen: Any, admin: Admin) -> None:
-    running.confirm(chosen, "Delete %s, with what they have committed?" % ", ".join(chosen.groups))
+    running.confirm(chosen, "Delete %s, including all committed offsets?" % ", ".join(chosen.groups))
     await running.do(chosen, "deleted", chosen.groups, admin.delete_groups(chosen.groups))

@@ -18,16 +18,15 @@ from kiel.cli.commands.records import places
 from kiel.exc import ConfigurationError, DeadlineError, KielError, text_of
 
 DESCRIPTION = """\
-Send lines as records: those of FILE, or of standard input. Each is sent as soon as it is there.
-
-A row of CSV becomes a JSON object, with the names of the header and texts as values. Empty lines are passed over.
-A line that can't be a record is named with its number, and the others are sent."""
+Send each line of FILE or standard input as a record, as soon as it is read.
+A CSV row becomes a JSON object of strings, named after the header's columns.
+Empty lines are skipped. Invalid lines are reported by number and skipped."""
 
 EPILOG = """\
 from kcat:    -t TOPIC -l FILE  ->  TOPIC FILE      -K, -H, -p and -z are the same here
 from kafka-console-producer.sh:  --property parse.key=true --property key.separator=:  ->  --delimiter :
 
-exit status:  0 all were sent, 1 some weren't, 130 after Ctrl-C"""
+exit status:  0 if all records were sent, 1 if not, 130 after Ctrl-C"""
 
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 
@@ -43,40 +42,45 @@ def add_to(commands: Any) -> None:
         conflict_handler="resolve",
     )
     parser.add_argument("topic", metavar="TOPIC")
-    parser.add_argument("file", metavar="FILE", nargs="?", help="standard input by default")
+    parser.add_argument("file", metavar="FILE", nargs="?", help="input file (default: standard input)")
     records = parser.add_argument_group("records")
     records.add_argument(
         "--format",
         choices=input.FORMATS,
-        help="by default the file's name says it (.csv, .tsv, .json, .jsonl, .ndjson), else its first line: a JSON "
-        "object means json, anything else lines",
+        help="input format (default: by file extension, .csv, .tsv, .json, .jsonl or .ndjson; otherwise json if the "
+        "first line is a JSON object, else lines)",
     )
     records.add_argument(
         "-K",
         "--delimiter",
         metavar="TEXT",
-        help="what stands between key and value in plain lines, or between the cells of CSV (by default that is found "
-        "out); \\t is a tab",
+        help="key separator for plain lines, or CSV delimiter (detected by default); \\t is a tab",
     )
     records.add_argument(
-        "-H", "--headers", action="append", default=[], metavar="NAME=VALUE", help="a header of each; may be repeated"
+        "-H", "--headers", action="append", default=[], metavar="NAME=VALUE", help="record header; repeatable"
     )
     records.add_argument(
-        "-p", "--partition", type=int, metavar="N", help="by default the key decides, or whose turn it is"
+        "-p",
+        "--partition",
+        type=int,
+        metavar="N",
+        help="target partition (default: by key; records without a key are spread across partitions)",
     )
-    records.add_argument("-z", "--compression", choices=CODECS, default="none", help="none by default")
+    records.add_argument(
+        "-z", "--compression", choices=CODECS, default="none", help="compression codec (default: none)"
+    )
     records.add_argument(
         "--encoding",
         metavar="NAME",
-        help="of the file, such as cp1252; by default UTF-8, or UTF-16 where it looks like that. Records are UTF-8. "
-        "With binary, plain lines are sent byte for byte",
+        help="input encoding, such as cp1252 (default: detect UTF-8, UTF-16 or UTF-32). Records are sent as UTF-8; "
+        "binary sends plain lines unchanged",
     )
     records.add_argument(
-        "--header-line", type=int, metavar="N", help="the line with the names of CSV's columns, if that isn't clear"
+        "--header-line", type=int, metavar="N", help="line number of the CSV header (detected by default)"
     )
-    parser.add_argument("--json", action="store_true", help="print a summary as a JSON document")
+    parser.add_argument("--json", action="store_true", help="print the summary as JSON")
     options.add_to(parser)
-    records.add_argument("--key", dest="field", metavar="FIELD", help="the field, or the column, that has the key")
+    records.add_argument("--key", dest="field", metavar="FIELD", help="JSON field or CSV column to use as the key")
     parser.set_defaults(run=run)
 
 
@@ -102,7 +106,7 @@ def _unescaped(text: Any) -> Any:
     try:
         return text.encode("latin-1", "backslashreplace").decode("unicode_escape")
     except UnicodeDecodeError:
-        raise ConfigurationError("--delimiter: %r ends in the middle of an escape" % text)
+        raise ConfigurationError("--delimiter %r contains an incomplete escape sequence" % text)
 
 
 class Producing:
@@ -110,7 +114,7 @@ class Producing:
 
     def __init__(self, chosen: Any, reader: input.Reader, file: BinaryIO) -> None:
         self._chosen, self._reader, self._file = chosen, reader, file
-        self._headers = running.pairs(chosen.headers, "--headers takes NAME=VALUE, not %r")
+        self._headers = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
         codec = None if chosen.compression == "none" else chosen.compression
         self._producer = Producer(serializer=bytes, compression=codec, **options.client_settings(chosen))
 
@@ -135,7 +139,7 @@ class Producing:
         reading = Reading(self._file, self._reader)
         delivery = Delivery(self._producer, topic, number, self._headers, report.refuse, reading.stop)
         if self._file.isatty():
-            report.say("Each line that you type is a record; Ctrl-D ends.")
+            report.say("Type one record per line. Press Ctrl-D to finish.")
         else:
             report.show_progress(delivery, reading)
         try:
@@ -149,7 +153,7 @@ class Producing:
             raise
         if delivery.failure is not None:
             line, failure = delivery.failure
-            text = "the record of line %d wasn't sent, and what comes after it may be missing: %s"
+            text = "failed to send line %d; later lines may also be missing: %s"
             error = KielError(text % (line, text_of(failure)))
         report.end(delivery, self._reader.kind, error)
         if error is not None:

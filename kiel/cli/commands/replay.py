@@ -11,22 +11,22 @@ from kiel.cli.commands import running, stopping
 from kiel.cli.commands.records import filters, places
 
 DESCRIPTION = """\
-Send dead letters once more to the group that couldn't handle them, and to no other: its members get them by way of the
-topic retry.GROUP.TOPIC.0s. Those that were sent before are left out."""
+Redeliver records from a dead-letter topic (DLQ) through the topic retry.GROUP.TOPIC.0s, so that only the consumer
+group that failed to process them receives them. Records that were already replayed are skipped."""
 
 
 def add_to(commands: Any) -> None:
     parser: argparse.ArgumentParser = commands.add_parser(
-        "replay", help="have a group handle its dead letters once more", description=DESCRIPTION
+        "replay", help="redeliver records from a dead-letter topic", description=DESCRIPTION
     )
-    parser.add_argument("topic", metavar="TOPIC", help="where they are: dlq.GROUP.TOPIC")
+    parser.add_argument("topic", metavar="TOPIC", help="dead-letter topic: dlq.GROUP.TOPIC")
     places.add_to(parser, "beginning", "end")
     filters.add_to(parser)
     parser.add_argument(
-        "--error", action="append", default=[], metavar="TEXT", help="only those with TEXT in the error that they had"
+        "--error", action="append", default=[], metavar="TEXT", help="only records whose error contains TEXT"
     )
-    parser.add_argument("--dry-run", action="store_true", help="only say how many there are")
-    parser.add_argument("--json", action="store_true", help="print what was sent as one JSON document")
+    parser.add_argument("--dry-run", action="store_true", help="count the records without sending them")
+    parser.add_argument("--json", action="store_true", help="print the summary as JSON")
     options.add_to(parser)
     parser.set_defaults(run=run)
 

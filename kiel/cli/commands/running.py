@@ -30,7 +30,7 @@ def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if isinstance(error, BrokenPipeError):
             return CLOSED_PIPE
-        raise KielError("it couldn't go on: %s" % error) from None
+        raise KielError("I/O error: %s" % error) from None
     return status or 0
 
 
@@ -54,7 +54,7 @@ def actions(commands: Any, name: str, text: str) -> Callable[..., argparse.Argum
             name, help=text, description=text[0].upper() + text[1:] + ".", formatter_class=ShortUsage
         )
         options.add_to(made)
-        made.add_argument("--json", action="store_true", help="print a JSON document")
+        made.add_argument("--json", action="store_true", help="print the result as JSON")
         made.set_defaults(run=lambda chosen: administer(chosen, lambda admin: work(chosen, admin)))
         return made
 
@@ -91,25 +91,25 @@ def confirm(chosen: Any, question: str) -> None:
     if chosen.yes:
         return
     if not sys.stdin.isatty():
-        raise UsageError("%s There is nobody to ask: --yes says so" % question)
+        raise UsageError("%s Cannot prompt because stdin is not a terminal; pass --yes to confirm." % question)
     sys.stderr.write("%s [y/N] " % question)
     sys.stderr.flush()
     if typed(sys.stdin.readline).strip().lower() not in ("y", "yes"):
-        raise UsageError("nothing was done")
+        raise UsageError("cancelled; nothing was changed")
 
 
 def add_yes(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--yes", action="store_true", help="don't ask")
+    parser.add_argument("--yes", action="store_true", help="skip the confirmation prompt")
 
 
-async def do(chosen: Any, what: str, things: List[str], work: Awaitable[Any]) -> None:
+async def do(chosen: Any, what: str, things: List[str], work: Awaitable[Any], label: str = "") -> None:
     """Await a call of an Admin's for several things, and say of which it was done, also if others have failed."""
     try:
         await work
     except AdminError as error:
-        done(chosen, what, [thing for thing in things if not isinstance(error.results[thing], KielError)])
+        done(chosen, what, [thing for thing in things if not isinstance(error.results[thing], KielError)], label)
         raise
-    done(chosen, what, things)
+    done(chosen, what, things, label)
 
 
 def present(chosen: Any, found: Any, names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
@@ -120,25 +120,26 @@ def present(chosen: Any, found: Any, names: Sequence[str], rows: Iterable[Sequen
         output.show_table(names, rows)
 
 
-def done(chosen: Any, what: str, things: List[str]) -> None:
-    """Say of each thing what was done."""
+def done(chosen: Any, what: str, things: List[str], label: str = "") -> None:
+    """Report the outcome for each thing. `what` is the JSON key, and also the text unless there is a `label`."""
     if chosen.json:
         output.show_json({what: things})
     for thing in () if chosen.json else things:
-        output.show("%s: %s" % (output.plain(thing), what))
+        output.show("%s: %s" % (output.plain(thing), label or what))
 
 
 def settings_named(given: List[str]) -> Dict[str, str]:
     """{name: value} of "NAME=VALUE"."""
-    return dict(pairs(given, "a setting looks like retention.ms=60000, not %r"))
+    return dict(pairs(given, "a config must be NAME=VALUE, such as retention.ms=60000"))
 
 
 def pairs(given: List[str], told: str) -> List[Tuple[str, str]]:
     """[(name, value)] of "NAME=VALUE"; ConfigurationError with the text `told` for what isn't that."""
     found = [each.partition("=") for each in given]
-    for whole, (name, equals, _) in zip(given, found):
+    for number, (name, equals, _) in enumerate(found, 1):
         if not (name and equals):
-            raise ConfigurationError(told % whole)
+            # Configs and headers can hold credentials, so the error gives the position instead of the text.
+            raise ConfigurationError(told + ("; check item %d of %d" % (number, len(given)) if len(given) > 1 else ""))
     return [(name, value) for name, _, value in found]
 
 

@@ -17,13 +17,15 @@ NEW_PASSWORD = "KIEL_NEW_PASSWORD"
 
 
 def add_to(commands: Any) -> None:
-    action = running.actions(commands, "users", "list users with passwords for SCRAM, and give them some")
-    action("list", _list, "list users, with their mechanisms")
-    given = action("set-password", _set_password, "give a user a password; it is asked for, or in " + NEW_PASSWORD)
-    gone = action("delete-password", _delete_password, "take a user's password away")
+    action = running.actions(commands, "users", "manage SCRAM credentials")
+    action("list", _list, "list users and their SCRAM mechanisms")
+    given = action("set-password", _set_password, "set a user's password from a prompt or $" + NEW_PASSWORD)
+    gone = action("delete-password", _delete_password, "delete a user's SCRAM credentials")
     for each in (given, gone):
         each.add_argument("user", metavar="USER")
-        each.add_argument("--mechanism", choices=sorted(MECHANISMS), default="SCRAM-SHA-256")
+        each.add_argument(
+            "--mechanism", choices=sorted(MECHANISMS), default="SCRAM-SHA-256", help="default: %(default)s"
+        )
     running.add_yes(gone)
 
 
@@ -35,21 +37,23 @@ async def _list(chosen: Any, admin: Admin) -> None:
 
 async def _set_password(chosen: Any, admin: Admin) -> None:
     await admin.set_scram_password(chosen.user, _new_password(chosen.user), chosen.mechanism)
-    running.done(chosen, "has the new password", [chosen.user])
+    running.done(chosen, "has the new password", [chosen.user], "password set")
 
 
 def _new_password(user: str) -> str:
     if NEW_PASSWORD in os.environ:
         return os.environ[NEW_PASSWORD]
     if not sys.stdin.isatty():
-        raise ConfigurationError("there is nobody to ask for the new password: set %s" % NEW_PASSWORD)
-    password = running.typed(lambda: getpass.getpass("New password of %s: " % user))
-    if running.typed(lambda: getpass.getpass("Again: ")) != password:
-        raise ConfigurationError("these were two passwords")
+        raise ConfigurationError(
+            "cannot prompt for the new password because stdin is not a terminal; set %s" % NEW_PASSWORD
+        )
+    password = running.typed(lambda: getpass.getpass("New password for %s: " % user))
+    if running.typed(lambda: getpass.getpass("Repeat the password: ")) != password:
+        raise ConfigurationError("the passwords do not match; nothing was changed")
     return password
 
 
 async def _delete_password(chosen: Any, admin: Admin) -> None:
-    running.confirm(chosen, "Take away %s's password for %s?" % (chosen.user, chosen.mechanism))
+    running.confirm(chosen, "Delete the password of user %s for %s?" % (chosen.user, chosen.mechanism))
     await admin.delete_scram_password(chosen.user, chosen.mechanism)
-    running.done(chosen, "has no password any more", [chosen.user])
+    running.done(chosen, "has no password any more", [chosen.user], "password deleted")

@@ -1,4 +1,4 @@
-"""Admin: what operators and scripts do to a cluster, on the same loop as all else."""
+"""The admin client and its result types."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ __all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition"]
 
 
 class Admin(OffsetAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin):
-    """Makes, changes and shows what a cluster has: topics, groups, settings, ACLs, and where partitions are::
+    """Manages topics, consumer groups, configs, ACLs and partition placement::
 
         async with kiel.Admin(["localhost:9092"]) as admin:
             await admin.create_topics("events", partitions=6, replication=3)
             print(await admin.lag("billing"))
 
-    Each call goes to the broker that answers for it, and is tried again, until `api_timeout_ms`, if that has moved or
-    can't be reached. What may have been done already isn't: the call raises an UncertainError then. Where some of
-    several things fail, an AdminError has the result of each.
+    Each call goes to the responsible broker. If that role moves or the broker is unreachable, the call retries until
+    `api_timeout_ms`. A change that may already have been applied is not retried and raises UncertainError. If a call
+    covers several resources and any fails, it raises AdminError with the result for each.
 
-    :param brokers: as for :class:`~kiel.clients.client.Client`, as are the keyword arguments not listed here
-    :param zk_hosts: where the groups of GroupedConsumers are kept, as these have it; without it Kafka's alone are seen
-    :param zk_options: as of GroupedConsumer
+    :param brokers: bootstrap brokers; see :class:`~kiel.clients.client.Client` for this and further settings
+    :param zk_hosts: ZooKeeper hosts, as for GroupedConsumer; required to see the members of GroupedConsumer groups
+    :param zk_options: ZooKeeper options, as for GroupedConsumer
     """
 
     def __init__(
@@ -57,5 +57,5 @@ class Admin(OffsetAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin):
             await self._observer.stop()
 
     def wind_down(self) -> Any:
-        """End the session with ZooKeeper, if there is one."""
+        """Close the ZooKeeper session, if there is one."""
         return asyncio.ensure_future(self._end_observer())

@@ -48,10 +48,15 @@ SALT_BYTES = 24
 
 
 class Acl(NamedTuple):
-    """`principal` ("User:ann") may do `operation` ("read", "write", "all", ...) to a resource, from `host`.
+    """An access control list (ACL) entry.
 
-    `resource` is "topic", "group", "cluster", "transactional-id" or "user", and `name` its name, or with `pattern`
-    "prefixed" what that begins with; "*" stands for all. With `permission` "deny" it may not.
+    :param principal: type and name, such as "User:ann"
+    :param operation: "read", "write", "all" or another Kafka operation
+    :param resource: "topic", "group", "cluster", "transactional-id", "delegation-token" or "user"
+    :param name: the resource name, or "*" for all
+    :param pattern: "literal", or "prefixed" to treat `name` as a prefix
+    :param host: the client's address, or "*" for all
+    :param permission: "allow" or "deny"
     """
 
     principal: str
@@ -76,7 +81,10 @@ class AccessAdmin(Routing):
         host: Optional[str] = None,
         permission: Optional[str] = None,
     ) -> List[Acl]:
-        """Each :class:`Acl` like that; None stands for any. With the `pattern` "match" all that hold for `name`."""
+        """Return each :class:`Acl` that matches the filter. None matches any value.
+
+        ``pattern="match"`` selects all literal, wildcard and prefixed ACLs that apply to `name`.
+        """
         wanted = _filter(principal, operation, resource, name, pattern, host, permission)
         found: List[Acl] = await self._ask("ACLs", self._at_any, DescribeAclsRequest(**wanted))
         return found
@@ -89,7 +97,7 @@ class AccessAdmin(Routing):
         return {"ACLs": sorted(found, key=lambda acl: (acl.resource, acl.name, acl))}
 
     async def create_acls(self, acls: Union[Acl, Iterable[Acl]]) -> None:
-        """Let each :class:`Acl` hold from now on."""
+        """Create one :class:`Acl` or several."""
         made = [acls] if isinstance(acls, Acl) else list(acls)
         parts = {acl: _creation(acl) for acl in made}
 
@@ -113,10 +121,10 @@ class AccessAdmin(Routing):
         host: Optional[str] = None,
         permission: Optional[str] = None,
     ) -> List[Acl]:
-        """Delete what ``list_acls`` gives for the same, and give it. At least one has to be named."""
+        """Delete and return the ACLs that ``list_acls()`` would match. At least one filter is required."""
         given = (principal, operation, resource, name, pattern, host, permission)
         if all(each is None for each in given):
-            raise ConfigurationError("delete_acls() would delete all ACLs: say which ones")
+            raise ConfigurationError("delete_acls() would delete all ACLs; pass at least one filter")
         request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_filter(*given))])
         found: List[Acl] = await self._ask("ACLs", self._at_controller, request, True)
         return found
@@ -128,7 +136,7 @@ class AccessAdmin(Routing):
         return {"ACLs": error_of(failed, "ACLs") if failed else [_acl(each, each) for each in result.matching_acls]}
 
     async def scram_users(self, users: Union[str, Iterable[str], None] = None) -> Dict[str, Dict[str, int]]:
-        """{user: {mechanism: iterations}} of those that have passwords for SCRAM (Kafka 2.7 and later)."""
+        """Return {user: {mechanism: iterations}} for users with SCRAM credentials. Requires Kafka 2.7."""
         names = None if users is None else [UserName(name=name) for name in texts("users", users)]
         request = DescribeUserScramCredentialsRequest(users=names)
         found: Dict[str, Dict[str, int]] = await self._ask("users", self._at_controller, request)
@@ -151,8 +159,8 @@ class AccessAdmin(Routing):
     async def set_scram_password(
         self, user: str, password: str, mechanism: str = "SCRAM-SHA-256", iterations: int = ITERATIONS
     ) -> None:
-        """Give a user a password for SCRAM (Kafka 2.7 and later). Brokers get a hash of it, and never itself."""
-        settings.one_of("mechanism", mechanism, sorted(MECHANISMS))
+        """Set a user's SCRAM password. Only a salted hash is sent to the broker. Requires Kafka 2.7."""
+        number = _mechanism(mechanism)
         settings.whole("iterations", iterations, LEAST_ITERATIONS, MOST_ITERATIONS)
         salt, typed = os.urandom(SALT_BYTES), settings.secret("password", password).encode("utf-8")
         # (It takes milliseconds.)
@@ -160,14 +168,14 @@ class AccessAdmin(Routing):
             None, hashlib.pbkdf2_hmac, HASHES[mechanism]().name, typed, salt, iterations
         )
         made = ScramCredentialUpsertion(
-            name=settings.secret("user", user), mechanism=MECHANISMS[mechanism], iterations=iterations, salt=salt,
+            name=settings.secret("user", user), mechanism=number, iterations=iterations, salt=salt,
             salted_password=salted,
         )  # fmt: skip
         await self._alter_scram(user, AlterUserScramCredentialsRequest(upsertions=[made]))
 
     async def delete_scram_password(self, user: str, mechanism: str = "SCRAM-SHA-256") -> None:
-        """Take a user's password for SCRAM away (Kafka 2.7 and later)."""
-        number = MECHANISMS[settings.one_of("mechanism", mechanism, sorted(MECHANISMS))]
+        """Delete a user's credentials for a SCRAM mechanism. Requires Kafka 2.7."""
+        number = _mechanism(mechanism)
         gone = ScramCredentialDeletion(name=settings.text("user", user), mechanism=number)
         await self._alter_scram(user, AlterUserScramCredentialsRequest(deletions=[gone]))
 
@@ -177,6 +185,13 @@ class AccessAdmin(Routing):
     def handle_alter_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
         """{user: None or the BrokerError}."""
         return {each.user: error_of(each, each.user) for each in response.results}
+
+
+def _mechanism(name: str) -> int:
+    """Return Kafka's code for a SCRAM mechanism. The error omits `name`: with swapped arguments it is the password."""
+    if not isinstance(name, str) or name not in MECHANISMS:
+        raise ConfigurationError("mechanism must be one of %s" % ", ".join(sorted(MECHANISMS)))
+    return MECHANISMS[name]
 
 
 def _number(what: str, value: Optional[str], numbers: Mapping[str, int]) -> int:
@@ -204,9 +219,9 @@ def _filter(
 
 def _creation(acl: Acl) -> AclCreation:
     if ":" not in acl.principal:
-        raise ConfigurationError('principal has to have its type before it, as in "User:%s"' % acl.principal)
+        raise ConfigurationError('an ACL principal must start with its type, as in "User:ann"')
     if acl.pattern == "match":
-        raise ConfigurationError('pattern "match" is for looking ACLs up: "literal" or "prefixed" is for new ones')
+        raise ConfigurationError('cannot create an ACL with pattern "match"; use "literal" or "prefixed"')
     return AclCreation(
         resource_type=_number("resource", acl.resource, RESOURCES),
         resource_name=acl.name,

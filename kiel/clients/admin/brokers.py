@@ -30,7 +30,7 @@ PREFERRED, UNCLEAN = 0, 1
 
 
 class Broker(NamedTuple):
-    """Where a broker is; ``rack`` is None if it hasn't been told."""
+    """A broker's address. ``rack`` is None unless ``broker.rack`` is set."""
 
     host: str
     port: int
@@ -38,7 +38,7 @@ class Broker(NamedTuple):
 
 
 class Feature(NamedTuple):
-    """The level at which a cluster uses a feature (None: it doesn't), and the ``least`` and the ``most`` possible."""
+    """A feature's finalized ``level`` (None if unused) and its supported range, from ``least`` to ``most``."""
 
     level: Optional[int]
     least: int
@@ -46,7 +46,7 @@ class Feature(NamedTuple):
 
 
 class ClusterDescription(NamedTuple):
-    """The cluster's ``id``, its ``controller``'s, {id: :class:`Broker`}, and {name: :class:`Feature`}."""
+    """The cluster ``id``, the ``controller`` id, {id: :class:`Broker`} and {name: :class:`Feature`}."""
 
     id: Optional[str]
     controller: Optional[int]
@@ -55,9 +55,9 @@ class ClusterDescription(NamedTuple):
 
 
 class Reassignment(NamedTuple):
-    """A partition on its way: its ``replicas``, the brokers that are being added and removed, and how much is there.
+    """A partition reassignment in progress. ``replicas``, ``adding`` and ``removing`` are broker ids.
 
-    ``copied`` is the share of the leader's bytes that the added ones have, from 0 to 1; None if that isn't known.
+    ``copied`` is the fraction (0 to 1) of the leader's bytes on the new replicas, or None if unknown.
     """
 
     replicas: List[int]
@@ -70,7 +70,7 @@ class BrokerAdmin(TopicAdmin):
     """Tells of the cluster, has other brokers lead, and moves partitions."""
 
     async def describe_cluster(self) -> ClusterDescription:
-        """The :class:`ClusterDescription`."""
+        """Return a :class:`ClusterDescription`."""
         await self.cluster.refresh()
         told = self.cluster
         brokers = {each.id: Broker(each.host, each.port, each.rack) for each in told.brokers.values()}
@@ -102,18 +102,19 @@ class BrokerAdmin(TopicAdmin):
         """{"quorum": the leader's id, or the BrokerError}."""
         code = response.error_code or response.topics[0].partitions[0].error_code
         if code:
-            return {"quorum": errors.exception(code, about="the controllers")}
+            return {"quorum": errors.exception(code, about="the controller quorum")}
         return {"quorum": response.topics[0].partitions[0].leader_id}
 
     async def elect_leaders(
         self, partitions: Optional[Mapping[str, Iterable[int]]] = None, unclean: bool = False
     ) -> Dict[str, Dict[int, bool]]:
-        """Have the first of each partition's replicas lead it again (Kafka 2.2 and later).
+        """Run a preferred leader election. Requires Kafka 2.2.
 
-        {topic: {partition: whether that has changed anything}} for {topic: [partitions]}, by default for all.
+        Returns {topic: {partition: whether the leader changed}}.
 
-        :param unclean: have partitions led that have no leader, by a replica that wasn't in sync: what it lacks is lost
-            (Kafka 2.4 and later)
+        :param partitions: {topic: [partitions]}; all by default
+        :param unclean: elect an out-of-sync replica for each leaderless partition. Records missing from that replica
+            are lost. Requires Kafka 2.4
         """
         if partitions is None:
             partitions = {name: topic.partitions for name, topic in (await self.describe_topics()).items()}
@@ -134,7 +135,7 @@ class BrokerAdmin(TopicAdmin):
     def handle_elect_leaders_response(self, response: Any) -> Any:
         """{(topic, partition): whether there is another leader, or the BrokerError}, or the BrokerError for all."""
         if response.error_code:
-            return error_of(response, "elections")
+            return error_of(response, "leader election")
         return {
             (topic.topic, each.partition_id): error_of(each, "%s[%d]" % (topic.topic, each.partition_id))
             if each.error_code not in (0, NOT_NEEDED)
@@ -144,9 +145,10 @@ class BrokerAdmin(TopicAdmin):
         }
 
     async def reassign_partitions(self, replicas: Mapping[str, Mapping[int, Optional[Sequence[int]]]]) -> None:
-        """Move partitions to other brokers, {topic: {partition: [broker ids]}} (Kafka 2.4 and later).
+        """Start a partition reassignment to {topic: {partition: [broker ids]}}. Requires Kafka 2.4.
 
-        The first one is to lead. None calls off a move that is under way. ``reassignments()`` tells how far that is.
+        The first broker is the preferred leader. None instead of a list cancels a reassignment. ``reassignments()``
+        reports progress.
         """
         wanted = {(topic, number): ids for topic, each in replicas.items() for number, ids in each.items()}
 
@@ -178,7 +180,7 @@ class BrokerAdmin(TopicAdmin):
         }
 
     async def reassignments(self) -> Dict[str, Dict[int, Reassignment]]:
-        """{topic: {partition: :class:`Reassignment`}} of all that are on their way to other brokers."""
+        """Return {topic: {partition: :class:`Reassignment`}} for all reassignments in progress."""
         request = ListPartitionReassignmentsRequest(timeout_ms=self._broker_ms, topics=None)
         found = await self._ask("reassignments", self._at_controller, request)
         if not found:
@@ -205,7 +207,7 @@ class BrokerAdmin(TopicAdmin):
         return {"reassignments": found}
 
     async def partition_sizes(self, topics: Iterable[str]) -> Dict[str, Dict[int, Dict[int, int]]]:
-        """{topic: {partition: {broker id: bytes that it has of it}}} (Kafka 1.0 and later)."""
+        """Return {topic: {partition: {broker id: replica size in bytes}}}. Requires Kafka 1.0."""
         described = await self.describe_topics(topics)
         asked = [
             DescribableLogDirTopic(topic=name, partitions=list(topic.partitions)) for name, topic in described.items()

@@ -31,9 +31,10 @@ SET, DELETE = 0, 1
 
 
 class Config(NamedTuple):
-    """A setting's ``value`` (None for what is secret) and ``source``.
+    """A config's ``value`` (None if sensitive) and ``source``.
 
-    That is "topic", "broker" or "group" (it was set for this one), "all brokers", "server.properties" or "default".
+    The source is "topic", "broker" or "group" for an override on that resource; otherwise "all brokers",
+    "server.properties" or "default".
     """
 
     value: Optional[str]
@@ -48,9 +49,11 @@ class ConfigAdmin(Routing):
     async def describe_configs(
         self, kind: str, names: Union[str, int, Iterable[Union[str, int]]], keys: Optional[Iterable[str]] = None
     ) -> Dict[str, Dict[str, Config]]:
-        """{name: {setting: :class:`Config`}} of topics, brokers (by their ids; "" is what holds for all) or groups.
+        """Return {resource name: {config name: :class:`Config`}}.
 
-        With `keys` only of these settings.
+        :param kind: "topic", "broker", "group", "broker-logger" or "client-metrics"
+        :param names: one resource name or several. For brokers, pass ids, or "" for the cluster-wide defaults
+        :param keys: the configs to return; all by default
         """
         resource_type, wanted = _kind(kind), None if keys is None else list(keys)
 
@@ -78,9 +81,9 @@ class ConfigAdmin(Routing):
     async def alter_configs(
         self, kind: str, changes: Mapping[Union[str, int], Mapping[str, Any]], validate_only: bool = False
     ) -> None:
-        """Change some settings, {name: {setting: value, or None for the default}}; all others stay.
+        """Apply {resource name: {config name: value}}, leaving other configs unchanged. Requires Kafka 2.3.
 
-        (Kafka 2.3 and later)
+        None resets a config to its default. `validate_only` checks the request without applying it.
         """
         resource_type = _kind(kind)
         wanted = {str(name): configs for name, configs in changes.items()}
@@ -115,9 +118,8 @@ class ConfigAdmin(Routing):
 
     def _places_of(self, kind: str, names: Iterable[str], is_change: bool = False) -> Any:
         """A broker's own settings are asked for, and changed, there."""
-        wrong = [name for name in names if kind.startswith("broker") and not re.fullmatch("[0-9]*", name)]
-        if wrong:
-            raise ConfigurationError("a broker's name is its id, a number, not %r" % wrong[0])
+        if kind.startswith("broker") and not all(re.fullmatch("[0-9]*", name) for name in names):
+            raise ConfigurationError('specify a broker by its numeric id, or "" for the cluster-wide defaults')
         others = self._at_controller if is_change else self._at_any
 
         async def places(names: List[str]) -> Places:

@@ -41,10 +41,9 @@ TP = Tuple[str, int]
 
 
 class GroupListing(NamedTuple):
-    """A group's ``state`` ("Stable", "Empty", ...; None before Kafka 2.6) and ``kind``.
+    """A consumer group's ``state`` ("Stable", "Empty", ...; None before Kafka 2.6) and ``kind``.
 
-    That is "classic" or "consumer" (KIP-848) where a broker coordinates it, "zookeeper" where its members are
-    GroupedConsumers, or one of Kafka's others.
+    The kind is "classic", "consumer" (KIP-848) or another Kafka group type, or "zookeeper" for a GroupedConsumer group.
     """
 
     name: str
@@ -53,7 +52,7 @@ class GroupListing(NamedTuple):
 
 
 class GroupMember(NamedTuple):
-    """A member; ``partitions`` is {topic: [numbers]}. What isn't known is None."""
+    """A consumer group member. ``partitions`` is its assignment, {topic: [partitions]}. Unknown fields are None."""
 
     id: str
     client_id: Optional[str]
@@ -63,9 +62,9 @@ class GroupMember(NamedTuple):
 
 
 class Group(NamedTuple):
-    """A group with its members; ``protocol`` says how partitions are shared out, ``coordinator`` is a broker's id.
+    """A consumer group and its members. ``protocol`` is the assignor, and ``coordinator`` is a broker id.
 
-    ``protocol_type`` is "consumer" where topics are consumed, and empty where Kafka has only offsets of the group.
+    ``protocol_type`` is "consumer" for consumer groups, and empty if Kafka only stores the group's offsets.
     """
 
     name: str
@@ -83,7 +82,7 @@ class GroupAdmin(TopicAdmin):
     _observer: Optional[Observer]
 
     async def list_groups(self) -> Dict[str, GroupListing]:
-        """{name: :class:`GroupListing`} of all groups, also of GroupedConsumers if `zk_hosts` were given."""
+        """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set."""
         told = await self._ask_all(ListGroupsRequest)
         found = {name: each for listed in told.values() for name, each in listed.items()}
         if self._observer is not None:
@@ -103,7 +102,7 @@ class GroupAdmin(TopicAdmin):
         return {response.broker_id: groups}
 
     async def describe_groups(self, groups: Union[str, Iterable[str]]) -> Dict[str, Group]:
-        """{name: :class:`Group`} of some groups; `groups` is a name or several."""
+        """Return {name: :class:`Group`} for one consumer group or several."""
         return checked(await self._describe(texts("groups", groups)))
 
     async def _describe(self, names: List[str]) -> Dict[str, Any]:
@@ -152,9 +151,9 @@ class GroupAdmin(TopicAdmin):
         return found
 
     async def delete_groups(self, groups: Union[str, Iterable[str]]) -> None:
-        """Delete groups without members, with what they have committed (Kafka 1.1 and later).
+        """Delete inactive consumer groups and their committed offsets. Requires Kafka 1.1.
 
-        Of a GroupedConsumer's group ZooKeeper keeps what it has.
+        The znodes of a GroupedConsumer group are not deleted.
         """
         names = texts("groups", groups)
         for name in names:
@@ -170,10 +169,10 @@ class GroupAdmin(TopicAdmin):
         return {each.group_id: error_of(each, each.group_id) for each in response.results}
 
     async def remove_members(self, group: str, members: Union[str, Iterable[str], None] = None) -> None:
-        """Have members leave their group, by their ids or their `group_instance_id`; all of them by default.
+        """Remove members (all by default) from a consumer group, by member id or `group_instance_id`.
 
-        Nobody waits then for one that has stopped. One that still runs joins again. (Several at once, or
-        by `group_instance_id`: Kafka 2.4 and later)
+        The group rebalances without waiting for their sessions to expire. A member that is still running rejoins.
+        Removing several members, or a static member, requires Kafka 2.4.
         """
         (described,) = checked(await self._describe([settings.text("group", group)])).values()
         known = {name: each for each in described.members for name in (each.id, each.instance_id) if name}
@@ -211,9 +210,9 @@ class GroupAdmin(TopicAdmin):
     async def committed(
         self, group: str, topics: Union[str, Iterable[str], Mapping[str, Iterable[int]], None] = None
     ) -> Dict[str, Dict[int, int]]:
-        """{topic: {partition: offset of the next record}} that a group has committed, of some topics or of all.
+        """Return a consumer group's committed offsets as {topic: {partition: offset of the next record}}.
 
-        `topics` is a name or several, or {topic: [partitions]}.
+        `topics` is one name, several names or {topic: [partitions]}. The default is all topics.
         """
         tps = None if topics is None else await self._chosen(topics)
         return by_topic({tp: offset for tp, (offset, _) in (await self._committed(group, tps)).items()})
@@ -261,14 +260,14 @@ class GroupAdmin(TopicAdmin):
             return
         if found.members:
             hosts = sorted({each.host or each.id for each in found.members})
-            text = "group %s has %d members, which have to stop first: %s"
+            text = "group %s has %d active member(s) on %s; stop them first"
             raise UsageError(text % (group, len(found.members), ", ".join(hosts[:MOST_NAMED])))
         if not found.protocol_type and self._observer is None:
             told = (await self._committed(group)).values()
             if any(metadata.startswith(BY_A_CONSUMER) for _, metadata in told):
                 text = (
-                    "group %s is one of GroupedConsumers, whom Kafka doesn't know: with zk_hosts (--zookeeper) it can "
-                    "be seen whether any is at work"
+                    "cannot check whether GroupedConsumer group %s is active, because its members register in "
+                    "ZooKeeper; set zk_hosts (--zookeeper)"
                 )
                 raise UsageError(text % group)
 

@@ -21,9 +21,9 @@ Start = Union[int, datetime.datetime, datetime.timedelta]
 
 
 class GroupLag(NamedTuple):
-    """How far behind a group is: what it has ``committed``, the partition's ``end``, and the ``lag`` between them.
+    """A partition's ``committed`` offset, its ``end`` offset, and the consumer ``lag`` between them.
 
-    What isn't known is None.
+    Unknown values are None.
     """
 
     committed: Optional[int]
@@ -40,7 +40,7 @@ class OffsetAdmin(GroupAdmin):
     BEGINNING, END = EARLIEST, LATEST
 
     async def lag(self, group: str) -> Dict[str, Dict[int, GroupLag]]:
-        """{topic: {partition: :class:`GroupLag`}} of the topics that a group has committed for, or consumes."""
+        """Return {topic: {partition: :class:`GroupLag`}} for the topics that a group consumes or has offsets for."""
         committed = await self._committed(group)
         described = (await self._describe([group]))[group]
         if isinstance(described, KielError) and not committed:
@@ -64,7 +64,7 @@ class OffsetAdmin(GroupAdmin):
         return by_topic(lags)
 
     async def list_offsets(self, topics: Union[str, Iterable[str]]) -> Dict[str, Dict[int, Tuple[int, int]]]:
-        """{topic: {partition: (its first offset, the one after its last record)}} of some topics."""
+        """Return {topic: {partition: (log start offset, end offset)}}. The end offset follows the last record."""
         tps = await self._chosen(topics)
         first = await self._find_offsets(dict.fromkeys(tps, EARLIEST))
         ends = await self._find_offsets(dict.fromkeys(tps, LATEST))
@@ -78,17 +78,17 @@ class OffsetAdmin(GroupAdmin):
         by: Optional[int] = None,
         dry_run: bool = False,
     ) -> Dict[str, Dict[int, int]]:
-        """Have a group without members go on somewhere else: {topic: {partition: offset}} says where.
+        """Reset an inactive consumer group's offsets, and return {topic: {partition: new offset}}.
 
-        :param topics: a name or several, or {topic: [partitions]}
-        :param to: ``Admin.BEGINNING``, ``Admin.END``, an offset, a datetime, or a timedelta back from now. Where there
-            are no such records it is the nearest end
-        :param by: in place of `to`, how many offsets further (or back, below 0) than now
-        :param dry_run: only say where it would be
-        :raises UsageError: the group has members: they would go on where they are, and commit over it
+        :param topics: one name, several names or {topic: [partitions]}
+        :param to: ``Admin.BEGINNING``, ``Admin.END``, an offset, a datetime, or a timedelta before now. A position
+            outside the log is clamped to its start or end
+        :param by: instead of `to`, shift the committed offsets by this amount; a negative value rewinds
+        :param dry_run: return the new offsets without committing them
+        :raises UsageError: the group has active members, whose commits would overwrite the new offsets
         """
         if (to is None) == (by is None):
-            raise ConfigurationError("either to= or by= says where group %s is to go on" % group)
+            raise ConfigurationError("resetting the offsets of group %s requires exactly one of to= and by=" % group)
         await self._check_unused(group)
         tps = await self._chosen(topics)
         if by is not None:
@@ -115,7 +115,7 @@ class OffsetAdmin(GroupAdmin):
         missing = [tp for tp in tps if tp not in committed]
         if missing and (are_named or len(missing) == len(tps)):
             names = ", ".join("%s[%d]" % tp for tp in missing)
-            raise UsageError("group %s has committed nothing for %s: say where it is to go on" % (group, names))
+            raise UsageError("group %s has no committed offset to shift for %s; use to= (--to)" % (group, names))
         return await self._within({tp: committed[tp][0] + by for tp in tps if tp in committed})
 
     async def _within(self, offsets: Dict[TP, int], ends: Optional[Dict[TP, int]] = None) -> Dict[TP, int]:
@@ -159,9 +159,9 @@ class OffsetAdmin(GroupAdmin):
         }
 
     async def delete_offsets(self, group: str, partitions: Mapping[str, Iterable[int]]) -> None:
-        """Have a group forget where it is in {topic: [partitions]} (Kafka 2.4 and later).
+        """Delete an inactive consumer group's offsets for {topic: [partitions]}. Requires Kafka 2.4.
 
-        It begins there as a new group does, by its consumers' ``auto_offset_reset``.
+        Its consumers then start those partitions according to ``auto_offset_reset``.
         """
         await self._check_unused(group)
         tps = [(topic, number) for topic, numbers in partitions.items() for number in numbers]

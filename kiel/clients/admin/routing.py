@@ -100,7 +100,9 @@ class Routing(OffsetLookup):
         """What is told of something that was tried for long enough."""
         if isinstance(error, UnknownTopicError):
             return error
-        return DeadlineError("not done within %d ms: %s" % (self.api_timeout_ms, error), error)
+        return DeadlineError(
+            "admin request did not complete within %d ms (api_timeout_ms): %s" % (self.api_timeout_ms, error), error
+        )
 
     async def _ask_once(self, broker_id: int, things: List[Any], request: Any, is_change: bool) -> Dict[Any, Any]:
         """{thing: result or KielError} of one request."""
@@ -116,7 +118,7 @@ class Routing(OffsetLookup):
         if isinstance(result, KielError):
             found = dict.fromkeys(things, result)
         else:
-            missing = KielError("broker %d has left it out of its answer" % broker_id)
+            missing = KielError("the response from broker %d has no result for this resource" % broker_id)
             found = {thing: result.get(thing, missing) for thing in things}
         if is_change:
             found = {thing: UncertainError(each) if _may_be_done(each) else each for thing, each in found.items()}
@@ -151,7 +153,7 @@ class Routing(OffsetLookup):
         candidates = self.cluster.in_turn(QUESTION)
         if not candidates:
             await self.cluster.heal()
-            return dict.fromkeys(things, NoBrokersError("no broker is known at the moment"))
+            return dict.fromkeys(things, NoBrokersError("the cluster metadata lists no brokers"))
         self.cluster.was_asked(QUESTION, candidates[0])
         return dict.fromkeys(things, candidates[0])
 

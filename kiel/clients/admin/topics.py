@@ -31,9 +31,9 @@ HIGH_WATERMARK = -1
 
 
 class TopicPartition(NamedTuple):
-    """A partition: the ids of its ``leader`` (None if it has none), and of all ``replicas``.
+    """A partition's ``leader`` (None if leaderless) and ``replicas``, as broker ids.
 
-    ``isr`` are those in sync, ``offline`` those that are down.
+    ``isr`` lists the in-sync replicas, and ``offline`` the offline replicas.
     """
 
     leader: Optional[int]
@@ -43,7 +43,7 @@ class TopicPartition(NamedTuple):
 
 
 class Topic(NamedTuple):
-    """A topic; ``partitions`` is {number: TopicPartition}, and ``id`` as Kafka's tools show it (None before 2.8)."""
+    """A topic. ``partitions`` is {partition: :class:`TopicPartition`}; ``id`` is in Base64 (None before Kafka 2.8)."""
 
     name: str
     id: Optional[str]
@@ -63,17 +63,17 @@ class TopicAdmin(Routing):
         configs: Optional[Mapping[str, Any]] = None,
         validate_only: bool = False,
     ) -> None:
-        """Make topics that are alike; `topics` is a name or several.
+        """Create one topic, or several with the same settings.
 
-        :param partitions: how many; by default as many as the cluster says (Kafka 2.4 and later)
-        :param replication: how many brokers have each; as above
-        :param assignment: {partition: [broker ids]} in place of both
-        :param configs: settings that differ from the cluster's, {"retention.ms": 3600000}
-        :param validate_only: only see whether that could be done
+        :param partitions: partition count; defaults to the broker setting on Kafka 2.4 and later
+        :param replication: replication factor; defaults to the broker setting on Kafka 2.4 and later
+        :param assignment: replica assignment, {partition: [broker ids]}, instead of `partitions` and `replication`
+        :param configs: topic configs, such as {"retention.ms": 3600000}
+        :param validate_only: validate the request without creating topics
         """
         names = texts("topics", topics)
         if assignment is not None and (partitions is not None or replication is not None):
-            raise ConfigurationError("assignment says how many partitions and replicas there are: leave these out")
+            raise ConfigurationError("cannot combine assignment with partitions or replication; it determines both")
         made = dict(
             num_partitions=DEFAULT if partitions is None else settings.whole("partitions", partitions, 1),
             replication_factor=DEFAULT
@@ -102,7 +102,7 @@ class TopicAdmin(Routing):
         return _outcomes(response.topics)
 
     async def delete_topics(self, topics: Union[str, Iterable[str]]) -> None:
-        """Delete topics, with all that is in them; `topics` is a name or several."""
+        """Delete one topic or several, including all their records."""
 
         def request(these: List[str]) -> DeleteTopicsRequest:
             return DeleteTopicsRequest(
@@ -116,7 +116,7 @@ class TopicAdmin(Routing):
         return _outcomes(response.responses)
 
     async def list_topics(self, internal: bool = False) -> List[str]:
-        """The names of all topics, in order; with `internal` also those that Kafka keeps for itself."""
+        """Return the sorted topic names. `internal` includes Kafka's internal topics."""
         return [name for name, topic in (await self._all_topics()).items() if internal or not topic.is_internal]
 
     async def _all_topics(self) -> Dict[str, Topic]:
@@ -124,7 +124,7 @@ class TopicAdmin(Routing):
         return dict(sorted(found.items()))
 
     async def describe_topics(self, topics: Union[str, Iterable[str], None] = None) -> Dict[str, Topic]:
-        """{name: :class:`Topic`} of some topics, or of all but internal ones."""
+        """Return {name: :class:`Topic`} for the given topics, or for all non-internal topics."""
         if topics is None:
             return {name: topic for name, topic in (await self._all_topics()).items() if not topic.is_internal}
         return checked(await self._ask_each(texts("topics", topics), self._at_any, metadata_request))
@@ -146,7 +146,9 @@ class TopicAdmin(Routing):
             chosen = list(topics[name] if isinstance(topics, Mapping) else there)
             missing = sorted(set(chosen).difference(there))
             if missing:
-                raise UsageError("%s has no partitions %r; it has %r" % (name, missing, sorted(there)))
+                raise UsageError(
+                    "topic %s has no partitions %r; its partitions are %r" % (name, missing, sorted(there))
+                )
             tps += [(name, number) for number in chosen]
         return tps
 
@@ -156,13 +158,13 @@ class TopicAdmin(Routing):
         assignment: Optional[Mapping[str, Sequence[Sequence[int]]]] = None,
         validate_only: bool = False,
     ) -> None:
-        """Have topics get more partitions, {topic: how many there are to be in all} (Kafka 1.0 and later).
+        """Increase partition counts to {topic: new total}. Requires Kafka 1.0.
 
-        Records with a key go to other partitions from then on. `assignment` may say where the new ones are,
-        {topic: [[broker ids] for each]}.
+        This changes which partition a key maps to. `assignment` optionally places the new replicas: {topic: [[broker
+        ids] for each new partition]}.
         """
         for topic, total in totals.items():
-            settings.whole("the number of partitions of %s" % topic, total, 1)
+            settings.whole("the partition count of topic %s" % topic, total, 1)
 
         def request(these: List[str]) -> CreatePartitionsRequest:
             return CreatePartitionsRequest(
@@ -181,14 +183,14 @@ class TopicAdmin(Routing):
         return _outcomes(response.results)
 
     async def delete_records(self, offsets: Mapping[str, Mapping[int, Optional[int]]]) -> Dict[str, Dict[int, int]]:
-        """Delete what lies before offsets, {topic: {partition: offset, or None for all that there is}}.
+        """Delete the records before {topic: {partition: offset}}. None deletes all of a partition's records.
 
-        Gives {topic: {partition: its first offset now}}.
+        Returns {topic: {partition: new log start offset}}.
         """
         wanted: Dict[Tuple[str, int], int] = {}
         for topic, each in offsets.items():
             for partition, offset in each.items():
-                wanted[topic, partition] = HIGH_WATERMARK if offset is None else settings.offset("an offset", offset)
+                wanted[topic, partition] = HIGH_WATERMARK if offset is None else settings.offset("offset", offset)
 
         def request(these: List[Tuple[str, int]]) -> DeleteRecordsRequest:
             parts = by_topic({tp: wanted[tp] for tp in these})
@@ -221,7 +223,7 @@ def texts(what: str, given: Any) -> List[str]:
     """The names in `given`, which is one or several; ConfigurationError if there are none."""
     names = [given] if isinstance(given, str) else list(given)
     if not names:
-        raise ConfigurationError("%s names nothing" % what)
+        raise ConfigurationError("%s must not be empty" % what)
     return [settings.text(what, name) for name in names]
 
 

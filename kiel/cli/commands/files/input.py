@@ -22,10 +22,10 @@ ENDINGS = {".csv": CSV, ".tsv": CSV, ".tab": CSV, ".json": JSON, ".jsonl": JSON,
 _FIRST_LINE = re.compile(r"\S[^\r\n]*([\r\n]?)")
 
 _NO_LINES = {
-    "begun": "a JSON document goes on after its first line: `jq -c .` makes one line of it, and `jq -c '.[]'` a line "
-    "of each part of a list (--format lines sends the lines as they are)",
-    "list": "its first line is a whole list: `jq -c '.[]'` makes a line of each part (--format json sends the list as "
-    "one record)",
+    "begun": "the JSON document spans several lines; use `jq -c .` for one record, `jq -c '.[]'` for one record per "
+    "array element, or --format lines to send the lines unchanged",
+    "list": "the first line is a JSON array; use `jq -c '.[]'` for one record per element, or --format json to send "
+    "the array as one record",
 }
 
 
@@ -48,21 +48,21 @@ def check(settings: Settings) -> None:
 def _check_format(settings: Settings, form: Optional[str]) -> None:
     delimiter = settings.delimiter
     if delimiter == "":
-        raise ConfigurationError("--delimiter is empty")
+        raise ConfigurationError("--delimiter must not be empty")
     if form == PLAIN and settings.key is not None:
         raise ConfigurationError(
-            "plain lines have no --key FIELD: --delimiter parts the key from the value, or name the --format"
+            "--key requires JSON or CSV input; set --format, or use --delimiter to split plain lines into key and value"
         )
     if form == JSON and delimiter is not None:
-        raise ConfigurationError("JSON has no --delimiter: --key FIELD names the field that has the key")
+        raise ConfigurationError("--delimiter does not apply to JSON; use --key FIELD to select the key")
     if form == CSV and delimiter is not None and (len(delimiter) > 1 or delimiter in '"\r\n'):
         raise ConfigurationError(
-            "--delimiter: in CSV it is one character, and neither a quote nor a line end, not %r" % delimiter
+            "--delimiter for CSV must be one character other than a quote or line break, not %r" % delimiter
         )
     if form not in (CSV, None) and settings.header is not None:
-        raise ConfigurationError("--header-line is for CSV alone")
+        raise ConfigurationError("--header-line requires CSV input")
     if form not in (PLAIN, None) and settings.encoding == BINARY:
-        raise ConfigurationError("--encoding binary is for plain lines alone: %s is text" % form)
+        raise ConfigurationError("--encoding binary requires plain lines, not %s" % form)
 
 
 class Reader:
@@ -103,7 +103,7 @@ class Reader:
         if not is_last and (found is None or found.group(1) in ("", "\r") and found.end() == len(text)):
             # (After a \r there may be a \n.)
             if len(text) > lines.LONGEST_LINE:
-                raise UsageError("its first line has no end within %d MiB" % (lines.LONGEST_LINE >> 20))
+                raise UsageError("line 1 is longer than %d MiB" % (lines.LONGEST_LINE >> 20))
             return False
         form = self._settings.format or self._guess(found.group() if found else "")
         _check_format(self._settings, form)

@@ -17,9 +17,9 @@ LONGEST_LINE = 32 * 1024 * 1024
 
 _MARKED = "utf-8-sig", "utf-16", "utf-32"
 _NOT_TEXT = {
-    b"\x1f\x8b": "it is compressed: gzip -dc FILE | kiel produce ...",
-    b"\x28\xb5\x2f\xfd": "it is compressed: zstd -dc FILE | kiel produce ...",
-    b"PK\x03\x04": "it is a zip archive, as spreadsheets are, too: unpack it, or save the sheet as CSV",
+    b"\x1f\x8b": "the input is compressed; use gzip -dc FILE | kiel produce ...",
+    b"\x28\xb5\x2f\xfd": "the input is compressed; use zstd -dc FILE | kiel produce ...",
+    b"PK\x03\x04": "the input is a zip archive or spreadsheet; extract it, or save the sheet as CSV",
 }
 
 
@@ -34,7 +34,7 @@ codecs.register_error("kiel.surrogate", _surrogate)
 def unreadable(error: UnicodeEncodeError, encoding: str) -> str:
     """What a line's .encode() has found: a surrogate from above."""
     place = "byte 0x%02x after %r" % (ord(error.object[error.start]) & 0xFF, error.object[: error.start][-20:])
-    return "%s isn't %s: name the file's --encoding, such as cp1252" % (place, encoding)
+    return "%s is not valid %s; set --encoding, such as cp1252" % (place, encoding)
 
 
 def check_encoding(name: Optional[str]) -> None:
@@ -42,7 +42,9 @@ def check_encoding(name: Optional[str]) -> None:
     try:
         "".encode(name if name and name != BINARY else "utf-8")
     except (LookupError, UnicodeError):
-        raise ConfigurationError("--encoding: %r is none that is known; there are utf-8, utf-16, cp1252, ..." % name)
+        raise ConfigurationError(
+            "unknown --encoding %r; use a Python codec name such as utf-8, utf-16 or cp1252" % name
+        )
 
 
 class Decoder:
@@ -74,7 +76,9 @@ class Decoder:
                 raise UsageError(text)
         found = json.detect_encoding(data)
         if self.encoding and found in _MARKED and codecs.lookup(self.encoding).name[:5] != found[:5]:
-            raise UsageError("it begins with the mark of %s: leave out --encoding %s" % (found[:6], self.encoding))
+            raise UsageError(
+                "the input has a %s byte-order mark; omit --encoding %s" % (found.replace("-sig", ""), self.encoding)
+            )
         self.encoding = self.encoding or found.replace("-sig", "")
         return codecs.getincrementaldecoder(self.encoding)("kiel.surrogate")
 
@@ -118,4 +122,4 @@ class Lines:
         self._rest.append(text)
         self._size += len(text)
         if self._size > LONGEST_LINE:
-            raise UsageError("line %d has no end within %d MiB" % (self.next, LONGEST_LINE >> 20))
+            raise UsageError("line %d is longer than %d MiB" % (self.next, LONGEST_LINE >> 20))

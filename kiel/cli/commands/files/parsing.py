@@ -102,7 +102,7 @@ class PlainLines:
             return None, self._to_bytes(line)
         key, found, value = line.partition(self._delimiter)
         if not found:
-            raise Refused("there is no %r between a key and a value: %s" % (self._delimiter, shown(line)))
+            raise Refused("missing delimiter %r between key and value: %s" % (self._delimiter, shown(line)))
         return self._to_bytes(key), self._to_bytes(value)
 
     def _to_bytes(self, text: str) -> bytes:
@@ -111,7 +111,7 @@ class PlainLines:
         try:
             return to_bytes(text, self._encoding)
         except Refused as error:
-            raise Refused("%s, or binary to send bytes as they are" % error)
+            raise Refused("%s, or binary to send the bytes unchanged" % error)
 
 
 class JsonLines:
@@ -136,12 +136,12 @@ class JsonLines:
                 # Python takes them, and nobody else does.
                 json.loads(line, parse_constant=_refuse_constant)
         except (ValueError, RecursionError) as error:
-            raise Refused("it is no JSON: %s: %s" % (error, shown(line)))
+            raise Refused("invalid JSON: %s: %s" % (error, shown(line)))
         return None if self._key is None else self._key_of(document, line), value
 
     def _key_of(self, document: Any, line: str) -> Optional[bytes]:
         if not isinstance(document, dict) or self._key not in document:
-            raise Refused("it has no field %r: %s" % (self._key, shown(line)))
+            raise Refused("missing key field %r: %s" % (self._key, shown(line)))
         found = document[self._key]
         if isinstance(found, float):
             # The digits as they stand there.
@@ -149,18 +149,18 @@ class JsonLines:
         if found is None:
             return None
         if isinstance(found, (dict, list)):
-            raise Refused("the field %r is neither a text nor a number: %s" % (self._key, shown(line)))
+            raise Refused("key field %r must be a string or number: %s" % (self._key, shown(line)))
         try:
             return (found if isinstance(found, str) else json.dumps(found)).encode("utf-8")
         except UnicodeEncodeError:
-            raise Refused("the field %r has half a character: %s" % (self._key, shown(line)))
+            raise Refused("key field %r contains an unpaired surrogate: %s" % (self._key, shown(line)))
 
 
 _DIGITS = json.JSONDecoder(parse_float=str)
 
 
 def _refuse_constant(name: str) -> None:
-    raise ValueError("%s is none of its numbers" % name)
+    raise ValueError("%s is not a JSON number" % name)
 
 
 def nature(line: str) -> str:

@@ -31,7 +31,7 @@ def source(path: Optional[str]) -> BinaryIO:
         return open(0, "rb", buffering=0, closefd=False)
     except (OSError, ValueError) as error:
         what = getattr(error, "strerror", None) or error
-        raise UsageError("%s can't be read: %s" % (STDIN if path in (None, "-") else output.plain(str(path)), what))
+        raise UsageError("cannot read %s: %s" % (STDIN if path in (None, "-") else output.plain(str(path)), what))
 
 
 class Reading:
@@ -72,7 +72,7 @@ class Reading:
         try:
             self._read()
         except OSError as error:
-            self._hand_over(UsageError("%s can't be read: %s" % (output.plain(str(self._file.name)), error.strerror)))
+            self._hand_over(UsageError("cannot read %s: %s" % (output.plain(str(self._file.name)), error.strerror)))
         except Exception as error:  # whatever it is, it is raised where the records are waited for
             self._hand_over(error)
 

@@ -68,7 +68,7 @@ class Report:
         if kind:
             text += " (%s)" % kind
         if self.refused:
-            text += ", %d refused" % self.refused
+            text += ", %d rejected" % self.refused
         if missing:
             text += ", %d not acknowledged" % missing
         if is_stopped and delivery.last_line:

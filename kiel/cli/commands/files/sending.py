@@ -129,7 +129,9 @@ class Delivery:
             return
         # From now on it is known which.
         self._is_exact = True
-        self._refuse(lines[0], "of the records from here to line %d, %d: %s" % (lines[-1], error.failed, cause))
+        self._refuse(
+            lines[0], "between this line and line %d, %d records were rejected: %s" % (lines[-1], error.failed, cause)
+        )
 
     def _give_up(self, line: int, error: Exception) -> None:
         if self.failure is None or line < self.failure[0]:

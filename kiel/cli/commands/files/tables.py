@@ -89,7 +89,7 @@ def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = Fals
         except _NotYet:
             return
         except csv.Error as error:
-            text = "a quote isn't closed, or has text behind it (%s): %s"
+            text = "unclosed quote, or text after a closing quote (%s): %s"
             yield begin, begin + 1, [], text % (error, shown(lines[begin].rstrip("\n")))
             begin += 1
 
@@ -131,7 +131,7 @@ class Table:
             if not "".join(cells).strip():
                 return None
             if len(cells) < width or any(cells[width:]):
-                what = "it has %d cell%s, and the header %d: %s"
+                what = "the row has %d column%s but the header has %d: %s"
                 text = shown((self._delimiter or ",").join(cells))
                 raise Refused(what % (len(cells), "" if len(cells) == 1 else "s", width, text))
             cells = cells[:width]
@@ -148,7 +148,7 @@ class Table:
             above = max(self._header - self._first, 0)
             if len(self._lines) <= above:
                 if is_last:
-                    raise UsageError("it has no line %d" % self._header)
+                    raise UsageError("--header-line %d is past the end of the input" % self._header)
                 return False
             self._drop(above)
         hint = next((_HINT.fullmatch(line) for line in self._lines if line.strip()), None)
@@ -183,8 +183,8 @@ class Table:
         first = min((header.row.begin for header in pool), default=0)
         pool = [header for header in pool if header.row.begin == first]
         if len(pool) > 1:
-            between = " and at ".join(repr(header.delimiter) for header in pool)
-            text = "line %d can be parted at %s: name the --delimiter"
+            between = " or ".join(repr(header.delimiter) for header in pool)
+            text = "the delimiter in line %d could be %s; set --delimiter"
             raise UsageError(text % (self._first + first, between))
         if pool:
             self._check_place(pool[0], tables[pool[0].delimiter], sample)
@@ -210,7 +210,7 @@ class Table:
             shown_lines = "; ".join(
                 "line %d: %s" % (self._first + each.begin, shown(sample[each.begin].rstrip("\n"))) for each in table[:3]
             )
-            text = "it isn't clear which line has the names of the columns: name it, as in --header-line %d (%s)"
+            text = "cannot detect the CSV header; specify it, as in --header-line %d (%s)"
             raise UsageError(text % (self._first + row.begin, shown_lines))
 
     def _take(self, header: _Header) -> None:
@@ -218,13 +218,13 @@ class Table:
         names = _trimmed([cell.strip() for cell in header.row.cells])
         for index, name in enumerate(names):
             if not name:
-                raise UsageError("column %d has no name in the header, line %d" % (index + 1, number))
+                raise UsageError("column %d has no name in the header on line %d" % (index + 1, number))
             if name in names[:index]:
-                raise UsageError("two columns are called %s in the header, line %d" % (shown(name), number))
+                raise UsageError("duplicate column %s in the header on line %d" % (shown(name), number))
         if self._key is not None:
             if self._key not in names:
                 there = ", ".join(map(shown, names))
-                raise UsageError("no column is called %s; there are %s" % (shown(self._key), there))
+                raise UsageError("key column %s not found; available columns: %s" % (shown(self._key), there))
             self._key_at = names.index(self._key)
         try:
             parts = [to_bytes(_to_json(name), self._encoding).decode("utf-8") for name in names]
@@ -233,7 +233,7 @@ class Table:
         self._delimiter, self._width = header.delimiter, len(names)
         self._is_spaced = 0 < line.count(header.delimiter) == line.count(header.delimiter + " ")
         self._template = "{%s}" % ", ".join(part.replace("%", "%%") + ": %s" for part in parts)
-        self.kind = "CSV with the names of line %d" % number
+        self.kind = "CSV, header on line %d" % number
         self._drop(header.row.end)
 
 

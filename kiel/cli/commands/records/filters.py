@@ -16,15 +16,15 @@ _NOTHING = object()
 
 def add_to(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--filter", action="append", default=[], metavar="TEXT", help="only records with TEXT in their value or key"
+        "--filter", action="append", default=[], metavar="TEXT", help="only records whose key or value contains TEXT"
     )
     parser.add_argument(
         "--where",
         action="append",
         default=[],
         metavar="FIELD=VALUE",
-        help="only records whose value is JSON with that in it: status=paid, or user.id=7 for a field inside a field. "
-        "Of several filters all have to hold",
+        help="only JSON records with this field value, such as status=paid or user.id=7 for a nested field; all "
+        "filters must match",
     )
 
 
@@ -40,7 +40,7 @@ def _contains(text: str) -> Filter:
 
 
 def _where(text: str) -> Filter:
-    ((field, value),) = running.pairs([text], "--where takes FIELD=VALUE, like status=paid, not %r")
+    ((field, value),) = running.pairs([text], "--where must be FIELD=VALUE, such as status=paid")
     names = field.split(".")
     # true, 7 and null are those of JSON, and the texts, too.
     wanted = [value, _parsed(value)]

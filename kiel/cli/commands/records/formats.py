@@ -120,7 +120,7 @@ def _template(form: str, show: Shown) -> Rows:
         doubled, name, escape, stray = found.groups()
         if stray or (name is not None and name not in fields):
             raise ConfigurationError(
-                "--format: %s is no field; there are %s (a brace itself is written twice)"
+                "--format: unknown field %s; use %s, or double a brace to print it"
                 % (found.group(), ", ".join("{%s}" % each for each in fields))
             )
         if name is not None:
@@ -133,7 +133,7 @@ def _template(form: str, show: Shown) -> Rows:
     add(form[position:].encode("utf-8"))
     if not makers:
         raise ConfigurationError(
-            "--format takes value, json, or a template like '{offset} {key}: {value}\\n', not %r" % form
+            "--format must be value, json, or a template such as '{offset} {key}: {value}\\n', not %r" % form
         )
     whole = b"".join(text)
     return lambda records: b"".join([whole % tuple([make(record) for make in makers]) for record in records])
@@ -143,5 +143,5 @@ def _unescaped(escape: Any) -> bytes:
     if len(escape) == 3:
         return bytes([int(escape[1:], 16)])
     if escape not in _ESCAPES:
-        raise ConfigurationError("--format: \\%s is no escape; there are \\n, \\t, \\r, \\0, \\\\ and \\xHH" % escape)
+        raise ConfigurationError("--format: unknown escape \\%s; use \\n, \\t, \\r, \\0, \\\\ or \\xHH" % escape)
     return _ESCAPES[escape]

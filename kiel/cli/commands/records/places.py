@@ -18,7 +18,7 @@ _DURATION = re.compile(r"([0-9]+(?:\.[0-9]+)?)([%s])" % "".join(_UNITS))
 _WHOLE = re.compile(r"-?[0-9]+")
 _EACH = re.compile(r"[0-9]+=[0-9]+(,[0-9]+=[0-9]+)*")
 
-FORMS = "beginning, end, a time like 2024-05-01T12:00 or 2h (ago), or an offset"
+FORMS = "beginning, end, a time (2024-05-01T12:00), an age (2h), or an offset"
 
 # For so long a topic is looked for that the first broker doesn't know.
 TOPIC_MS = 3000
@@ -39,9 +39,9 @@ def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
     parser.add_argument(
         "--from",
         dest="begin",
-        metavar="PLACE",
-        help="beginning, end, how long ago (30s, 15m, 2h, 7d), a time (2024-05-01T12:00, in this machine's time zone "
-        "unless it names one), an offset, or -N for the last N of each partition (default: %s)" % begin,
+        metavar="POSITION",
+        help="start at beginning, end, an age (30s, 15m, 2h, 7d), a time (2024-05-01T12:00, local unless it has a time"
+        " zone), an offset, or -N for the last N offsets of each partition (default: %s)" % begin,
     )
     # (As kafka-console-consumer.sh has it.)
     parser.add_argument(
@@ -49,11 +49,11 @@ def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
     )
     parser.add_argument(
         "--until",
-        metavar="PLACE",
-        help="end (of what is there now), or a time or an offset as above: before that it ends (default: %s)" % until,
+        metavar="POSITION",
+        help="stop before this time or offset, or at the current end offsets with end (default: %s)" % until,
     )
     parser.add_argument(
-        "--partition", type=int, action="append", metavar="N", help="only this one; may be repeated (default: all)"
+        "--partition", type=int, action="append", metavar="N", help="partition to read; repeatable (default: all)"
     )
 
 
@@ -70,7 +70,7 @@ def parse(option: str, text: str) -> Place:
     try:
         return Place(_time(text))
     except (OverflowError, ValueError):
-        raise ConfigurationError("%s takes %s, not %r" % (option, FORMS, text)) from None
+        raise ConfigurationError("%s must be %s, not %r" % (option, FORMS, text)) from None
 
 
 def _time(text: str) -> datetime.datetime:
@@ -86,7 +86,7 @@ def parse_until(text: str) -> Place:
     """The Place of ``--until``; what is yet to come has no offset to end at."""
     place = parse("--until", text)
     if isinstance(place.time, datetime.datetime) and place.time > datetime.datetime.now(datetime.timezone.utc):
-        raise ConfigurationError("--until %s is yet to come: leave it out, and end the command by then" % text)
+        raise ConfigurationError("--until %s is in the future; omit it and stop the command at that time" % text)
     return place
 
 
@@ -96,11 +96,13 @@ async def partitions_of(client: Any, topic: str, chosen: Collection[int] = ()) -
         there = sorted(await client.cluster.topic(topic, TOPIC_MS))
     except UnknownTopicError as error:
         raise UsageError(
-            "%s; `topics list` shows which there are, and `topics create %s` makes it" % (error, topic)
+            "%s; check the name with `kiel topics list`, or run `kiel topics create %s`" % (error, topic)
         ) from None
     missing = sorted(set(chosen).difference(there))
     if missing:
-        raise UsageError("%s has no partition %s; it has %d to %d" % (topic, missing[0], there[0], there[-1]))
+        raise UsageError(
+            "topic %s has no partition %s; its partitions are %d to %d" % (topic, missing[0], there[0], there[-1])
+        )
     return sorted(set(chosen)) or there
 
 
@@ -130,7 +132,8 @@ class Surveyor(OffsetLookup):
             return {number: max(0, ends[number] + place.offsets) if back else place.offsets for number in numbers}
         if set(place.offsets) != set(numbers):
             raise UsageError(
-                "offsets are named of the partitions %r, and it is about %r" % (sorted(place.offsets), numbers)
+                "offsets were given for partitions %r, but the command reads partitions %r; give one offset for "
+                "each, or use --partition" % (sorted(place.offsets), numbers)
             )
         return place.offsets
 

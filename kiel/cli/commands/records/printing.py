@@ -50,7 +50,7 @@ class Printer:
         except BrokenPipeError:
             raise
         except OSError as error:
-            raise KielError("the output can't be written: %s" % error.strerror) from error
+            raise KielError("cannot write the output: %s" % error.strerror) from error
 
     def _run(self) -> None:
         while True:

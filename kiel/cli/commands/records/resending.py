@@ -27,7 +27,9 @@ class Replay:
         )  # fmt: skip
         target = retry_topics.topic_for(chosen.topic)
         if target is None:
-            raise UsageError("%s is no topic of dead letters: these are named dlq.GROUP.TOPIC" % chosen.topic)
+            raise UsageError(
+                "%s is not a dead-letter topic; expected a name of the form dlq.GROUP.TOPIC" % chosen.topic
+            )
         self._target = target
         self._begin = places.parse("--from", chosen.begin or "beginning")
         self._until = places.parse_until(chosen.until or "end")
@@ -104,9 +106,9 @@ class Replay:
             self._topic, self._sent, "would be sent" if self._is_dry else "sent", self._target
         )  # fmt: skip
         if self._sent_before:
-            text += "; %d were sent before" % self._sent_before
+            text += "; %d already replayed" % self._sent_before
         if self._others:
-            text += "; %d are no dead letters" % self._others
+            text += "; %d skipped (not dead-letter records)" % self._others
         output.show(text)
 
 
