@@ -313,7 +313,7 @@ class Accumulator(object):
         error = errors.exception(row.code, about=batch.partition_name, text=answer.error_message)
         if batch.waiters:
             if row.name in _TOO_LARGE:
-                return self._too_large(batch, error, now)
+                return self.too_large(batch, error, now, "max.message.bytes")
             bad = {each.batch_index: each for each in answer.record_errors or ()}
             if any(0 <= index < batch.builder.count for index in bad):
                 return self._bad_records(batch, bad, row, error)
@@ -386,7 +386,11 @@ class Accumulator(object):
             if limit.is_over:
                 del self._limits[batch.topic]
 
-    def _too_large(self, batch, error, now):
+    def limit_requests(self, most_bytes):
+        """Let batches share a request only up to this size."""
+        self._max_request_bytes = min(self._max_request_bytes, most_bytes)
+
+    def too_large(self, batch, error, now, setting):
         """Split the batch, until the record that is too large is alone, and make smaller ones for the topic."""
         if batch.sent_bytes and (batch.builder.magic == 2 or batch.builder.codec):
             # (In a message set that isn't compressed, it is one message that is too large.)
@@ -400,8 +404,8 @@ class Accumulator(object):
         size = "%d bytes" % batch.builder.size
         if batch.builder.codec:
             size += " (%d compressed)" % batch.sent_bytes
-        text = "a record of %s for %s is more than the broker takes (max.message.bytes): %s"
-        error = RecordTooLargeError(text % (size, batch.partition_name, error))
+        text = "a record of %s for %s is more than the broker takes (%s): %s"
+        error = RecordTooLargeError(text % (size, batch.partition_name, setting, error))
         return self._end(batch, error, is_record_at_fault=True)
 
     def parts(self, batch):

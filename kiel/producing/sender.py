@@ -16,6 +16,7 @@ from kiel.exc import BrokerConnectionError, KielError, ProtocolError, Unsupporte
 from kiel.producing import batching
 from kiel.producing.batch import Identity, Unfit, parted
 from kiel.producing.leader_checks import LeaderChecks
+from kiel.producing.request_limits import RequestLimits
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData, newest_magic
@@ -57,7 +58,7 @@ class Sender(object):
         self.is_over, self.transactor, self.dropping = False, None, None
         # {id of the request: (broker_id, [Batch])}
         self._flights = {}
-        self._checks = LeaderChecks()
+        self._checks, self._limits = LeaderChecks(), RequestLimits(client, tasks)
         self._loading, self._slice_started = locks.Lock(), 0
         self._is_scheduled = self._is_healing = self._is_asking = False
         self._timer, self._timer_at = None, None
@@ -225,9 +226,15 @@ class Sender(object):
             self._availability.answered(broker_id, now)
         else:
             self._availability.failed(broker_id)
+        is_retry = not self.is_over and any(batch.attempts > 1 for batch in batches)
+        is_oversized = self._limits.is_oversized(broker_id, request, failure, is_retry)
+        if is_oversized:
+            self._accumulator.limit_requests(sum(batch.sent_bytes for batch in batches) // 2)
         for batch in batches:
             if failure is None:
                 self._settle(self._accumulator.acknowledged(batch))
+            elif is_oversized and len(batches) == 1 and batch.waiters:
+                self._settle(self._accumulator.too_large(batch, failure, now, "socket.request.max.bytes"))
             else:
                 self._settle(self._accumulator.unanswered(batch, failure, now))
         self.schedule()
