@@ -389,12 +389,35 @@ class Producer(_Client):
         key: Callable[[Any], _Key | None] | None = None,
         partition: int | None = None,
     ) -> Future[int]: ...
-    def transaction(self, consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None = None) -> Transaction: ...
+    def transaction(
+        self, consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None = None, topics: Iterable[str] | None = None
+    ) -> Transaction: ...
     def flush(self, timeout_ms: float | None = None) -> Future[None]: ...
 
 class Transaction:
-    def __init__(self, turn: Any, consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None) -> None: ...
+    def __init__(
+        self,
+        turn: Any,
+        consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None,
+        topics: Iterable[str] | None = None,
+    ) -> None: ...
     def begin(self) -> Future[Transaction]: ...
+    def produce(
+        self,
+        topic: str,
+        message: Any,
+        key: _Key | None = None,
+        partition: int | None = None,
+        timestamp: _Time | None = None,
+        headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
+    ) -> Future[RecordMetadata]: ...
+    def produce_many(
+        self,
+        topic: str,
+        messages: Iterable[Any],
+        key: Callable[[Any], _Key | None] | None = None,
+        partition: int | None = None,
+    ) -> Future[int]: ...
     def send_offsets(
         self,
         consumer: ManagedConsumer[Any] | GroupedConsumer[Any],

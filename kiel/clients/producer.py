@@ -10,8 +10,9 @@ import time
 
 import six
 from tornado import gen
+from tornado.concurrent import Future
 
-from kiel import clock, futures, settings
+from kiel import callbacks, clock, futures, settings
 from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.json_values import to_json
@@ -47,6 +48,8 @@ _SHARED_REQUEST_BYTES = 512 * 1024
 LAST_MS = 5000
 
 _ACKS = {"all": -1, -1: -1, 0: 0, 1: 1}
+
+_PLAIN_KEYS = frozenset([bytes, six.text_type, int, type(None)])
 
 
 class Producer(Client):
@@ -160,7 +163,8 @@ class Producer(Client):
                 self, self._tasks, self._accumulator.numbering, self._sender, lambda: self._flush(None),
                 transactional_id, transaction_timeout_ms,
             )  # fmt: skip
-            self._outcomes.on_failure, self._turn = self._transactor.record_failed, Turn(self._transactor, self._tasks)
+            self._outcomes.on_failure = self._transactor.record_failed
+            self._turn = Turn(self, self._transactor, self._tasks)
 
     def _check_transactional(self, required_acks):
         if not settings.text("transactional_id", self.transactional_id):
@@ -225,6 +229,7 @@ class Producer(Client):
         self.check_usable()
         if self._transactor is not None:
             self._transactor.check_open()
+            self._turn.scope.check()
         future = future_to_produce()
         self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES)
         return future
@@ -249,20 +254,35 @@ class Producer(Client):
 
         Where the Future is cancelled (Python 3), reading ends; what was read by then is sent.
         """
-        tally = Tally()
-        future = self._produce_all(tally, topic, messages, key, partition)
+        future, tally = Future(), Tally()
+        try:
+            self._check_taking()
+        except KielError as error:
+            future.set_exception(error)
+            return future
+        transaction = self._turn and self._turn.transaction
+
+        def check():
+            self.check_usable()
+            if transaction is not None:
+                transaction._check_reading()
+
+        many = ProduceMany(self, check, self._intake, self._outcomes, self._take, self._serialize)
+        reading = self._read_many(many, tally, topic, messages, key, partition)
+        future = many.result(tally, reading)
         future.add_done_callback(tally.result_ended)
+        if transaction is not None:
+            transaction._include(reading)
+            # The commit reports any failure, so the caller need not await this.
+            futures.keep_quiet(future)
         return future
 
     @gen.coroutine
-    def _produce_all(self, tally, topic, messages, key, partition):
-        self._check_taking()
+    def _read_many(self, many, tally, topic, messages, key, partition):
         _check_partition(topic, partition)
-        key_maker = settings.function("key", key) or self.key_maker
-        many = ProduceMany(self, self._check_taking, self._intake, self._outcomes, self._take, self._serialize)
-        raise gen.Return((yield many.run(tally, topic, messages, partition, key_maker)))
+        yield many.read(tally, topic, messages, partition, settings.function("key", key) or self.key_maker)
 
-    def transaction(self, consumer=None):
+    def transaction(self, consumer=None, topics=None):
         """A :class:`~kiel.Transaction` to begin: ``async with producer.transaction():``.
 
         With a `consumer` in a group (made with ``autocommit=False``), what that hands out belongs to it, too: it is
@@ -270,15 +290,23 @@ class Producer(Client):
         """
         if self._turn is None:
             raise UsageError("transactions take a Producer with a transactional_id")
-        return Transaction(self._turn, consumer)
+        return Transaction(self._turn, consumer, topics)
 
-    @gen.coroutine
     def flush(self, timeout_ms=None):
         """Send all that was produced so far without lingering, and wait until it is acknowledged or has failed.
 
         DeadlineError if that takes longer than `timeout_ms`; nothing is lost by it. What fails is raised where it
         was produced.
         """
+        # A Future of its own, so that a deadline that passes after a cancellation is not logged as an error
+        flushing, future = self._checked_flush(timeout_ms), Future()
+        if flushing.done():
+            return flushing
+        flushing.add_done_callback(lambda ended: futures.pass_on(ended, future))
+        return future
+
+    @gen.coroutine
+    def _checked_flush(self, timeout_ms):
         self.check_usable()
         yield self._flush(timeout_ms)
 
@@ -358,12 +386,15 @@ class Producer(Client):
         self.check_usable()
         if self._transactor is not None:
             self._transactor.check_open()
+            self._turn.scope.check()
 
     def _take(self, waiter, topic, message, key, partition, timestamp, headers, key_maker, cost):
         """Encode a record and put it where it waits; if that can't be, it alone fails."""
         try:
             if key is None and key_maker is not None:
                 key = key_maker(message)
+                if type(key) not in _PLAIN_KEYS:
+                    callbacks.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
             value = self._serialize(message)
             partitioner_key = key
             if key is not None and type(key) is not bytes:

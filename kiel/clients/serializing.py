@@ -3,6 +3,7 @@ import numbers
 
 import six
 
+from kiel import callbacks
 from kiel.clients.json_values import to_json
 from kiel.producing.partitioner import to_bytes
 
@@ -28,4 +29,8 @@ def serialized(message, serializer):
             raise
         text = "a %s can't be written as JSON (%s): that takes a serializer= of yours, which gives text or bytes"
         raise TypeError(text % (type(message).__name__, error))
-    return to_bytes(value, "what the serializer gives")
+    try:
+        return to_bytes(value, "what the serializer gives")
+    except TypeError:
+        callbacks.refuse_awaitable("serializer", value)
+        raise

@@ -1,11 +1,14 @@
 """A transaction, as the application has it."""
 import logging
+import sys
 
+import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import futures
+from kiel import futures, settings
 from kiel.clients.committing import Committing
+from kiel.consuming.batch_owners import Owner
 from kiel.consuming.handover import Handover
 from kiel.coordination import arguments
 from kiel.exc import (
@@ -16,12 +19,17 @@ from kiel.exc import (
     UncertainError,
     UsageError,
 )
+from kiel.producing.transaction_scope import TransactionScope
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Optional, Tuple  # noqa: F401
+    from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
+    from kiel.producing.transaction_scope import Block  # noqa: F401
     from kiel.producing.transactor import Transactor  # noqa: F401
+
+if sys.version_info >= (3,):
+    from asyncio import CancelledError  # only ``async with`` needs it
 
 log = logging.getLogger(__name__)
 
@@ -35,9 +43,10 @@ class Turn(object):
     :param tasks: the producer's Tasks
     """
 
-    def __init__(self, transactor, tasks):
-        # type: (Transactor, Any) -> None
-        self.transactor, self._tasks = transactor, tasks
+    def __init__(self, producer, transactor, tasks):
+        # type: (Any, Transactor, Any) -> None
+        self.producer, self.transactor, self.tasks = producer, transactor, tasks
+        self.scope = TransactionScope(producer.transactional_id)
         self.transaction = None  # type: Optional[Transaction]
 
     @gen.coroutine
@@ -53,7 +62,7 @@ class Turn(object):
             return
         committing = before._commit(True)
         # (It ends with the connections at the latest.)
-        self._tasks.when_ended(committing, lambda _: None)
+        self.tasks.when_ended(committing, lambda _: None)
         try:
             yield futures.within(seconds, committing)
         except TransactionAbortedError as error:
@@ -69,14 +78,18 @@ class Transaction(object):
     With ``async with`` it begins, is committed at the end, and aborted where something is raised.
     """
 
-    def __init__(self, turn, consumer):
-        # type: (Turn, Optional[Committing]) -> None
+    def __init__(self, turn, consumer, topics=None):
+        # type: (Turn, Optional[Committing], Optional[Iterable[str]]) -> None
         self._turn, self._transactor = turn, turn.transactor
         # Consumers whose records come again if it is aborted, {id of the consumer: its input}, in order
         self._inputs = {}  # type: Dict[int, TransactionInput]
         self._consumer = consumer
         if consumer is not None:
             _check_consumer(consumer)
+        self._topics = None if topics is None else _checked_topics(consumer, topics)
+        self._owner, self._block = None, None  # type: Optional[Owner], Optional[Block]
+        # Futures of the produce_many() calls that are still reading their iterables
+        self._reading = set()  # type: Set[Any]
         self._state = "new"
         self._ended = None  # type: Any  # a Future of the end of what is going on with it
         # Whether begin() was cancelled, so that nobody may have it who would end it, or abort() came first
@@ -95,6 +108,7 @@ class Transaction(object):
         asked.give_back = lambda: futures.keep_quiet(self.abort())
         if self._state == "new":
             self._is_given_up, asked.on_cancel = False, self._give_up
+            self._owner = Owner()
 
         def pass_on(begun):
             # type: (Any) -> None
@@ -110,14 +124,19 @@ class Transaction(object):
         # type: () -> None
         """Have it not begin. What its consumer has in hand for it comes again, as after an abort."""
         is_first, self._is_given_up = not self._is_given_up, True
-        if is_first and self._state == "waiting" and self._consumer is not None and not self._consumer.closing:
-            self._consumer.give_back()
+        for taken in self._inputs.values() if is_first else ():
+            if self._state == "waiting":
+                taken.give_back()
+            else:
+                taken.go_back()
 
     @gen.coroutine
     def _begin(self):
         # type: () -> Any
         if self._state != "new":
             raise UsageError("a transaction is begun once: transaction() gives another one")
+        if self._consumer is not None:
+            self._input(self._consumer)
         self._state = "waiting"
         try:
             while self._turn.transaction is not None and not self._is_given_up:
@@ -153,6 +172,7 @@ class Transaction(object):
         if self._is_given_up:
             yield self._abort()
             raise TransactionAbortedError(_GIVEN_UP)
+        self._turn.scope.opened(self._block)
 
     @gen.coroutine
     def _await_end(self, before):
@@ -176,7 +196,50 @@ class Transaction(object):
         # type: (Any) -> TransactionInput
         if id(consumer) not in self._inputs:
             self._inputs[id(consumer)] = consumer._transaction_input()
-        return self._inputs[id(consumer)]
+        taken = self._inputs[id(consumer)]
+        taken.limit(self._owner, self._topics if consumer is self._consumer else None)
+        return taken
+
+    def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
+        # type: (str, Any, Any, Optional[int], Any, Any) -> Any
+        """Send a record in this transaction, from any task. See :meth:`Producer.produce`.
+
+        :raises UsageError: this transaction is not open. The record never joins a later transaction
+        """
+        self._check_open()
+        return self._turn.scope.call_bound(
+            self._turn.producer.produce, topic, message, key=key, partition=partition, timestamp=timestamp,
+            headers=headers,
+        )  # fmt: skip
+
+    def produce_many(self, topic, messages, key=None, partition=None):
+        # type: (str, Iterable[Any], Any, Optional[int]) -> Any
+        """Send every message of an iterable in this transaction, from any task. See :meth:`Producer.produce_many`.
+
+        :raises UsageError: this transaction is not open
+        """
+        self._check_open()
+        produce_many = self._turn.producer.produce_many
+        return self._turn.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
+
+    def _include(self, reading):
+        # type: (Any) -> None
+        """Make the commit wait until a produce_many() call has read its iterable, and fail if it cannot."""
+        def ended(_):
+            # type: (Any) -> None
+            self._reading.remove(reading)
+            if self._turn.transaction is self and (reading.cancelled() or reading.exception() is not None):
+                self._transactor.fail(CancelledError() if reading.cancelled() else reading.exception())
+
+        self._reading.add(reading)
+        reading.add_done_callback(ended)
+
+    def _check_reading(self):
+        # type: () -> None
+        """Raise if produce_many() must stop reading. It continues while the commit waits for it."""
+        if self._turn.transaction is not self:
+            self._check_open()
+        self._transactor.check_open()
 
     @gen.coroutine
     def send_offsets(self, consumer, offsets=None, metadata=None):
@@ -250,9 +313,13 @@ class Transaction(object):
     def _commit(self, is_in_doubt):
         # type: (bool) -> Any
         self._state, self._ended, self._unsettled = "ending", Future(), None
+        for taken in self._inputs.values():
+            taken.seal()
         try:
             if self._consumer is not None and not is_in_doubt:
                 yield self._send(self._consumer, None, None)
+            while self._reading:
+                yield futures.ended(list(self._reading))
             yield self._transactor.commit()
         except UncertainError as error:
             self._state, self._unsettled = "in doubt", error
@@ -264,7 +331,7 @@ class Transaction(object):
             # (What the coordinator has said before that may be lost.)
             self._unsettled = error
             self._leave_inputs()
-            self._over(is_committed=False)
+            self._turn.transaction, self._state = None, "fenced"
             raise
         except Exception as error:
             yield self._transactor.abort()
@@ -306,6 +373,9 @@ class Transaction(object):
         # type: () -> Any
         self._state, self._ended = "ending", Future()
         try:
+            # Rewind first: a cancelled caller consumes again without waiting for the coordinator.
+            for taken in self._inputs.values():
+                taken.go_back()
             yield self._transactor.abort()
         finally:
             self._over(is_committed=False)
@@ -320,6 +390,8 @@ class Transaction(object):
     def _over(self, is_committed):
         # type: (bool) -> None
         self._turn.transaction, self._state = None, "committed" if is_committed else "aborted"
+        if self._block is not None:
+            self._block.is_committed = is_committed
         for taken in self._inputs.values():
             if is_committed:
                 taken.committed()
@@ -328,10 +400,13 @@ class Transaction(object):
 
     def __aenter__(self):
         # type: () -> Any
+        if self._state == "new":
+            self._block = self._turn.scope.enter()
         return self.begin()
 
     def __aexit__(self, kind, error, trace):
         # type: (Any, Any, Any) -> Any
+        self._turn.scope.leave(self._block)
         leaving = self._leave(kind)
         if kind is None:
             # (Whoever is cancelled here doesn't hear whether it is committed, so that abort() has to say it.)
@@ -343,10 +418,25 @@ class Transaction(object):
         # type: (Any) -> Any
         if kind is not None:
             # (Who is cancelled hears of nothing else. The next transaction waits for a commit that is under way.)
-            if self._state == "open" or issubclass(kind, Exception):
+            if self._state == "open" and issubclass(kind, CancelledError):
+                self._turn.tasks.spawn(self._abort())
+            elif self._state == "open" or issubclass(kind, Exception):
                 yield self.abort()
         elif self._state == "open":
             yield self.commit()
+
+
+def _checked_topics(consumer, topics):
+    # type: (Any, Any) -> List[str]
+    if consumer is None:
+        raise ConfigurationError("topics requires a consumer; use transaction(consumer, topics=[...])")
+    names = list(topics) if hasattr(topics, "__iter__") and not isinstance(topics, six.string_types) else []
+    if not names:
+        raise ConfigurationError("topics must be a non-empty list of topic names, not %r" % (topics,))
+    for name in names:
+        settings.check_topic(name)
+        consumer.check_topic(name)
+    return names
 
 
 def _check_consumer(consumer):

@@ -1,4 +1,5 @@
 """What the application was handed out since a transaction has begun, or since its group has committed."""
+from kiel.consuming.batch_owners import BatchOwners
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Dict, Iterable, Sequence, Set, Tuple  # noqa: F401
@@ -8,12 +9,13 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 class Taken(object):
     """``first`` is {(topic, partition): the offset of its first record}; ``gone`` has those instead that aren't this
-    consumer's any more, or not what they were.
+    consumer's any more, or not what they were. ``delivered`` has the topics that were delivered since it was cleared.
     """
 
     def __init__(self):
         # type: () -> None
         self.first = {}  # type: Dict[TP, int]
+        self.delivered = set()  # type: Set[str]
         self.gone = set()  # type: Set[TP]
 
     def note(self, topic, runs):
@@ -22,6 +24,7 @@ class Taken(object):
         for partition, offsets in runs:
             if offsets:
                 self.first.setdefault((topic, partition), offsets[0])
+                self.delivered.add(topic)
 
     def lose(self, tps):
         # type: (Iterable[TP]) -> None
@@ -35,17 +38,21 @@ class Uncommitted(object):
     """What the application was handed out, acknowledged or not, that its group hasn't committed.
 
     ``first`` is {(topic, partition): the offset of the first such record}; ``gone`` has the offset of the last one
-    instead for those that aren't this consumer's any more, or not what they were.
+    instead for those that aren't this consumer's any more, or not what they were. ``rewound`` has the topics whose last
+    batch will be redelivered because the transaction before it failed, and ``owners`` knows who requested each batch.
     """
 
     def __init__(self):
         # type: () -> None
         self.first, self.gone = {}, {}  # type: Dict[TP, int], Dict[TP, int]
         self._last = {}  # type: Dict[TP, int]
+        self.rewound = set()  # type: Set[str]
+        self.owners = BatchOwners()
 
     def note(self, topic, runs):
         # type: (str, Iterable[Tuple[int, Sequence[int]]]) -> None
         """These were handed out: [(partition, offsets)]."""
+        self.rewound.discard(topic)
         for partition, offsets in runs:
             tp = topic, partition
             # (Reading may have gone back, as where a new leader lacks records.)

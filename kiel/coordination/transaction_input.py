@@ -1,14 +1,19 @@
 """What a transaction takes of a consumer in a group: its offsets are committed with it, or its records come again."""
+import logging
+
 from kiel.consuming.taken import Taken
-from kiel.exc import ClosedError, CommitFailedError, DeadlineError, UsageError
+from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
 from kiel.producing.transaction_requests import CommittingMember
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Collection, Dict, Optional, Set, Tuple  # noqa: F401
 
+    from kiel.consuming.batch_owners import Owner  # noqa: F401
     from kiel.coordination.commits import Committed  # noqa: F401
 
     TP = Tuple[str, int]
+
+log = logging.getLogger(__name__)
 
 
 class TransactionInput(object):
@@ -29,6 +34,37 @@ class TransactionInput(object):
         self._generation = None  # type: Any
         self._asked = set()  # type: Set[TP]
         self._taken = None  # type: Optional[Taken]
+        self._owner, self._topics = None, None  # type: Optional[Owner], Optional[Collection[str]]
+        self._is_late, self._rewound = False, set()  # type: bool, Set[str]
+        # The topics whose batches the transaction has claimed; no more are added once it is sealed
+        self._claimed = set()  # type: Set[str]
+        self._is_sealed = False
+
+    def limit(self, owner, topics):
+        # type: (Optional[Owner], Optional[Collection[str]]) -> None
+        """Cover only `topics` or, if that is None, all topics except those that other tasks than `owner` consume."""
+        self._owner, self._topics = owner, topics
+
+    def _covered(self, topics):
+        # type: (Collection[str]) -> Set[str]
+        if self._topics is not None:
+            return set(topics).intersection(self._topics)
+        foreign = set() if self._owner is None else self._assignment.uncommitted.owners.foreign(self._owner)
+        return set(topics) - (foreign - self._claimed)
+
+    def _claim(self):
+        # type: () -> None
+        if self._taken is not None and not self._is_sealed:
+            delivered = {topic for topic, _ in self._taken.gone.union(self._taken.first)}
+            self._claimed |= self._covered(delivered.union(self._assignment.in_hand))
+
+    def seal(self):
+        # type: () -> None
+        """The transaction is ending: batches delivered from now on belong to the next one."""
+        if self._taken is not None and not self._is_sealed:
+            self._claim()
+            self._is_sealed = True
+            self._taken.delivered.clear()
 
     def committer(self):
         # type: () -> CommittingMember
@@ -57,9 +93,11 @@ class TransactionInput(object):
             raise UsageError("the consumer takes part in another transaction already")
         taken, uncommitted = Taken(), self._assignment.uncommitted
         self._taken = self._assignment.taken = taken
+        self._is_late, self._rewound = is_late, set(uncommitted.rewound)
         if is_late:
             taken.first.update(uncommitted.first)
             taken.gone.update(uncommitted.gone)
+            taken.gone.update(tp for tp in self._assignment.gone_from_hand if tp[0] in uncommitted.rewound)
             return
         for topic, held in self._assignment.in_hand.items():
             runs = self._assignment.runs.get(topic, ())
@@ -68,23 +106,54 @@ class TransactionInput(object):
         first = uncommitted.first
         taken.first = {tp: max(offset, first[tp]) for tp, offset in taken.first.items() if tp in first}
         taken.gone.update(self._assignment.gone_from_hand)
+        self._warn_if_ambiguous({topic for topic, _ in taken.first})
+
+    def _warn_if_ambiguous(self, topics):
+        # type: (Set[str]) -> None
+        owners = self._assignment.uncommitted.owners
+        if len(topics) < 2 or self._topics is not None or self._owner is None or owners.has_warned:
+            return
+        covered = self._covered(topics)
+        if len(covered) > 1 and covered & owners.unattributed(self._owner):
+            owners.has_warned = True
+            log.warning(
+                "group %s: a transaction includes batches of %s that different coroutines requested; pass "
+                "transaction(consumer, topics=[...]) to name the topics that it processes (logged once)",
+                self.group_name, ", ".join(sorted(covered)),
+            )  # fmt: skip
 
     def offsets(self):
         # type: () -> Dict[TP, int]
         """What is acknowledged and not committed, with what is in hand, which is acknowledged by that."""
-        if self._taken is not None and self._taken.gone:
-            raise CommitFailedError(self._group.name, self._taken.gone)
-        self._consumer.acknowledge()
+        self._claim()
+        if self._taken is not None:
+            self._check_valid({tp for tp in self._taken.gone if tp[0] in self._claimed})
+        for topic in self._claimed:
+            self._consumer.acknowledge(topic)
         pending = self._group.offsets.commits.uncommitted()
-        return {tp: offset for tp, offset in pending.items() if self.sent.get(tp) != offset}
+        topics = {topic for topic, _ in pending}
+        # Otherwise a batch that another task has acknowledged is finished, and that task may never commit it.
+        if self._is_late or self._topics is not None:
+            topics = self._covered(topics)
+        return {tp: offset for tp, offset in pending.items() if tp[0] in topics and self.sent.get(tp) != offset}
 
     def checked(self, offsets):
         # type: (Dict[TP, int]) -> Dict[TP, int]
         """These offsets, if the records before them can't have been another member's meanwhile."""
-        gone = self._assignment.gone_from_hand.intersection(offsets)
+        self._check_valid(self._assignment.gone_from_hand.intersection(offsets))
+        return offsets
+
+    def _check_valid(self, gone):
+        # type: (Set[TP]) -> None
+        """Raise if there are partitions whose records were delivered, and then revoked or rewound."""
+        rewound = self._rewound.union(self._assignment.uncommitted.rewound).intersection(topic for topic, _ in gone)
+        if rewound:
+            raise KielError(
+                "group %s: the batch of %s was rewound because the previous transaction failed; consume it again"
+                % (self.group_name, ", ".join(sorted(rewound)))
+            )
         if gone:
             raise CommitFailedError(self._group.name, gone)
-        return offsets
 
     def told(self, offsets, metadata):
         # type: (Dict[TP, int], Any) -> Dict[TP, Committed]
@@ -110,28 +179,53 @@ class TransactionInput(object):
             self._group.offsets.confirm(self.sent, self._number)
         self._end()
 
+    def give_back(self):
+        # type: () -> None
+        """The transaction never began: redeliver the batches that it would have covered."""
+        if not self._consumer.closing:
+            for topic in self._covered(self._assignment.in_hand):
+                self._consumer.give_back(topic)
+
     def go_back(self):
         # type: () -> None
         """The transaction is aborted: what it has taken comes again."""
-        taken = self._end()
-        if taken is None or self._consumer.closing:
-            return
-        for (topic, partition), offset in taken.first.items():
+        for (topic, partition), offset in self._end_uncommitted().items():
             self._consumer.seek(topic, partition, offset)
-        # (What was handed out before may still be in a later transaction.)
-        self._assignment.uncommitted.gone.clear()
 
     def go_on_as_committed(self):
         # type: () -> None
         """Nobody can say whether the transaction is committed: what it has taken comes again if the group says so."""
-        taken = self._end()
-        if taken is not None and not self._consumer.closing:
-            self._group.ownership.go_on_as_committed(taken.first)
-            self._assignment.uncommitted.forget()
+        first = self._end_uncommitted()
+        if first:
+            self._group.ownership.go_on_as_committed(first)
+            for tp in first:
+                self._assignment.uncommitted.come_again(tp, 0)
+
+    def _end_uncommitted(self):
+        # type: () -> Dict[TP, int]
+        """Return the offsets to rewind to, and invalidate the batches that were read beyond them."""
+        taken, assignment = self._end(), self._assignment
+        if taken is None or self._consumer.closing:
+            return {}
+        first = {tp: offset for tp, offset in taken.first.items() if tp[0] in self._claimed}
+        assignment.take_back(first)
+        uncommitted = assignment.uncommitted
+        for topic, partition in first:
+            if topic in taken.delivered and partition in assignment.in_hand.get(topic, ()):
+                # The application holds this batch for its next transaction, which must not commit it.
+                assignment.gone_from_hand.add((topic, partition))
+                uncommitted.rewound.add(topic)
+        # (What was handed out before may still be in a later transaction.)
+        covered = self._covered({topic for topic, _ in uncommitted.gone})
+        uncommitted.gone = {tp: offset for tp, offset in uncommitted.gone.items() if tp[0] not in covered}
+        return first
 
     def _end(self):
         # type: () -> Optional[Taken]
+        self.seal()
         taken, self._taken = self._taken, None
         if taken is not None:
-            self._assignment.taken, self._assignment.gone_from_hand = None, set()
+            assignment, finished = self._assignment, self._claimed - taken.delivered
+            assignment.taken = None
+            assignment.gone_from_hand = {tp for tp in assignment.gone_from_hand if tp[0] not in finished}
         return taken

@@ -4,7 +4,7 @@ import collections
 import six
 from tornado import gen
 
-from kiel import clock, constants
+from kiel import callbacks, clock, constants
 from kiel.exc import DeadlineError, KielError, RecordTooLargeError
 from kiel.producing import batching, partitioner
 from kiel.producing.sticky import Turn
@@ -167,6 +167,7 @@ class Intake(object):
         if self._client.partitioner is not None:
             partition = self._client.partitioner(partitioner_key, list(topic.partitions))
             if partition not in topic.partitions:
+                callbacks.refuse_awaitable("partitioner", partition)
                 raise ValueError("partitioner chose %r, which is none of %r" % (partition, topic.partitions))
             return partition
         if key is not None:

@@ -26,11 +26,11 @@ class ProduceMany(object):
         self._take, self._serialize = take, serialize
 
     @gen.coroutine
-    def run(self, tally, topic, messages, partition, key_maker):
+    def result(self, tally, reading):
         """The number of records, once the last one is acknowledged; `tally` stands in for their Futures."""
         broken, progress = None, self._outcomes.progress
         try:
-            yield self._read(tally, topic, messages, partition, key_maker)
+            yield reading
         except Exception:  # the iterable is the application's: any error of its may come
             broken = sys.exc_info()
         while tally.acknowledged + tally.failed < tally.taken and not tally.is_cancelled:
@@ -45,7 +45,8 @@ class ProduceMany(object):
         raise gen.Return(tally.acknowledged)
 
     @gen.coroutine
-    def _read(self, tally, topic, messages, partition, key_maker):
+    def read(self, tally, topic, messages, partition, key_maker):
+        """Pass all messages to the producer, without waiting for acknowledgements."""
         messages = iter(messages)
         while not tally.is_over:
             self._check()
@@ -60,7 +61,7 @@ class ProduceMany(object):
                 if not is_more:
                     return
             yield gen.moment
-            while self._intake.has_line(topic):
+            while self._intake.has_line(topic) and not tally.is_over:
                 yield self._outcomes.progress.wait(self._client.delivery_timeout_ms / 1000.0)
 
     def _read_one(self, tally, topic, messages, partition, key_maker):

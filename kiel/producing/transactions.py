@@ -5,14 +5,12 @@ A producer has an epoch, by which brokers know the newest of all that have had i
 ``doomed``: nothing but aborting it ends it then. One that may have been committed is ``in doubt`` until a broker says
 so. Whose epoch is over is ``fenced``, for good.
 """
-from kiel.exc import BrokerError, DeadlineError, FencedError, TransactionAbortedError, UsageError
+from kiel.exc import BrokerError, DeadlineError, FencedError, KielError, TransactionAbortedError, UsageError
 from kiel.producing.batching import may_pass
 from kiel.protocol import errors
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Iterable, Optional  # noqa: F401
-
-    from kiel.exc import KielError  # noqa: F401
 
 # {(state, word for what happened): next state}
 TRANSITIONS = {
@@ -164,6 +162,15 @@ class Transactions(object):
                 "a producer with a transactional_id sends records in transactions alone: `async with "
                 "producer.transaction():`, or yield the begin() of what transaction() gives"
             )
+
+
+def outcome_lost(error):
+    # type: (KielError) -> KielError
+    """The cause for a repeated commit that the coordinator rejects without revealing the first attempt's outcome."""
+    return KielError(
+        "the last transaction may have been committed, but the coordinator can no longer confirm it, possibly because "
+        "the transactional id expired (%s)" % error
+    )
 
 
 def overdue(timeout_ms):

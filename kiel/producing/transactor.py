@@ -39,6 +39,9 @@ SHARE_OF_TIMEOUT = 0.9
 # After these a commit may have been made: the latter may come from a look-up of the coordinator, after a lost answer.
 _UNCERTAIN = "UNKNOWN_SERVER_ERROR", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
 
+# The only responses to a repeated commit that prove that no earlier attempt succeeded
+_NOT_COMMITTED = "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"
+
 # Whether a transaction is complete is asked no sooner after its end than that takes on a broker at rest, and not at all
 # when it has surely happened.
 QUICKEST_COMPLETION_SECONDS, COMPLETION_SECONDS = 0.0012, 0.02
@@ -67,6 +70,7 @@ class Transactor(object):
         self._alarm = None  # type: Any
         # Whether the coordinator may have heard of anything in the transaction
         self._is_known, self._is_timed, self._ended_at = False, False, 0.0
+        self._end_attempts = 0
         self._groups = set()  # type: Set[str]
         self._adding = None  # type: Any
         # Futures of requests that belong to the transaction
@@ -154,6 +158,7 @@ class Transactor(object):
             self._client.check_usable()
             self.machine.move("begun")
             self._is_known, self._is_timed, self._groups = False, False, set()
+            self._end_attempts = 0
             may_be_completing = clock.now() < self._ended_at + COMPLETION_SECONDS
             are_told = self._requests.are_partitions_told
             self._numbering.begin(are_told, may_be_completing and not are_told)
@@ -184,7 +189,7 @@ class Transactor(object):
         self.machine.check_open()
 
     def fail(self, cause):
-        # type: (KielError) -> bool
+        # type: (Any) -> bool
         """Something of the transaction has failed, so that it can't be committed; gives whether that is news."""
         is_news = self.machine.fail(cause)
         if is_news:
@@ -424,7 +429,7 @@ class Transactor(object):
         self.stop()
         if self._is_known:
             try:
-                answer = yield self._ask(lambda _: self._requests.end(is_committed))
+                answer = yield self._ask(lambda _: self._end_request(is_committed))
             except KielError as error:
                 self._not_ended(is_committed, error)
                 return
@@ -432,6 +437,11 @@ class Transactor(object):
                 self._take_identity(answer)
             self._ended_at = clock.now()
         machine.move("ended")
+
+    def _end_request(self, is_committed):
+        # type: (bool) -> Any
+        self._end_attempts += 1
+        return self._requests.end(is_committed)
 
     def _not_ended(self, is_committed, error):
         # type: (bool, KielError) -> None
@@ -444,6 +454,9 @@ class Transactor(object):
             log.warning("transactional id %s: no answer yet that a transaction is aborted: %s", self._id, error)
         elif transactions.verdict(error) == transactions.FENCED:
             self.machine.fence(error)
+        elif is_committed and self._end_attempts > 1 and getattr(error, "name", None) not in _NOT_COMMITTED:
+            # Retrying cannot reveal the outcome, so UncertainError would make the application loop forever.
+            self.machine.fence(transactions.outcome_lost(error))
         elif is_committed:
             self.machine.fail(error)
         else:

@@ -74,9 +74,8 @@ def test_a_record_that_fails_gives_a_consumer_its_records_again(logbook):
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("end", ["commit", "abort"])
 @on_loop(timeout=10)
-def test_what_is_still_being_read_as_the_transaction_ends_is_in_no_other(end, protocol):
+def test_aborted_produce_many_does_not_join_next_transaction(protocol):
     def endless():
         while not is_over:
             yield b"x"
@@ -86,11 +85,11 @@ def test_what_is_still_being_read_as_the_transaction_ends_is_in_no_other(end, pr
         transaction = yield begun(producer)
         reading = producer.produce_many("t", endless())
         yield until(lambda: cluster.log("t").batches)
-        yield getattr(transaction, end)()
+        yield transaction.abort()
         yield sent(producer, b"next")
         yield gen.sleep(0.05)
         is_over.append(True)
-        assert isinstance((yield failure(reading)), exc.UsageError if end == "commit" else exc.KielError)
+        assert isinstance((yield failure(reading)), exc.KielError)
         assert ended(cluster)[1:] == [("committed", [b"next"])]
         yield closed(producer, cluster)
 
