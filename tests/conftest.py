@@ -1,5 +1,6 @@
 import collections
 import logging
+import ssl
 
 import pytest
 import six
@@ -39,6 +40,14 @@ class LogBook(logging.Handler):
     def allow(self, text):
         """Take the records whose message contains `text` off the book, if there are any."""
         self.records = [record for record in self.records if text not in record.getMessage()]
+
+    def allow_tls_failures(self):
+        """Allow what Tornado logs about failed TLS handshakes, and about clients that leave a scripted broker."""
+        self.allow("SSL Error on")
+        self.allow("error on read")
+        if six.PY2:
+            # Tornado 5.1 logs a hostname mismatch as an uncaught exception.
+            self.records = [each for each in self.records if (each.exc_info or [None])[0] is not ssl.CertificateError]
 
     def lines(self):
         return ["%s %s: %s" % (r.levelname, r.name, r.getMessage()) for r in self.records]

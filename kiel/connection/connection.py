@@ -5,18 +5,19 @@ the broker again makes another one. All that ends it goes through ``_fail``, whi
 everyone who waits; a response can thus never reach a request that it wasn't meant for.
 """
 import collections
+import functools
 import logging
 
 from tornado import gen, ioloop, iostream
-from tornado.concurrent import Future
+from tornado.concurrent import Future, future_add_done_callback
 
 from kiel import clock, constants, futures
 from kiel.connection import endings, handshake, reaching, tls
 from kiel.connection.idleness import Idleness
 from kiel.connection.incoming import Incoming
 from kiel.connection.reauthentication import Reauthentication
+from kiel.connection.stream import TLSBrokerStream
 from kiel.connection.waiting import Requests, Waiting
-from kiel.connection.wire import Wire
 from kiel.exc import (
     BrokerConnectionError,
     KielError,
@@ -80,7 +81,7 @@ class Connection(object):
         self.renewal = None
         self.peer, self.others = None, []
         self._loop = ioloop.IOLoop.current()
-        self._wire = None  # or what it will be made of: a socket, or a tls.Handshake
+        self._stream = None
         self._awaited = None
         self._conversation = Conversation(settings.client_id)
         self._requests = Requests(self._loop, self._overdue, self._held_up)
@@ -104,7 +105,7 @@ class Connection(object):
     @property
     def socket(self):
         """The socket of a connection that is ready, an SSLSocket with TLS; nobody may read from it or write to it."""
-        return self._wire.socket
+        return self._stream.socket
 
     @property
     def _stage(self):
@@ -127,11 +128,10 @@ class Connection(object):
             self.others = [each for each in addresses if each != self.peer]
             if self.others:
                 deadline -= (deadline - clock.now()) / 2.0
-            reaching.set_options(self._wire)
             if self.settings.ssl is not None:
                 yield self._secure(deadline)
             self._move("secured")
-            self._wire = Wire(self._wire, Incoming(self._conversation).read, self._came, self._hung_up)
+            self._stream.start_reading(Incoming(self._conversation), self._came, self._hung_up)
             self.versions = yield futures.within(deadline - clock.now(), self._unless_it_fails(probe(self)))
             self._move("agreed")
             if self.settings.sasl is not None:
@@ -141,6 +141,9 @@ class Connection(object):
         except gen.TimeoutError:
             late = "answer to the handshake" if self._requests.sent or self.state == "securing" else "token for SASL"
             self._fail(RequestTimeoutError(self.address, self._stage, "no %s in time" % late))
+            raise self.cause
+        except iostream.StreamClosedError as error:
+            self._hung_up(error)
             raise self.cause
         except KielError as error:
             self._fail(error)
@@ -175,14 +178,13 @@ class Connection(object):
     def _secure(self, deadline):
         """Speak TLS from now on."""
         try:
-            shaking = self._wire = tls.Handshake(self._wire, self.settings.ssl, self.host)
-            yield futures.within(deadline - clock.now(), self._unless_it_fails(shaking.ended))
+            self._stream = TLSBrokerStream.upgrade(self._stream, self.settings.ssl, self.host)
+            yield futures.within(deadline - clock.now(), self._unless_it_fails(self._stream.wait_for_handshake()))
         except gen.TimeoutError:
             raise
         except (EnvironmentError, ValueError) as error:
-            raise BrokerConnectionError(self.address, "tls", *tls.explain(error, self.host))
-        self._check_unbroken()
-        self._wire = shaking.socket
+            reason = getattr(error, "real_error", None) or error
+            raise BrokerConnectionError(self.address, "tls", *tls.explain(reason, self.host))
 
     def _unless_it_fails(self, future):
         """`future`, or the cause as soon as the connection fails: a resolver or a KDC can't be told to stop."""
@@ -194,9 +196,9 @@ class Connection(object):
         """Have the socket at once, whoever is to go on with it, so that nothing can end the connection without it."""
         if connecting.cancelled() or connecting.exception() is not None:
             return
-        self._wire, self.peer = connecting.result()
+        self._stream, self.peer = connecting.result()
         if self.state == "broken":
-            self._wire.close()
+            self._stream.close()
 
     def _check_unbroken(self):
         if self.state == "broken":
@@ -314,15 +316,17 @@ class Connection(object):
     def _write(self, correlation_id, data, waiting):
         self._requests.add(correlation_id, waiting)
         self._idleness.use()
-        written = None if waiting.request.answered else lambda: self._written(correlation_id)
         try:
-            self._wire.write(data, written)
+            written = self._stream.write(data)
         except iostream.StreamClosedError as error:
             self._hung_up(error)
+        else:
+            if not waiting.request.answered:
+                future_add_done_callback(written, functools.partial(self._written, correlation_id))
         return waiting.future
 
-    def _written(self, correlation_id):
-        if correlation_id in self._requests.sent:
+    def _written(self, correlation_id, written):
+        if written.exception() is None and correlation_id in self._requests.sent:
             futures.resolve(self._requests.sent.pop(correlation_id).future, None)
 
     def _came(self, data):
@@ -346,7 +350,7 @@ class Connection(object):
                 if clock.now() >= slice_end:
                     if not self._requests.is_reading:
                         self._requests.is_reading = True
-                        self._wire.pause()
+                        self._stream.pause_reading()
                     self._loop.add_callback(self._take_in, answers)
                     return
         except ProtocolError as error:
@@ -358,7 +362,7 @@ class Connection(object):
             self._fail(BrokerConnectionError(self.address, "read", "a response could not be read: %r" % error))
         if self._requests.is_reading and self.state != "broken":
             self._requests.is_reading = False
-            self._wire.resume()
+            self._stream.resume_reading()
 
     def _answer(self, correlation_id, response):
         refusal = handshake.refusal(self, response)
@@ -415,9 +419,9 @@ class Connection(object):
 
     def abandon(self):
         """Close the socket of a connection whose loop has ended."""
-        used = getattr(self._wire, "socket", self._wire)
-        if used is not None:
-            used.close()
+        if self._stream is not None and not self._stream.closed():
+            # IOStream.close() would touch the loop's poller, which a forked child shares with its parent.
+            self._stream.socket.close()
 
     def close(self):
         """End the connection; whatever still waits fails with BrokerConnectionError."""
@@ -430,8 +434,8 @@ class Connection(object):
         self.cause = cause
         self._reauthentication.end()
         self._idleness.end()
-        if self._wire is not None:
-            self._wire.close()
+        if self._stream is not None:
+            self._stream.close()
         if self._awaited is not None:
             futures.reject(self._awaited, cause)
         waiting = self._requests.take_all()

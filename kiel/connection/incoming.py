@@ -1,4 +1,4 @@
-"""How the bytes of responses are taken from a socket."""
+"""The buffers that responses are read into."""
 from kiel.protocol import records
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -6,42 +6,50 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     from kiel.protocol.conversation import Conversation  # noqa: F401
 
-# Frames of so many bytes are read into a buffer of their own, and so aren't copied until values are made of them. No
-# memory is taken for a larger one before its bytes come: whoever speaks there may have announced anything.
+# A frame between these sizes gets its own buffer, which avoids copying it. A larger frame is not allocated before its
+# bytes arrive, because the announced length is untrusted.
 LARGE_BYTES = 64 * 1024
 MOST_BUFFERED_BYTES = 4 * 1024 * 1024
 
-# The loop goes on after so many bytes.
+# The maximum read per event-loop iteration.
 MOST_READ = 256 * 1024
 
 
 class Incoming(object):
-    """Reads what `conversation` needs next; ``read`` is for a Wire."""
+    """Supplies buffers for the bytes that `conversation` needs next, like ``asyncio.BufferedProtocol``."""
 
     def __init__(self, conversation):
         # type: (Conversation) -> None
         self._conversation = conversation
-        self._frame, self._room = None, memoryview(b"")  # type: Any, memoryview
+        self._chunk = self._buffer = memoryview(bytearray(LARGE_BYTES))
+        self._frame = None  # type: Any
 
-    def read(self, sock):
-        # type: (Any) -> Optional[bytes]
-        """Whatever is there, or all of a large frame; None as long as that isn't complete."""
+    def get_buffer(self):
+        # type: () -> memoryview
+        """Return the buffer for the next read."""
         if self._frame is None:
             wanted = self._conversation.wanted
             if wanted < LARGE_BYTES:
-                return sock.recv(LARGE_BYTES)
+                return self._buffer
             if wanted > MOST_BUFFERED_BYTES:
-                return sock.recv(MOST_READ)
-            begun = self._conversation.give_back()
-            self._frame = records.Blank(self._conversation.wanted)
-            self._room = memoryview(self._frame)
-            self._room[: len(begun)] = begun
-            self._room = self._room[len(begun) :]
-        count = sock.recv_into(self._room[:MOST_READ])
-        if not count:
-            return b""
-        self._room = self._room[count:]
-        if self._room:
+                self._buffer = memoryview(bytearray(MOST_READ))
+            else:
+                begun = self._conversation.give_back()
+                self._frame = records.Blank(self._conversation.wanted)
+                whole = memoryview(self._frame)
+                whole[: len(begun)] = begun
+                self._buffer = whole[len(begun) :]
+        return self._buffer[:MOST_READ]
+
+    def buffer_updated(self, count):
+        # type: (int) -> Optional[bytes]
+        """Return the bytes to decode after reading `count` bytes, or None while a large frame is incomplete."""
+        if self._frame is None:
+            data = self._buffer[:count].tobytes()
+        elif count < len(self._buffer):
+            self._buffer = self._buffer[count:]
             return None
-        frame, self._frame = self._frame, None
-        return frame.data
+        else:
+            data = self._frame.data
+        self._frame, self._buffer = None, self._chunk
+        return data

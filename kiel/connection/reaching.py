@@ -1,13 +1,11 @@
-"""From a broker's name to a socket that is connected, in two steps that can fail each for itself."""
-import errno
+"""From a broker's name to a connected stream, in two steps that can fail each for itself."""
 import logging
-import os
 import socket
 
-from tornado import gen, ioloop, tcpclient
-from tornado.concurrent import Future
+from tornado import gen, tcpclient
 
 from kiel import clock, futures
+from kiel.connection.stream import BrokerStream
 
 log = logging.getLogger(__name__)
 
@@ -17,10 +15,6 @@ STAGGER = 0.3
 # Probes begin after so many seconds without traffic, sooner than firewalls forget a connection. One that is dead is
 # found after so many more that weren't answered.
 PROBES = (("TCP_KEEPIDLE", 120), ("TCP_KEEPALIVE", 120), ("TCP_KEEPINTVL", 30), ("TCP_KEEPCNT", 4))
-
-
-# What a socket that doesn't block says while it connects
-_UNDER_WAY = (errno.EINPROGRESS, errno.EWOULDBLOCK, errno.EAGAIN)
 
 
 class Addresses(object):
@@ -51,7 +45,7 @@ def resolve(host, port):
 
 @gen.coroutine
 def connect(addresses, seconds):
-    """(a socket that is connected, its (family, address)) of the first of the addresses that answers."""
+    """(a connected stream, its (family, address)) of the first of the addresses that answers."""
     until = clock.now() + seconds
     found, failures = yield futures.first_answer(
         addresses,
@@ -67,38 +61,29 @@ def connect(addresses, seconds):
 
 @gen.coroutine
 def _connect(address, seconds):
-    """((a socket that is connected and doesn't block, address), None), or (address, what went wrong)."""
+    """Return ((a connected BrokerStream, address), None), or (address, the error)."""
     family, where = address
-    made, loop, writable = None, ioloop.IOLoop.current(), Future()
+    stream = None
     try:
-        made = socket.socket(family, socket.SOCK_STREAM)
-        made.setblocking(False)
-        code = made.connect_ex(where)
-        if code in _UNDER_WAY:
-            loop.add_handler(made, lambda *_: futures.resolve(writable, None), loop.WRITE)
-            try:
-                yield futures.within(seconds, writable)
-            finally:
-                loop.remove_handler(made)
-            code = made.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        if code:
-            raise socket.error(code, os.strerror(code))
+        stream = BrokerStream(socket.socket(family, socket.SOCK_STREAM))
+        set_options(stream.socket)
+        yield futures.within(seconds, stream.connect(where))
     except Exception as error:
-        if made is not None:
-            made.close()
+        if stream is not None:
+            stream.close()
         raise gen.Return((address, error))
-    raise gen.Return(((made, address), None))
+    raise gen.Return(((stream, address), None))
 
 
-def set_options(connected):
+def set_options(sock):
     """Have nothing wait before it is sent, and the system probe a connection that is idle, as far as it can."""
     options = [(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1), (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)]
     options += [(socket.IPPROTO_TCP, getattr(socket, name), value) for name, value in PROBES if hasattr(socket, name)]
     try:
         for option in options:
-            connected.setsockopt(*option)
+            sock.setsockopt(*option)
     except socket.error as error:
-        # Some systems refuse it once the other side has hung up, and some have no such option. The rest works without.
+        # Some systems have no such option. The rest works without.
         log.debug("no probes for an idle connection: %s", error)
 
 

@@ -1,10 +1,8 @@
-"""TLS: what an application sets, the handshake on a connected socket, and what its errors mean."""
+"""TLS: what an application sets, and what its errors mean."""
 import ssl
 
-from tornado import ioloop, netutil
-from tornado.concurrent import Future
+from tornado import netutil
 
-from kiel import futures
 from kiel.exc import ConfigurationError
 
 OPTIONS = ("ca_certs", "cert_reqs", "certfile", "ciphers", "keyfile", "ssl_version")
@@ -83,52 +81,6 @@ def _from_dict(options, password):
 def _no_password():
     """Stands for a key's password. Without it OpenSSL would ask the terminal, and hold the loop."""
     raise ValueError(_ENCRYPTED)
-
-
-class Handshake(object):
-    """A TLS handshake with `host` on a connected socket, which goes on as ``socket``.
-
-    ``ended`` is a Future of its end, or of the error. Tornado's own handshake logs each error, and doesn't give
-    it to anyone on Python 2.7.
-    """
-
-    def __init__(self, plain, ssl_context, host):
-        self.ended = Future()
-        self._loop = ioloop.IOLoop.current()
-        try:
-            self.socket = ssl_context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False)
-        except Exception:
-            plain.close()
-            raise
-        self._is_waiting = False
-        self._go_on()
-
-    def _go_on(self, *_):
-        self._stop_waiting()
-        try:
-            self.socket.do_handshake()
-        except ssl.SSLWantReadError:
-            self._wait_for(self._loop.READ)
-        except ssl.SSLWantWriteError:
-            self._wait_for(self._loop.WRITE)
-        except (EnvironmentError, ValueError) as error:
-            self.close()
-            futures.reject(self.ended, error)
-        else:
-            futures.resolve(self.ended, None)
-
-    def _wait_for(self, events):
-        self._is_waiting = True
-        self._loop.add_handler(self.socket, self._go_on, events)
-
-    def _stop_waiting(self):
-        if self._is_waiting:
-            self._is_waiting = False
-            self._loop.remove_handler(self.socket)
-
-    def close(self):
-        self._stop_waiting()
-        self.socket.close()
 
 
 def explain(error, host, is_secured=False):

@@ -31,8 +31,7 @@ def password(monkeypatch, logbook):
     monkeypatch.setenv(options.PASSWORD, PASSWORD)
     yield
     # What the server's half of Tornado logs of handshakes that fail
-    logbook.allow("SSL Error on")
-    logbook.allow("error on read")
+    logbook.allow_tls_failures()
 
 
 def stages(finding):

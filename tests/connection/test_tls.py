@@ -32,8 +32,7 @@ def authority(tmpdir_factory):
 def servers_side(logbook):
     """What the server's half of Tornado logs of handshakes that fail."""
     yield
-    logbook.allow("SSL Error on")
-    logbook.allow("error on read")
+    logbook.allow_tls_failures()
 
 
 def secured(path, clients=None):

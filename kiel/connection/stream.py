@@ -1,0 +1,159 @@
+"""The IOStream and SSLIOStream of a broker connection.
+
+Tornado connects, performs the TLS handshake, buffers writes and polls the socket. These subclasses override its
+documented ``read_from_fd`` hook to pass received bytes straight to the connection. Resolving a read Future instead
+would cost each response an extra event-loop iteration and an extra system call.
+"""
+import copy
+import errno
+import ssl
+
+from tornado import ioloop, iostream
+
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Callable, Optional  # noqa: F401
+
+    from kiel.connection.incoming import Incoming  # noqa: F401
+
+_WOULD_BLOCK = (errno.EAGAIN, errno.EWOULDBLOCK, errno.EINTR)
+_TLS_WOULD_BLOCK = (ssl.SSL_ERROR_WANT_READ, ssl.SSL_ERROR_WANT_WRITE)
+
+
+class BrokerStream(iostream.IOStream):
+    """A plaintext stream. It reads nothing before `start_reading`."""
+
+    def __init__(self, sock, **options):
+        # type: (Any, **Any) -> None
+        # IOStream allocates a chunk for every read, but Incoming supplies the buffers here.
+        super(BrokerStream, self).__init__(sock, read_chunk_size=1, **options)
+        self._is_paused = True
+        self._on_close = None  # type: Optional[Callable[[Exception], None]]
+        self._write_error = None  # type: Optional[Exception]
+
+    def start_reading(self, incoming, on_data, on_close):
+        # type: (Incoming, Callable[[bytes], None], Callable[[Exception], None]) -> None
+        """Call `on_data` with the bytes that `incoming` reads, and `on_close` once with a StreamClosedError."""
+        self._incoming, self._on_data, self._on_close = incoming, on_data, on_close
+        # This read stays pending until the stream closes. It keeps IOStream polling, also while a write is blocked.
+        self.read_bytes(1).add_done_callback(lambda ended: self._report_close(ended.exception()))
+        self.resume_reading()
+
+    def pause_reading(self):
+        # type: () -> None
+        """Leave received bytes in the socket. It is still polled, so pause only while the event loop is busy anyway."""
+        self._is_paused = True
+
+    def resume_reading(self):
+        # type: () -> None
+        self._is_paused = False
+        self._schedule_receive()
+
+    def read_from_fd(self, buf):
+        # type: (Any) -> None
+        """Deliver the available bytes, and return None so that IOStream buffers nothing."""
+        self._receive()
+
+    def write_to_fd(self, data):
+        # type: (memoryview) -> int
+        """Defer a write error until the remaining input is read: a response or TLS alert may explain it."""
+        if self._write_error is None:
+            try:
+                return super(BrokerStream, self).write_to_fd(data)
+            except EnvironmentError as error:
+                if not _would_block(error):
+                    # The original's traceback references `data`, which would lock IOStream's write buffer.
+                    self._write_error = copy.copy(error)
+                    self._schedule_receive()
+        return 0
+
+    def _receive(self):
+        # type: () -> None
+        """Read once, so that a fast broker cannot block the event loop."""
+        if self._is_paused or self.closed():
+            return
+        try:
+            count = super(BrokerStream, self).read_from_fd(self._incoming.get_buffer())
+        except EnvironmentError as error:
+            if not _would_block(error):
+                self._close_with(error)
+                return
+            count = None
+        if count:
+            data = self._incoming.buffer_updated(count)
+            if data is not None:
+                self._on_data(data)
+            self._schedule_receive()
+        elif count == 0 or self._write_error is not None:
+            self._close_with(self._write_error)
+
+    def _schedule_receive(self):
+        # type: () -> None
+        """Read again in the cases that polling does not report."""
+        if self._write_error is not None or self._has_decrypted_bytes():
+            ioloop.IOLoop.current().add_callback(self._receive)
+
+    def _has_decrypted_bytes(self):
+        # type: () -> bool
+        return False
+
+    def _close_with(self, error):
+        # type: (Optional[Exception]) -> None
+        self.close()
+        self._report_close(iostream.StreamClosedError(error))
+
+    def _report_close(self, error):
+        # type: (Exception) -> None
+        on_close, self._on_close = self._on_close, None
+        if on_close is not None:
+            on_close(error)
+
+
+class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
+    """A TLS stream. Call `start_reading` after ``wait_for_handshake``."""
+
+    @classmethod
+    def upgrade(cls, plain, context, host):
+        # type: (BrokerStream, ssl.SSLContext, str) -> TLSBrokerStream
+        """Take over the connection of the `plain` stream and start the TLS handshake.
+
+        ``IOStream.start_tls`` cannot create a subclass, and before the handshake ends it offers no stream to close.
+        """
+        if plain.closed():
+            raise iostream.StreamClosedError()
+        duplicate = plain.socket.dup()
+        plain.close()
+        try:
+            wrapped = context.wrap_socket(duplicate, server_hostname=host, do_handshake_on_connect=False)
+        finally:
+            duplicate.close()
+        stream = cls(wrapped, ssl_options=context)
+        try:
+            # SSLIOStream treats a socket that was already reset as unconnected, and would never start the handshake.
+            wrapped.getpeername()
+        except EnvironmentError:
+            stream.close()
+            raise
+        return stream
+
+    def get_fd_error(self):
+        # type: () -> Optional[Exception]
+        """Prefer an unread TLS alert to the reset that followed it.
+
+        TLS 1.3 rejects a client certificate after the handshake. On Python 2.7, the event loop can report the reset
+        before `start_reading` is called.
+        """
+        if self._on_close is None:
+            try:
+                iostream.SSLIOStream.read_from_fd(self, bytearray(1))
+            except EnvironmentError as error:
+                return error
+        return super(TLSBrokerStream, self).get_fd_error()
+
+    def _has_decrypted_bytes(self):
+        # type: () -> bool
+        return not self.closed() and self.socket.pending() > 0
+
+
+def _would_block(error):
+    # type: (EnvironmentError) -> bool
+    return error.errno in (_TLS_WOULD_BLOCK if isinstance(error, ssl.SSLError) else _WOULD_BLOCK)
