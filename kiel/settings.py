@@ -1,6 +1,7 @@
 """Checks of what an application sets; each raises ConfigurationError with the setting's name and what it may be."""
 import difflib
 import numbers
+import os
 import re
 
 import six
@@ -15,6 +16,12 @@ LONGEST_TEXT = 0x7FFF
 
 # Longer names can't be topics, and a name that no request can carry would be asked for again and again.
 MOST_TOPIC_CHARACTERS = 249
+
+_PATH = re.compile(r"[^\0\r\n]{1,255}\Z")
+_FILE_EXTENSION = re.compile(r"\.(pem|crt|cert?|key|der|p12|pfx|jks|keytab)\Z", re.IGNORECASE)
+
+# Marks of credentials, PEM text and JSON Web Tokens.
+_NOT_A_HOST = re.compile(r"[/@=+]|^-|^eyJ")
 
 # What other clients call a setting of ours, where that is no near miss: docs/settings.rst has them as well.
 _ELSEWHERE = {
@@ -49,13 +56,33 @@ _ELSEWHERE = {
 }
 
 
+def describe(value):
+    # type: (object) -> str
+    """Describe a rejected value for an error message. Only numbers are shown: any string may be a misplaced secret."""
+    if value is None or isinstance(value, numbers.Number):
+        return repr(value)
+    if isinstance(value, six.string_types):
+        return "a string of length %d" % len(value) if value else "an empty string"
+    return "a value of type %s" % type(value).__name__
+
+
+def describe_path(value):
+    # type: (object) -> str
+    """Quote a file path for an error message, unless it may be the file's contents or a password."""
+    path = getattr(value, "__fspath__", lambda: value)()
+    if isinstance(path, six.string_types) and _PATH.match(path):
+        if _FILE_EXTENSION.search(path) or os.path.exists(path) or os.path.isdir(os.path.dirname(path).rstrip("/")):
+            return repr(path)
+    return "<%s that is not a file path>" % describe(path)
+
+
 def number(name, value, least=0, most=None):
     """`value` if it is a finite number from `least` to `most`."""
-    wanted = "from %s" % least if most is None else "from %s to %s" % (least, most)
+    wanted = "at least %s" % least if most is None else "from %s to %s" % (least, most)
     if isinstance(value, bool) or not isinstance(value, numbers.Real):
-        raise ConfigurationError("%s has to be a number %s, not %r" % (name, wanted, value))
+        raise ConfigurationError("%s must be a number (%s), not %s" % (name, wanted, describe(value)))
     if not least <= value < float("inf") or (most is not None and value > most):
-        raise ConfigurationError("%s has to be %s, not %r" % (name, wanted, value))
+        raise ConfigurationError("%s must be %s, not %r" % (name, wanted, value))
     return value
 
 
@@ -63,7 +90,7 @@ def whole(name, value, least=0, most=None):
     """`value` if it is a whole number from `least` to `most`."""
     number(name, value, least, most)
     if not isinstance(value, numbers.Integral):
-        raise ConfigurationError("%s has to be a whole number, not %r" % (name, value))
+        raise ConfigurationError("%s must be an integer, not %r" % (name, value))
     return value
 
 
@@ -75,13 +102,13 @@ def offset(name, value):
 def text(name, value, longest=LONGEST_TEXT):
     """`value` if it is a text that can be written in UTF-8, with at most so many bytes (None: any number)."""
     if not isinstance(value, six.string_types):
-        raise ConfigurationError("%s has to be a text, not %r" % (name, value))
+        raise ConfigurationError("%s must be a string, not %s" % (name, describe(value)))
     try:
         count = size(value)
     except UnicodeError:
-        raise ConfigurationError("%s can't be written in UTF-8: %r" % (name, value))
+        six.raise_from(ConfigurationError("%s cannot be encoded as UTF-8" % name), None)
     if longest is not None and count > longest:
-        raise ConfigurationError("%s has to have at most %d bytes, not %d" % (name, longest, count))
+        raise ConfigurationError("%s must be at most %d bytes, not %d" % (name, longest, count))
     return value
 
 
@@ -89,7 +116,7 @@ def check_topic(topic):
     """ConfigurationError for what can't be a topic's name."""
     if not isinstance(topic, six.string_types) or not 0 < len(topic) <= MOST_TOPIC_CHARACTERS:
         raise ConfigurationError(
-            "topic has to be a text of 1 to %d characters, not %r" % (MOST_TOPIC_CHARACTERS, topic)
+            "topic must be a string of 1 to %d characters, not %s" % (MOST_TOPIC_CHARACTERS, describe(topic))
         )
     text("topic", topic)
 
@@ -97,13 +124,13 @@ def check_topic(topic):
 def secret(name, value):
     """`value` if it is a text with something in it and without a NUL; no error shows it."""
     if not isinstance(value, six.string_types):
-        raise ConfigurationError("%s has to be a text, not a %s" % (name, type(value).__name__))
+        raise ConfigurationError("%s must be a string, not %s" % (name, type(value).__name__))
     try:
         size(value)
     except UnicodeError:
-        six.raise_from(ConfigurationError("%s can't be written in UTF-8" % name), None)
+        six.raise_from(ConfigurationError("%s cannot be encoded as UTF-8" % name), None)
     if not value or "\0" in value:
-        raise ConfigurationError("%s %s" % (name, "has a NUL in it" if value else "is empty"))
+        raise ConfigurationError("%s %s" % (name, "contains a NUL character" if value else "is empty"))
     return value
 
 
@@ -118,16 +145,15 @@ def size(value):
 def flag(name, value):
     """`value` if it is True or False."""
     if not isinstance(value, bool):
-        raise ConfigurationError("%s has to be True or False, not %r" % (name, value))
+        raise ConfigurationError("%s must be True or False, not %s" % (name, describe(value)))
     return value
 
 
 def one_of(name, value, choices):
     """`value` if it is among `choices`."""
     if value not in choices:
-        raise ConfigurationError(
-            "%s has to be one of %s, not %r" % (name, ", ".join(repr(choice) for choice in choices), value)
-        )
+        given = "" if isinstance(value, six.string_types) else ", not %s" % describe(value)
+        raise ConfigurationError("%s must be one of %s%s" % (name, ", ".join(map(repr, choices)), given))
     return value
 
 
@@ -147,14 +173,14 @@ def refuse_unknown(kind, unknown, others=()):
     sought = name.replace(".", "_").lower()
     same = _ELSEWHERE.get(sought)
     near = [same] if same in known else difflib.get_close_matches(sought, sorted(known), 1)
-    hint = "; is it %s?" % near[0] if near else ""
+    hint = "; did you mean %s?" % near[0] if near else ""
     raise UnknownSettingError("%s has no setting %s%s" % (kind.__name__, name, hint))
 
 
 def function(name, value):
     """`value` if it is None or can be called."""
     if value is not None and not callable(value):
-        raise ConfigurationError("%s has to be callable, not %r" % (name, value))
+        raise ConfigurationError("%s must be callable, not %s" % (name, describe(value)))
     return value
 
 
@@ -162,7 +188,7 @@ def instance(name, value, kind):
     """`value` if it is None or a `kind`; an error doesn't show it, since it may be a password."""
     if value is not None and not isinstance(value, kind):
         raise ConfigurationError(
-            "%s has to be a %s.%s, not a %s" % (name, kind.__module__, kind.__name__, type(value).__name__)
+            "%s must be a %s.%s, not a %s" % (name, kind.__module__, kind.__name__, type(value).__name__)
         )
     return value
 
@@ -174,11 +200,11 @@ def addresses(name, value):
     """
     given = [value] if isinstance(value, six.string_types) else value
     if not isinstance(given, (list, tuple)) or not all(isinstance(part, six.string_types) for part in given):
-        raise ConfigurationError('%s has to be "host:port,..." or a list of "host:port", not %r' % (name, value))
+        raise ConfigurationError('%s must be "host:port,..." or a list of "host:port", not %s' % (name, describe(value)))
     parts = [part for text in given for part in re.split(r"[,;\s]+", _without_json(text)) if part]
-    found = [_address(name, part) for part in parts]
+    found = [_address("%s, address %d" % (name, index), part) for index, part in enumerate(parts, 1)]
     if not found:
-        raise ConfigurationError("%s names no broker: %r" % (name, value))
+        raise ConfigurationError('%s is empty; give at least one "host:port"' % name)
     return found
 
 
@@ -197,20 +223,22 @@ def _address(name, text):
     if "://" in text:
         # What comes after the protocol may have a password in it.
         protocol = text.partition("://")[0]
-        raise ConfigurationError('%s: an address is "host:port", without a protocol (%s://)' % (name, protocol))
+        raise ConfigurationError('%s: use "host:port" without a protocol (%s://)' % (name, protocol))
+    if _NOT_A_HOST.search(text):
+        raise ConfigurationError('%s: use "host:port" without a path or credentials' % name)
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         if not bracket or (rest and not rest.startswith(":")):
-            raise ConfigurationError('%s: %r is no address; an IPv6 one looks like "[::1]:9092"' % (name, text))
+            raise ConfigurationError('%s: invalid IPv6 address; use the form "[::1]:9092"' % name)
         port = rest[1:]
     else:
         host, colon, port = text.rpartition(":")
         if not colon:
             host, port = text, ""
         if ":" in host:
-            raise ConfigurationError('%s: an IPv6 address goes in brackets, like "[::1]:9092", not %r' % (name, text))
+            raise ConfigurationError('%s: too many colons; put an IPv6 address in brackets, like "[::1]:9092"' % name)
     if not port:
         port = str(constants.DEFAULT_PORT)
-    if not host or "/" in host or not port.isdigit() or not 0 < int(port) < 65536:
-        raise ConfigurationError('%s: %r is no address of the form "host:port"' % (name, text))
+    if not host or not port.isdigit() or not 0 < int(port) < 65536:
+        raise ConfigurationError('%s: use "host:port" with a port from 1 to 65535' % name)
     return host, int(port)

@@ -3,9 +3,11 @@ import ssl
 
 from tornado import netutil
 
+from kiel import settings
 from kiel.exc import ConfigurationError
 
 OPTIONS = ("ca_certs", "cert_reqs", "certfile", "ciphers", "keyfile", "ssl_version")
+_FILES = ("ca_certs", "certfile", "keyfile")
 
 # OpenSSL's numbers for what is wrong with a certificate, which Python 2.7 doesn't tell
 _EXPIRED = (9, 10)
@@ -53,7 +55,7 @@ def context(name, value, password=None):
     try:
         return _from_dict(dict(value), password or _no_password)
     except (EnvironmentError, TypeError, ValueError) as error:
-        files = ["%s=%r" % (key, value[key]) for key in ("ca_certs", "certfile", "keyfile") if key in value]
+        files = ["%s=%s" % (key, settings.describe_path(value[key])) for key in _FILES if key in value]
         raise ConfigurationError("%s can't be used: %s (%s)" % (name, error, ", ".join(files) or "no files"))
 
 
