@@ -109,10 +109,14 @@ class BaseConsumer(Reading):
 
     @gen.coroutine
     def _close(self, timeout_ms, acknowledge=False):
+        settings.number("timeout_ms", timeout_ms)
         if not self.closing:
             if acknowledge:
                 self.acknowledge()
             self._mention_in_hand()
+            self._fetcher.holds.end_all()
+            for call in self._calls.values():
+                call.delivery.interrupt()
         yield super(BaseConsumer, self)._close(timeout_ms)
 
     def _mention_in_hand(self):
@@ -136,6 +140,15 @@ class BaseConsumer(Reading):
     def determine_offsets(self, topic, start=None):
         """Find where each partition of the topic begins. Each kind of consumer has its own way."""
         raise NotImplementedError
+
+    def health(self):
+        """Return the consumer's state as a dict, for a health check or a log.
+
+        ``assigned`` is {topic: [partitions]}. ``held`` lists the partitions that wait for the deserializer, as {topic:
+        {partition: {"offset", "held_ms", "attempts", "error"}}}. ``attempts`` counts the failed attempts, and ``error``
+        describes the last one, or is None if the first is still running.
+        """
+        return {"assigned": self.allocation, "held": self._fetcher.holds.health()}
 
     # -- handing out
 
@@ -195,11 +208,14 @@ class BaseConsumer(Reading):
                 ready.give_back = functools.partial(self._give_back, topic, delivery, in_hand)
                 ready.set_result(delivery.values[0])
                 return ready
+            if reader.buffered:
+                # It has work to do first. Starting that on every partition would block the event loop.
+                break
         return None
 
     def _delivery(self, form, max_records):
         return Delivery(
-            self.deserializer, self.on_error, form, max_records, self.max_bytes, self.skipped, clock.now
+            self.deserializer, self.on_error, form, max_records, self.max_bytes, self.skipped, clock.now, self._fetcher
         )
 
     def _hand_out(self, topic, start, max_records, form):
@@ -218,13 +234,17 @@ class BaseConsumer(Reading):
         self.acknowledge(topic)
         call = self._calls[topic] = _Call(self._delivery(form, max_records))
         call.asked.give_back = lambda: self._give_back(topic, call.delivery, call.in_hand)
-        call.asked.on_cancel = lambda: self._fetcher.bells.ring(topic)
+        call.asked.on_cancel = lambda: self._cancelled(topic, call)
         if before is None and self._is_prepared(topic, start):
             call.patience = Patience(self.max_wait_time)
             self._look(topic, call, self._in_next_round)
         else:
             self._have_done(topic, call, self._prepare_and_take(topic, start, call, before))
         return call.asked
+
+    def _cancelled(self, topic, call):
+        call.delivery.interrupt()
+        self._fetcher.bells.ring(topic)
 
     def _is_prepared(self, topic, start):
         """Whether nothing has to be found out before records of the topic can be handed out."""
@@ -310,7 +330,8 @@ class BaseConsumer(Reading):
         if call.delivery.error is not None:
             raise call.delivery.error
         remaining = call.patience.remaining()
-        if remaining <= 0:
+        # A call for any topic must not wait for a held partition while other topics have records.
+        if remaining <= 0 or (call.delivery.has_held and topic == self._assignment.topic_for_any):
             self._note_begun(topic)
             return None
         return 0 if self._fetcher.has_buffered(topic) else remaining

@@ -19,6 +19,7 @@ class Assignment(object):
     - ``fetcher`` has the partitions' readers
     - ``topics`` are those that are read, and ``begun`` those of them of which a call has waited for the first records
     - ``calls`` is {topic: the consume() under way}, and ``calls_for_any`` the number of those for any topic
+    - ``topic_for_any`` is the topic that a call for any topic is reading from, or None
     - ``in_hand`` is {topic: {partition: (offset of the next record, number of records)}} of what the application was
       given and hasn't acknowledged
     - ``gone_from_hand`` is a set of (topic, partition) whose records are still in the last batch of their topic, though
@@ -39,6 +40,7 @@ class Assignment(object):
         # type: (Any, Any) -> None
         self.topics, self.begun = set(), set()  # type: Set[str], Set[str]
         self.calls, self.calls_for_any = {}, 0  # type: Dict[str, Any], int
+        self.topic_for_any = None  # type: Optional[str]
         self.in_hand = {}  # type: Dict[str, Dict[int, Tuple[int, int]]]
         self.gone_from_hand = set()  # type: Set[TP]
         self.runs = {}  # type: Dict[str, Any]

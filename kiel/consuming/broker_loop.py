@@ -111,7 +111,7 @@ class BrokerLoop(object):
             return self._resting
         if reader.reset is not None:
             return self._lost
-        if reader.paused or reader.position is None:
+        if reader.paused or reader.held or reader.position is None:
             return None
         if reader.in_doubt:
             return self._doubted

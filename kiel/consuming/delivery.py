@@ -3,12 +3,20 @@ import logging
 
 import six
 from tornado import gen
+from tornado.concurrent import Future
+from tornado.ioloop import IOLoop
 
-from kiel import constants, futures
+from kiel import callbacks, constants, futures
+from kiel.consuming.deserializing import RunningCallback, deserialize, is_transient
+from kiel.consuming.holds import Hold
 from kiel.consuming.partition import WORKING
 from kiel.exc import DeserializationError, UsageError
 
 log = logging.getLogger(__name__)
+
+# A call waits this long for one result of an asynchronous deserializer before it turns to other partitions. It is also
+# about how long a call that already has records keeps awaiting more.
+AWAIT_SECONDS = 0.05
 
 
 def as_values(reader, piece, values):
@@ -46,10 +54,14 @@ class Delivery(object):
     """Gathers what one call hands out; `clock` gives the time in seconds.
 
     ``values`` is what it has so far, and ``error`` what the call has to raise if there are no values. ``runs`` says
-    where they are from, [(partition, offsets)] in their order.
+    where they are from, [(partition, offsets)] in their order. ``has_held`` says that it left a partition held.
     """
 
-    def __init__(self, deserializer, on_error, form, max_records, max_bytes, skipped, clock):
+    has_held = _is_interrupted = False
+    _wait = _error_callback = None
+    _return_by = float("inf")
+
+    def __init__(self, deserializer, on_error, form, max_records, max_bytes, skipped, clock, fetcher):
         self.values, self.runs = [], []
         self.error = None
         self._deserializer = deserializer
@@ -58,7 +70,7 @@ class Delivery(object):
         self._most_records = float("inf") if max_records is None else max_records
         self._most_bytes = max_bytes
         self._records_left, self._bytes_left = self._most_records, self._most_bytes
-        self._skipped = skipped
+        self._skipped, self._fetcher = skipped, fetcher
         self._begun = {}
         self._clock, self._slice_end = clock, 0
 
@@ -90,7 +102,7 @@ class Delivery(object):
 
     @property
     def wants_more(self):
-        return self._records_left > 0 and self._bytes_left > 0 and self.error is None
+        return self._records_left > 0 and self._bytes_left > 0 and self.error is None and not self._is_interrupted
 
     def gather(self, readers, stopped):
         """Take from `readers` in turn until there is enough or no more, in slices of SLICE_SECONDS.
@@ -100,43 +112,60 @@ class Delivery(object):
         """
         self._slice_end = self._clock() + constants.SLICE_SECONDS
         steps = self._steps(readers)
-        for bad in steps:
-            if bad is not None or self._clock() >= self._slice_end:
-                return self._gather_on(steps, bad, stopped)
+        for wait in steps:
+            if wait is not None or self._clock() >= self._slice_end:
+                return self._gather_on(steps, wait, stopped)
         return None
 
+    def interrupt(self):
+        """Stop gathering and stop waiting for callbacks: the call was cancelled, or the consumer is closing."""
+        self._is_interrupted = True
+        if self._error_callback is not None:
+            self._error_callback.abandon()
+            self._error_callback = None
+        if self._wait is not None:
+            futures.resolve(self._wait, None)
+
     @gen.coroutine
-    def _gather_on(self, steps, bad, stopped):
-        while bad is not _END:
-            if bad is not None:
-                yield self._bad_value(*bad)
+    def _gather_on(self, steps, wait, stopped):
+        while wait is not _END:
+            if wait is not None:
+                yield wait
             if self._clock() >= self._slice_end:
                 yield gen.moment
-                if stopped():
+                if stopped() or (self.values and self._clock() >= self._return_by):
                     return
                 self._slice_end = self._clock() + constants.SLICE_SECONDS
-            bad = next(steps, _END)
+            wait = next(steps, _END)
 
     def _steps(self, readers):
-        """A generator of short steps; each gives None, or what `_bad_value` is to see to before the next one."""
+        """A generator of short steps; each yields None, or a Future to wait for before the next one."""
         for reader in readers:
-            while self.wants_more and not (reader.paused or reader.withheld):
+            # Such a reader is ahead of its turn, so it only finishes its open batch.
+            is_finishing = reader.is_over_limit
+            while self.wants_more and not (reader.paused or reader.held or reader.withheld):
+                if is_finishing and not reader.open_bytes:
+                    break
                 self._begin(reader)
                 piece = reader.peek()
                 if piece is None:
                     break
-                cause = None if piece is WORKING else self._take(reader, piece, self._slice_end)
-                yield None if cause is None else (reader, piece, cause)
+                if piece is WORKING:
+                    yield None
+                elif reader.hold is None:
+                    yield self._take(reader, piece, self._slice_end)
+                else:
+                    yield self._continue_hold(reader, piece)
             if not self.wants_more:
                 # (Who is asked for now would have to wait for another turn.)
                 return
 
     def take_ready(self, reader):
-        """Take records of the reader's if they need no work but deserializing, and that goes well."""
+        """Take the reader's next record if it only needs a synchronous deserializer call that succeeds."""
         self._begin(reader)
         piece = reader.peek()
-        if piece is not None and piece is not WORKING:
-            self._take(reader, piece, self._clock())
+        if piece is not None and piece is not WORKING and reader.hold is None:
+            self._take(reader, piece, 0)
 
     def _begin(self, reader):
         begun = self._begun.get(reader)
@@ -144,54 +173,90 @@ class Delivery(object):
             self._begun[reader] = _Begun(reader)
 
     def _take(self, reader, piece, slice_end):
-        """Take the next few records; gives the deserializer's error if there is one."""
-        most = int(min(len(piece), self._records_left, 1 + self._bytes_left // piece.weight))
-        values, cause = self._deserialize(piece.columns.values[piece.start : piece.start + most], slice_end)
+        """Take the next few records. One that yields an error or an awaitable is left in ``reader.hold``."""
+        weight = piece.weight
+        most = int(min(len(piece), self._records_left, 1 + self._bytes_left // weight))
+        raw_values = piece.columns.values[piece.start : piece.start + most]
+        values, obstacle = deserialize(self._deserializer, raw_values, self._clock, slice_end)
         if values:
-            self.values.extend(self._form(reader, piece, values))
-            self.runs.append((reader.partition, _offsets(piece, len(values))))
-            self._move(reader, piece, len(values))
-        return cause
+            self._deliver(reader, piece, values, weight)
+        if obstacle is not None:
+            offset = piece.columns.offset(piece.start)
+            hold = reader.hold or Hold(self._fetcher.holds, reader, offset, self._deserializer)
+            hold.begin_attempt(obstacle)
 
-    def _move(self, reader, piece, count):
+    def _deliver(self, reader, piece, values, weight):
+        count = len(values)
+        self.values.extend(self._form(reader, piece, values))
+        self.runs.append((reader.partition, _offsets(piece, count)))
         reader.take(count)
         self._begun[reader].count += count
         self._records_left -= count
-        self._bytes_left -= count * piece.weight
+        self._bytes_left -= count * weight
+        if reader.hold is not None:
+            reader.hold.end()
 
-    def _deserialize(self, raw, slice_end):
-        """(the values up to the slice's end or the first that can't be deserialized, its error or None)."""
-        if self._deserializer is bytes:
-            return raw, None
-        values, deserializer, clock = [], self._deserializer, self._clock
-        add = values.append
-        try:
-            for value in raw:
-                add(None if value is None else deserializer(value))
-                if clock() >= slice_end:
-                    break
-        except Exception as error:
-            return values, error
-        return values, None
+    def _continue_hold(self, reader, piece):
+        """Take the next step for the record in ``reader.hold``. Returns a Future to wait for, or None."""
+        hold = reader.hold
+        if hold.offset != piece.columns.offset(piece.start) or hold.deserializer is not self._deserializer:
+            # Compaction has removed the record, or the deserializer was replaced.
+            hold.end()
+        elif not hold.has_attempt:
+            self._take(reader, piece, self._slice_end)
+        elif hold.pending is not None:
+            return self._await_attempt(hold)
+        else:
+            value, cause = hold.collect()
+            if cause is not None:
+                return self._handle_failure(reader, piece, cause)
+            self._deliver(reader, piece, [value], piece.weight)
+        return None
 
-    @gen.coroutine
-    def _bad_value(self, reader, piece, cause):
-        """Do with the reader's next record, which can't be deserialized, what `on_error` says."""
+    def _wait_for(self, future):
+        """Return a Future that resolves when `future` completes or the call is interrupted."""
+        wait = self._wait = Future()
+        future.add_done_callback(lambda _: futures.resolve(wait, None))
+        return wait
+
+    def _await_attempt(self, hold):
+        """Wait briefly for an asynchronous deserializer. If it takes longer, hold the partition and move on."""
+        self._return_by = min(self._return_by, self._clock() + AWAIT_SECONDS)
+        loop, wait = IOLoop.current(), self._wait_for(hold.pending)
+
+        def move_on():
+            if not wait.done() and hold.pending is not None:
+                hold.wait_for_attempt()
+                self.has_held = True
+            futures.resolve(wait, None)
+
+        timer = loop.call_later(AWAIT_SECONDS, move_on)
+        wait.add_done_callback(lambda _: loop.remove_timeout(timer))
+        return wait
+
+    def _handle_failure(self, reader, piece, cause):
+        """Apply `on_error` to the reader's next record. Returns a Future to wait for, or None."""
         record = as_records(reader, piece, [piece.columns.values[piece.start]])[0]
         error = DeserializationError(record, cause)
         if self._on_error == "raise":
             self.error = error
-            if self.values:
-                return
-        elif self._on_error == "skip":
-            log.warning("%s; it is skipped", error)
+        if is_transient(cause) and not callable(self._on_error):
+            reader.hold.back_off(cause)
+            self.has_held = True
+            return None
+        reader.hold.end()
+        if callable(self._on_error):
+            return self._call_on_error(reader, piece, error)
+        if self._on_error == "skip":
+            self._fetcher.skip_warnings.warn(record.topic, '%s; the record is skipped (on_error="skip")', error)
             self._skipped[record.topic] += 1
-        else:
-            failure = yield self._hand_over(record, error)
-            if failure is not None:
-                log.warning("on_error failed, so the record comes again: %s: %r", error, failure)
-                self.error = failure
-                return
+            self._skip(reader, piece)
+        elif not self.values:
+            # Otherwise this call returns the preceding records, and the next one raises.
+            self._skip(reader, piece)
+        return None
+
+    def _skip(self, reader, piece):
         if reader.peek() is piece:
             # What isn't handed out takes nothing off what this call may hand out. (All may have been taken back.)
             self._begin(reader)
@@ -199,15 +264,21 @@ class Delivery(object):
             self._begun[reader].count += 1
 
     @gen.coroutine
-    def _hand_over(self, record, error):
-        """Call the application's function: the exception that it ended with, or None."""
+    def _call_on_error(self, reader, piece, error):
+        """Pass the record to the application's callback, and skip it once that has succeeded."""
         try:
-            answer = self._on_error(record, error)
-            if gen.is_future(answer) or hasattr(answer, "__await__"):
-                answer = gen.convert_yielded(answer)
-                yield futures.ended([answer])
-                if answer.cancelled():
-                    raise UsageError("it was cancelled")
-                answer.result()
-        except Exception as failure:
-            raise gen.Return(failure)
+            answer = callbacks.refuse_generator("on_error", self._on_error(error.record, error))
+            if callbacks.is_awaitable(answer):
+                running = self._error_callback = RunningCallback(answer, self._fetcher.holds.tasks)
+                yield self._wait_for(running.future)
+                self._error_callback = None
+                if self._is_interrupted:
+                    return
+                if running.future.cancelled():
+                    raise UsageError("the on_error callback for topic %s was cancelled" % reader.topic)
+                running.future.result()
+        except Exception as failure:  # the application's code may raise anything
+            log.warning("on_error failed, so the record will be redelivered: %s: %r", error, failure)
+            self.error = failure
+        else:
+            self._skip(reader, piece)

@@ -11,12 +11,16 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.cluster.absences import Absences
+from kiel.consuming import delivery
 from kiel.consuming.bells import Bells
 from kiel.consuming.broker_loop import BrokerLoop
 from kiel.consuming.ends import Ends
+from kiel.consuming.holds import Holds
+from kiel.consuming.open_batches import OpenBatches
 from kiel.consuming.partition import Gate, PartitionReader
 from kiel.consuming.read_counts import ReadCounts
 from kiel.consuming.ready_partitions import ReadyPartitions
+from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.durations import HANDLER
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.protocol.list_offsets import EARLIEST
@@ -56,7 +60,9 @@ class Fetcher(object):
         self.loops = {}
         self.room = futures.Bell()
         self._client, self._tasks = client, tasks
-        self._ready, self._gate = ReadyPartitions(), Gate()
+        self._open_batches = OpenBatches(client.prefetch_bytes // 2)
+        self._ready, self._gate = ReadyPartitions(self._open_batches), Gate()
+        self.holds, self.skip_warnings = Holds(client, tasks, self), TopicWarnings(delivery.log)
         self._leaderless = set()
         self._no_rack_until = 0
         self.bells = Bells()
@@ -88,8 +94,9 @@ class Fetcher(object):
         is_in_order = not (held and offsets) or min(offsets) > next(reversed(held))
         for partition, offset in sorted(offsets.items()):
             reader = held[partition] = PartitionReader(
-                topic, partition, self._client.read_committed, self._client.max_decompressed_bytes, self._gate
-            )
+                topic, partition, self._client.read_committed, self._client.max_decompressed_bytes, self._gate,
+                self._open_batches,
+            )  # fmt: skip
             if offset is None:
                 reader.seek_by(reset)
             else:
@@ -280,7 +287,7 @@ class Fetcher(object):
     @property
     def bytes_held(self):
         """What is fetched and not handed out yet, and what requests under way may bring."""
-        return self._ready.bytes_held + sum(loop.reserved for loop in self.loops.values())
+        return self._ready.bytes_held + self._open_batches.size + sum(loop.reserved for loop in self.loops.values())
 
     def _all(self):
         return [reader for held in self.readers.values() for reader in held.values()]
@@ -340,7 +347,8 @@ class Fetcher(object):
         for each in (self.readers, self._topic_ids):
             each.pop(topic, None)
         self.gone.discard(topic)
-        self.read_counts.forget(topic)
+        for each in (self.read_counts, self.skip_warnings, self.holds.warnings):
+            each.forget(topic)
         self._client._durations.forget(HANDLER, topic)
         if not self.assignment.acknowledged.get(topic):
             self.assignment.acknowledged.pop(topic, None)

@@ -4,6 +4,7 @@ import operator
 import struct
 
 from kiel.consuming.epochs import UNKNOWN, Epochs
+from kiel.consuming.open_batches import OpenBatches
 from kiel.consuming.patience import FETCHES, POSITIONS
 from kiel.exc import (
     CorruptRecordError,
@@ -97,8 +98,8 @@ class Piece(object):
 
     @property
     def weight(self):
-        """About how many bytes a record of this batch takes on the wire."""
-        return self.batch.size / float(max(1, self.batch.count))
+        """About how many bytes a record of this batch takes after decompression."""
+        return (self.batch.decompressed_size or self.batch.size) / float(max(1, self.batch.count))
 
 
 def _watched(name):
@@ -137,15 +138,18 @@ class PartitionReader(object):
     ``replica`` is the id of the broker that it is fetched from until ``replica_until``, if the leader has named one
     that is nearer. ``loop`` is the BrokerLoop that fetches it, and ``watcher`` a function of the reader that is called
     when it has something to hand out or to fetch, or no longer.
+    ``hold`` is the Hold on its next record, or None, and ``held`` is true while that waits. ``open_bytes`` is the
+    decompressed size of the batch being read, which `open_batches` accounts for.
     """
 
     buffered, error, not_before = _watched("_buffered"), _watched("_error"), _watched("_not_before")
-    paused = _watched("_paused")
+    paused, held = _watched("_paused"), _watched("_held")
     in_doubt = _watched("_in_doubt")
 
     def __init__(
-        self, topic, partition, read_committed=False, max_decompressed_bytes=MAX_DECOMPRESSED_BYTES, gate=None
-    ):
+        self, topic, partition, read_committed=False, max_decompressed_bytes=MAX_DECOMPRESSED_BYTES, gate=None,
+        open_batches=None,
+    ):  # fmt: skip
         self.topic, self.partition, self.topic_id = topic, partition, NO_UUID
         self.loop = self.watcher = None
         self.replica, self.replica_until = None, 0
@@ -156,6 +160,8 @@ class PartitionReader(object):
         self.reset = None
         self.moves = 0
         self.paused = False
+        self.hold, self._held = None, False
+        self.open_bytes, self._open_batches = 0, open_batches or OpenBatches()
         self._gate = gate or Gate()
         self.moved_at = None
         self.error = None
@@ -194,12 +200,29 @@ class PartitionReader(object):
         self._drop()
 
     def _drop(self):
+        self.drop_buffer()
+        if self.hold is not None:
+            self.hold.end()
+
+    def drop_buffer(self):
+        """Discard the fetched records. They are fetched again from the position."""
         self.fetch_offset, self.fetched_epoch = self.position, self._epochs.last
         # (What was handed out before the leader changed is still to be asked about.)
         self._in_doubt = self._in_doubt and self.fetched_epoch != UNKNOWN
         self._chunks.clear()
-        self._steps = self._piece = None
+        self.release_batch()
         self.buffered = 0
+
+    def release_batch(self):
+        """Free the decoded batch. The next ``peek`` decodes it again from the fetched bytes."""
+        self._steps = self._piece = None
+        if self.open_bytes:
+            self._open_batches.resize(self, 0)
+
+    @property
+    def is_over_limit(self):
+        """Whether it has an open batch while the open batches are at their limit."""
+        return self.open_bytes > 0 and self._open_batches.size >= self._open_batches.limit
 
     def follow_leader(self, epoch):
         """The partition's leader is that of `epoch` now, and may lack some of what was read before."""
@@ -237,7 +260,7 @@ class PartitionReader(object):
     @property
     def awaits(self):
         """What holds up records that are there already: POSITIONS or FETCHES; None if there may be no such records."""
-        if self.error is not None or self.loop is None or self.paused:
+        if self.error is not None or self.loop is None or self.paused or self.held:
             return None
         if self.position is None or self.in_doubt:
             return POSITIONS
@@ -304,6 +327,8 @@ class PartitionReader(object):
         for batch in records.batches(chunk.span):
             hidden = transactions.hide(batch) or batch.next_offset <= self.position
             for columns in () if hidden else batch.columns(max_decompressed_bytes=self._max_decompressed_bytes):
+                if batch.decompressed_size != self.open_bytes:
+                    self._open_batches.resize(self, batch.decompressed_size)
                 if columns is None:
                     yield WORKING
                     continue
@@ -312,7 +337,12 @@ class PartitionReader(object):
                     yield Piece(batch, columns, start)
             if batch.next_offset > self.position:
                 self._pass(batch.next_offset, batch.leader_epoch)
-            if hidden:
+            if self.open_bytes:
+                # Free the batch before the next one is opened.
+                columns = None
+                self._open_batches.resize(self, 0)
+                yield WORKING
+            elif hidden:
                 yield WORKING
 
 

@@ -1,6 +1,8 @@
 """What a consumer's readers have for the application, known without going through all of them."""
 import collections
 
+from kiel.consuming.open_batches import OpenBatches
+
 
 class ReadyPartitions(object):
     """Has to hear of each reader that changed (``look_at``).
@@ -8,7 +10,8 @@ class ReadyPartitions(object):
     ``bytes_held`` is what all of them hold that was fetched and not handed out yet.
     """
 
-    def __init__(self):
+    def __init__(self, open_batches=None):
+        self._open_batches = open_batches or OpenBatches()
         self.bytes_held = 0
         self._sizes = {}
         self._filled, self._failed = {}, {}
@@ -17,7 +20,7 @@ class ReadyPartitions(object):
         size = reader.buffered
         self.bytes_held += size - self._sizes.get(reader, 0)
         _keep(self._sizes, reader, size)
-        _keep_by_topic(self._filled, reader, size and not reader.paused)
+        _keep_by_topic(self._filled, reader, size and not (reader.paused or reader.held))
         _keep_by_topic(self._failed, reader, reader.error is not None and not reader.paused)
 
     @property
@@ -38,7 +41,7 @@ class ReadyPartitions(object):
             filled = self._filled.get(topic)
             if not filled:
                 return
-            reader = next(iter(filled))
+            reader = self._open_batches.next_to_finish(topic) or next(iter(filled))
             filled[reader] = filled.pop(reader)
             if not reader.withheld:
                 yield reader

@@ -29,20 +29,22 @@ class AnyTopic(object):
     def ask(self, max_records):
         if self._under_way is not None and not self._under_way.done():
             raise UsageError("a consume_records() without a topic is under way: wait for it before asking for more")
-        if self._last is not None:
-            self._consumer.acknowledge(self._last)
-            self._last = None
         asked = self._under_way = Handover()
         # If it was cancelled, it has to see that.
         asked.add_done_callback(lambda _: self._assignment.fetcher.bells.ring(None))
-        self._group.tasks.spawn(self._answer(asked, max_records))
+        self._start(asked, max_records, Patience(self._consumer.max_wait_time, self._awaits))
         return asked
 
+    def _start(self, asked, max_records, patience):
+        if self._last is not None:
+            self._consumer.acknowledge(self._last)
+            self._last = None
+        self._group.tasks.spawn(self._answer(asked, max_records, patience))
+
     @gen.coroutine
-    def _answer(self, asked, max_records):
-        consumer = self._consumer
+    def _answer(self, asked, max_records, patience):
         try:
-            topic = yield self._find(asked, Patience(consumer.max_wait_time, self._awaits))
+            topic = yield self._find(asked, patience)
         except Exception as error:
             # Not only a KielError: what a callback has raised is told too.
             if not asked.done():
@@ -54,18 +56,32 @@ class AnyTopic(object):
         if topic is None:
             asked.set_result([])
             return
+        self._assignment.topic_for_any = topic
         try:
             batch = self._consume(topic, max_records)
         except Exception as error:
+            self._assignment.topic_for_any = None
             asked.set_exception(error)
             return
         self._last = topic
         asked.give_back = asked.on_cancel = lambda: self._withdraw(batch)
-        batch.add_done_callback(lambda ended: ended.cancelled() or futures.pass_on(ended, asked))
+        batch.add_done_callback(lambda _: batch.cancelled() or self._pass_on(batch, asked, max_records, patience))
+
+    def _pass_on(self, batch, asked, max_records, patience):
+        error = batch.exception()
+        if asked.done():
+            return
+        self._assignment.topic_for_any = None
+        if error is None and not batch.result() and patience.remaining() > 0:
+            # The topic's partition is held; other topics may have records.
+            asked.give_back = asked.on_cancel = None
+            self._start(asked, max_records, patience)
+        else:
+            futures.pass_on(batch, asked)
 
     def _withdraw(self, batch):
         """The call delivered nothing, so the next one must not acknowledge its topic."""
-        self._last = None
+        self._last = self._assignment.topic_for_any = None
         batch.withdraw()
 
     @gen.coroutine

@@ -40,7 +40,7 @@ def test_a_call_that_only_skips_ends_at_max_wait_time_and_leaves_the_loop_free(l
         while consumer.skipped["t"] < 4000:
             assert (yield consumer.consume("t", start=BEGINNING)) == []
         yield consumer.close()
-    assert len(logbook.expect("can't be deserialized")) == 4000
+    assert len(logbook.expect("is skipped")) < 10
 
 
 @on_loop()

@@ -4,7 +4,7 @@ import time
 import pytest
 from tornado import gen, ioloop
 
-from kiel import Record
+from kiel import Record, SingleConsumer
 from kiel.consuming.delivery import Delivery, as_records, as_values
 from kiel.exc import DeserializationError
 from kiel.protocol import records
@@ -16,7 +16,8 @@ from tests.support.loop import on_loop
 
 def delivery(deserializer=int, on_error="skip", form=as_values, max_records=None, max_bytes=2 ** 20, **others):
     skipped, clock = others.get("skipped", {}), others.get("clock", time.time)
-    return Delivery(deserializer, on_error, form, max_records, max_bytes, skipped, clock)
+    fetcher = SingleConsumer("127.0.0.1:9092")._fetcher  # never connected
+    return Delivery(deserializer, on_error, form, max_records, max_bytes, skipped, clock, fetcher)
 
 
 def filled(*values, **options):
@@ -230,7 +231,7 @@ def test_a_function_that_fails_has_the_record_come_again(on_error, logbook):
         assert (one.values, reader.position) == ([], 1)
         assert isinstance(one.error, KeyError)
         assert one.handed_out() == {}
-    assert len(logbook.expect("on_error failed, so the record comes again: events[3] at offset 1")) == 3
+    assert len(logbook.expect("redelivered: events[3] at offset 1")) == 3
 
 
 @on_loop()

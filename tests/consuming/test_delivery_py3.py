@@ -22,7 +22,7 @@ def test_a_cancelled_answer_of_on_error_is_a_failure(logbook):
         assert reader.position == 0
 
     run(main)
-    logbook.expect("on_error failed, so the record comes again")
+    logbook.expect("on_error failed")
 
 
 def test_on_error_may_be_a_native_coroutine():

@@ -48,18 +48,18 @@ class Batch(object):
     bytes of the batch. ``codec`` is the number of its compression. ``timestamp_type`` is 0 if timestamps are
     the producers', 1 if they are the broker's (all are ``max_timestamp`` then). Timestamps are milliseconds
     since 1970. ``delete_horizon`` is the time after which compaction may drop tombstones and markers
-    (KIP-534), or None.
+    (KIP-534), or None. ``decompressed_size`` is the number of bytes that ``columns`` has decompressed so far.
     """
 
     __slots__ = (
         "base_offset", "last_offset", "next_offset", "leader_epoch", "magic", "crc", "codec",
         "timestamp_type", "is_transactional", "is_control", "base_timestamp", "max_timestamp",
         "delete_horizon", "producer_id", "producer_epoch", "base_sequence", "count", "size",
-        "_data", "_start",
+        "decompressed_size", "_data", "_start",
     )  # fmt: skip
 
     def __init__(self, data, start, size):
-        self._data, self._start, self.size = data, start, size
+        self._data, self._start, self.size, self.decompressed_size = data, start, size, 0
         (
             self.base_offset, _, self.leader_epoch, self.magic, self.crc, attributes, last_offset_delta,
             self.base_timestamp, self.max_timestamp, self.producer_id, self.producer_epoch,
@@ -97,9 +97,10 @@ class Batch(object):
             return
         data, position, end = self._data, self._start + HEADER.size, self._start + self.size
         if self.codec != compression.NONE:
-            plain = []
+            plain, self.decompressed_size = [], 0
             for piece in compression.pieces(self.codec, data, max_decompressed_bytes, position, end):
                 plain.append(piece)
+                self.decompressed_size += len(piece)
                 yield None
             data = b"".join(plain)
             position, end = 0, len(data)

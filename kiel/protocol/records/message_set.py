@@ -92,7 +92,7 @@ class MessageSet(object):
 
     __slots__ = (
         "base_offset", "last_offset", "next_offset", "magic", "codec", "timestamp_type", "count", "size",
-        "_data", "_start",
+        "decompressed_size", "_data", "_start",
     )  # fmt: skip
 
     leader_epoch = producer_id = producer_epoch = base_sequence = -1
@@ -100,7 +100,7 @@ class MessageSet(object):
     delete_horizon = None
 
     def __init__(self, data, start, end, kind, base_offset, last_offset, count):
-        self._data, self._start, self.size = data, start, end - start
+        self._data, self._start, self.size, self.decompressed_size = data, start, end - start, 0
         self.base_offset, self.last_offset, self.next_offset = base_offset, last_offset, last_offset + 1
         self.magic, self.codec, self.count = kind >> 8, kind & CODEC_BITS, count
         self.timestamp_type = APPEND_TIME if self.magic and kind & APPEND_TIME_BIT else CREATE_TIME
@@ -127,7 +127,9 @@ class MessageSet(object):
         """Yields Columns and None as ``Batch.columns`` does, and raises the same errors."""
         if step < 1:
             raise exc.UsageError("a step is at least one record, not %r" % (step,))
-        for columns in self._read(_Reading(step, max_decompressed_bytes), 0, None, 0):
+        reading = _Reading(step, max_decompressed_bytes)
+        for columns in self._read(reading, 0, None, 0):
+            self.decompressed_size = max_decompressed_bytes - reading.bytes_left
             yield columns
 
     def _read(self, reading, shift, append_time, depth):
@@ -159,9 +161,9 @@ class MessageSet(object):
         plain = []
         for piece in compression.pieces(self.codec, packed, reading.bytes_left):
             plain.append(piece)
+            reading.bytes_left -= len(piece)
             yield None
         plain = b"".join(plain)
-        reading.bytes_left -= len(plain)
         # All has to be looked through to find the last offset, by which the others are known.
         base, last, count = None, -1, 0
         for inner in self._inside(plain):

@@ -1,0 +1,162 @@
+"""Holds a partition at a record that cannot be deserialized yet.
+
+The deserializer either returned an awaitable that is still pending or raised a transient error. The position stays
+before the record while other partitions continue. A hold is independent of ``pause()`` and of the partitions that a
+consumer group withholds. Seeking, revocation and ``close()`` end it.
+"""
+import logging
+import random
+
+from kiel import backoff, clock
+from kiel.consuming.deserializing import RunningCallback
+from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.exc import Retry, text_of
+
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+MAX_BACKOFF_MS = 5000
+
+# An awaitable that is pending for this long is logged.
+SLOW_SECONDS = 10.0
+
+
+def retry_delay(attempt, first_ms, error):
+    # type: (int, float, BaseException) -> float
+    """Seconds to wait after transient failure number `attempt` (from 0)."""
+    delay_ms = backoff.delay(attempt, first_ms, max(first_ms, MAX_BACKOFF_MS), random.random())
+    return float(max(delay_ms, error.after_ms if isinstance(error, Retry) else 0)) / 1000.0
+
+
+class Holds(object):
+    """All holds of one consumer. ``bytes_kept`` is the fetched data that held partitions keep buffered."""
+
+    def __init__(self, client, tasks, fetcher):
+        # type: (Any, Any, Any) -> None
+        self.client, self.tasks, self.fetcher = client, tasks, fetcher
+        self.active = set()  # type: Set[Hold]
+        self.bytes_kept = 0
+        self.warnings = TopicWarnings(log)
+
+    def end_all(self):
+        # type: () -> None
+        for hold in list(self.active):
+            hold.end()
+
+    def health(self):
+        # type: () -> Dict[str, Dict[int, Dict[str, Any]]]
+        """The ``held`` entry of the consumer's ``health()``."""
+        found, now = {}, clock.now()  # type: Dict[str, Dict[int, Dict[str, Any]]], float
+        for hold in self.active:
+            if hold.reader.held or hold.attempts:
+                found.setdefault(hold.reader.topic, {})[hold.reader.partition] = {
+                    "offset": hold.offset,
+                    "held_ms": (now - hold.since) * 1000,
+                    "attempts": hold.attempts,
+                    "error": hold.last_error,
+                }
+        return found
+
+
+class Hold(object):
+    """The unfinished deserialization of a reader's next record. It outlives the ``consume()`` that started it.
+
+    The reader is ``held`` only during a wait. Afterwards the next call collects the outcome or retries.
+    """
+
+    def __init__(self, holds, reader, offset, deserializer):
+        # type: (Holds, Any, int, Callable[[bytes], Any]) -> None
+        self.reader, self.offset, self.deserializer = reader, offset, deserializer
+        self.since, self.attempts = clock.now(), 0
+        self.last_error = None  # type: Optional[str]
+        self._holds = holds
+        self._running = None  # type: Optional[RunningCallback]
+        self._error = None  # type: Optional[Exception]
+        self._timer = None  # type: Any
+        self._bytes_kept, self._is_logged = 0, False
+        holds.active.add(self)
+        reader.hold = self
+
+    def begin_attempt(self, obstacle):
+        # type: (Any) -> None
+        """Keep the exception that the deserializer raised, or run the awaitable that it returned."""
+        if isinstance(obstacle, Exception):
+            self._error = obstacle
+        else:
+            self._running = RunningCallback(obstacle, self._holds.tasks)
+
+    @property
+    def has_attempt(self):
+        # type: () -> bool
+        """Whether an attempt is running, or its outcome has not been collected."""
+        return self._running is not None or self._error is not None
+
+    @property
+    def pending(self):
+        # type: () -> Any
+        """The Future of an attempt that is still running, or None."""
+        return None if self._running is None or self._running.future.done() else self._running.future
+
+    def collect(self):
+        # type: () -> Tuple[Any, Optional[Exception]]
+        """Return (value, None) or (None, error) of the finished attempt."""
+        outcome = (None, self._error) if self._running is None else self._running.outcome()
+        self._running = self._error = None
+        return outcome
+
+    def wait_for_attempt(self):
+        # type: () -> None
+        """Hold the partition until the running attempt finishes."""
+        self._block(SLOW_SECONDS, lambda: self._warn("has not returned after %g s" % SLOW_SECONDS))
+        self.pending.add_done_callback(lambda _: self._unblock())
+
+    def back_off(self, error):
+        # type: (Exception) -> None
+        """Hold the partition until the next attempt is due."""
+        self._block(retry_delay(self.attempts, self._holds.client.retry_backoff_ms, error), self._unblock)
+        self.attempts += 1
+        self.last_error = "%s: %s" % (type(error).__name__, text_of(error))
+        self._warn("raised %s (attempt %d); retrying with backoff" % (self.last_error, self.attempts))
+
+    def end(self):
+        # type: () -> None
+        """Release the partition and abandon any attempt."""
+        if self.reader.hold is not self:
+            return
+        self._unblock()
+        if self._running is not None:
+            self._running.abandon()
+        self.reader.hold = self._running = self._error = None
+        self._holds.active.discard(self)
+        if self._is_logged:
+            text = "%s[%d] is no longer held at offset %d, after %.1f s"
+            log.info(text, self.reader.topic, self.reader.partition, self.offset, clock.now() - self.since)
+
+    def _warn(self, what):
+        # type: (str) -> None
+        topic, text = self.reader.topic, "%s[%d] is held at offset %d: the deserializer %s"
+        self._is_logged |= self._holds.warnings.warn(topic, text, topic, self.reader.partition, self.offset, what)
+
+    def _block(self, seconds, callback):
+        # type: (float, Callable[[], None]) -> None
+        holds, reader = self._holds, self.reader
+        self._timer = holds.client.loop.call_later(seconds, callback)
+        reader.held = True
+        if holds.bytes_kept + reader.buffered > holds.client.prefetch_bytes // 2:
+            # Leave buffer space for the other partitions. These records are fetched again after the wait.
+            reader.drop_buffer()
+        self._bytes_kept = reader.buffered
+        holds.bytes_kept += self._bytes_kept
+
+    def _unblock(self):
+        # type: () -> None
+        if self._timer is None:
+            return
+        holds = self._holds
+        holds.client.loop.remove_timeout(self._timer)
+        holds.bytes_kept -= self._bytes_kept
+        self._timer, self.reader.held = None, False
+        holds.fetcher.wake()
+        holds.fetcher.bells.ring(self.reader.topic)
