@@ -57,8 +57,8 @@ def test_the_figures_of_the_readme_are_those_that_were_measured():
     assert "%.1f without the extension" % (pure / confluent_kafka) in said
     for row, claim in ("raw values of 1 KiB", "%.1f with 1 KiB"), ("json.loads of each value", "%.1f with `json"):
         assert claim % (measured(row)[0] / measured(row)[2]) in said
-    for row, claim in ("awaited one by one: p50, ms", "%g ms against %g ms"), ("transactions of 1", "%d against %d"):
+    for row, claim in ("sequential produce: p50 ms", "%g ms against %g ms"), ("transactions of 1", "%d against %d"):
         assert claim % (measured(row)[0], measured(row)[2]) in said
-    table = blocks.page("docs/measured.inc").split("\nbeside a web server  late, p50")[1]
+    table = blocks.page("docs/measured.inc").split("\nwith a web server  lag p50")[1]
     late = [re.search(r"^%s +\S+ +\S+ +(\S+)" % name, table, re.MULTILINE).group(1) for name in ("kiel", "aiokafka")]
     assert "%s ms with kiel and %s ms with aiokafka" % tuple(late) in said

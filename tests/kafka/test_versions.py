@@ -307,8 +307,8 @@ def test_a_handler_for_each_record(kafka, running_zookeeper, note, logbook):
         yield consumer.close()
         yield processing
         assert sum(tries.values()) == 21 and tries[7] == 2
-        logbook.expect("can't be handled")
-        logbook.allow("is tried again")
+        logbook.expect("failed and was")
+        logbook.allow("retry")
         consumer = make()
         yield consumer.connect()
         assert (yield consumer.committed("processed")) == dict.fromkeys(range(PARTITIONS), 20 // PARTITIONS)
