@@ -419,4 +419,4 @@ def test_an_admin(kafka, capsys, code):
 
     asyncio.run(scene())
     lines = capsys.readouterr().out.splitlines()
-    assert lines[0] == "1" and "visits visits: TOPIC_ALREADY_EXISTS" in lines[1] and lines[2] == "orders was made"
+    assert lines[0] == "1" and "visits visits: TOPIC_ALREADY_EXISTS" in lines[1] and lines[2] == "orders created"
