@@ -1,0 +1,153 @@
+"""Cancelling a producer call or a transaction at any event-loop iteration loses, duplicates and leaks nothing."""
+import asyncio
+import contextlib
+import itertools
+import sys
+
+import pytest
+
+from kiel import exc
+from tests.clients.test_transaction_ends import closed
+from tests.clients.test_transactions import one_by_one, with_input
+from tests.clients.test_transactions_py3 import on_asyncio
+from tests.support.logs import values_in
+from tests.support.transactional import connected, ended, scripted, sent
+from tests.support.waiting import until
+
+WAYS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.version_info >= (3, 11) else [])
+
+
+async def interrupt(way, iterations, call):
+    """Cancel ``await call()`` after so many iterations; return whether it had finished by then."""
+    async def plain():
+        await call()
+
+    async def run():
+        if way == "wait_for":
+            await asyncio.wait_for(call(), 60)
+        elif way == "gather":
+            await asyncio.gather(call())
+        elif way == "timeout":
+            async with asyncio.timeout(None) as timeout:
+                timeouts.append(timeout)
+                await call()
+        elif way == "TaskGroup":
+            async with asyncio.TaskGroup() as group:
+                group.create_task(plain())
+        else:
+            await call()
+
+    timeouts, task = [], asyncio.ensure_future(run())
+    for _ in range(iterations):
+        await asyncio.sleep(0)
+    is_finished = task.done()
+    if timeouts and not is_finished:
+        timeouts[0].reschedule(0)
+    else:
+        task.cancel()
+    with contextlib.suppress(asyncio.CancelledError, asyncio.TimeoutError):
+        await task
+    return is_finished
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("name", ["produce", "try_produce", "produce_many", "flush"])
+@on_asyncio
+async def test_cancelled_call_sends_accepted_records(name, way):
+    def value():
+        accepted.append(b"%d" % len(accepted))
+        return accepted[-1]
+
+    def call():
+        if name == "flush":
+            producer.produce("t", value())
+            return producer.flush()
+        return getattr(producer, name)("t", (value() for _ in range(3)) if name == "produce_many" else value())
+
+    with scripted() as cluster:
+        producer, accepted = await connected(cluster, transactional_id=None), []
+        for iterations in itertools.count():
+            if await interrupt(way, iterations, call):
+                break
+        await closed(producer, cluster)
+        assert values_in(cluster.log("t")) == accepted
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("style", ["block", "explicit"])
+@on_asyncio
+async def test_cancelled_transactions_process_each_record_once(style, way):
+    async def block():
+        batch = await consumer.consume("in", max_records=1)
+        async with producer.transaction(consumer) as transaction:
+            await transaction.produce_many("t", batch)
+
+    async def explicit():
+        transaction = await producer.transaction(consumer).begin()
+        try:
+            transaction.produce_many("t", await consumer.consume("in", max_records=1))
+            await transaction.send_offsets(consumer)
+            await transaction.commit()
+        finally:
+            with contextlib.suppress(exc.UsageError):  # the commit succeeded after all
+                await transaction.abort()
+
+    def output():
+        return [value for state, values in ended(cluster) if state == "committed" for value in values]
+
+    with scripted() as cluster:
+        values = [b"%d" % n for n in range(100)]
+        consumer, producer = await with_input(cluster, *values), await connected(cluster)
+        for iterations in range(45):
+            await until(lambda: consumer._fetcher.has_buffered("in") or not iterations)
+            await interrupt(way, iterations, block if style == "block" else explicit)
+        async with producer.transaction(consumer) as transaction:
+            transaction.produce_many("t", await one_by_one(consumer, len(values) - len(output())))
+        assert output() == values and (await consumer.committed("in"))[0] == len(values)
+        await consumer.close()
+        await closed(producer, cluster)
+
+
+@on_asyncio
+async def test_close_at_any_iteration_commits_all_or_nothing():
+    async def work():
+        async with producer.transaction() as transaction:
+            transaction.produce_many("t", [b"a", b"b"])
+
+    for iterations in itertools.count():
+        with scripted() as cluster:
+            producer = await connected(cluster)
+            task = asyncio.ensure_future(work())
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            is_committing = bool(cluster.seen("end_txn"))
+            await closed(producer, cluster)
+            (error,) = await asyncio.gather(task, return_exceptions=True)
+            assert error is None or isinstance(error, (exc.ClosedError, exc.TransactionAbortedError))
+            committed = [values for state, values in ended(cluster) if state == "committed"]
+            assert committed == ([] if error else [[b"a", b"b"]])
+        if is_committing:
+            break
+
+
+@on_asyncio
+async def test_cancelled_block_does_not_wait_for_coordinator():
+    async def work():
+        async with producer.transaction(consumer) as transaction:
+            await transaction.produce_many("t", await one_by_one(consumer, 1))
+            asyncio.current_task().cancel()
+            await asyncio.Future()
+
+    with scripted() as cluster:
+        consumer, response = await with_input(cluster, b"a", b"b"), asyncio.Future()
+        producer = await connected(cluster, request_timeout_ms=60000)
+        cluster.brokers[0].on("end_txn", [response])
+        with pytest.raises(asyncio.CancelledError):
+            await asyncio.ensure_future(work())
+        assert await one_by_one(consumer, 1) == [b"a"] and ended(cluster) == []
+        response.set_result(None)
+        await sent(producer, b"next")
+        assert ended(cluster) == [("aborted", [b"a"]), ("committed", [b"next"])]
+        assert await one_by_one(consumer, 1) == [b"b"]
+        await consumer.close()
+        await closed(producer, cluster)

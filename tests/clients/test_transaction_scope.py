@@ -1,0 +1,147 @@
+"""A transaction commits all of its own records and batches, and no others."""
+import pytest
+from tornado import gen
+from tornado.concurrent import Future
+
+from kiel import exc, futures
+from tests.clients.test_transaction_ends import lost_after
+from tests.clients.test_transactions import one_by_one, with_input
+from tests.clients.test_transactions_in_doubt import consumed_by_another, in_doubt
+from tests.support.clients import member_of
+from tests.support.loop import on_loop
+from tests.support.scripted import Error
+from tests.support.transactional import ID, begun, connected, ended, scripted, sent
+from tests.support.waiting import failure, until
+
+INVALID_PRODUCER_ID_MAPPING, TRANSACTION_ABORTABLE = 49, 120
+
+
+def with_two_topics(cluster):
+    """A consumer of the topics "a" and "b", which have the values 0 and 1 each."""
+    for topic in "ab":
+        cluster.topics[topic] = {0: 1}
+        cluster.put_messages(topic, 0, [b"0", b"1"])
+    return member_of(cluster, topics=["a", "b"], autocommit=False, max_wait_time=1000)
+
+
+def committed_offsets(cluster):
+    return [offsets for state, _, offsets in cluster.transactional(ID).ended if state == "committed"]
+
+
+@pytest.mark.parametrize("is_bound", [False, True])
+@on_loop()
+def test_commit_waits_for_produce_many(is_bound):
+    with scripted() as cluster:
+        producer, values = (yield connected(cluster, buffer_bytes=4096, linger_ms=60000)), [b"x" * 100] * 200
+        transaction = yield begun(producer)
+        count = (transaction if is_bound else producer).produce_many("t", values)
+        yield transaction.commit()
+        assert ended(cluster) == [("committed", values)] and (yield count) == 200
+        yield producer.close()
+
+
+@on_loop()
+def test_failing_iterable_aborts_transaction():
+    with scripted() as cluster:
+        producer = yield connected(cluster)
+        transaction = yield begun(producer)
+        transaction.produce_many("t", (b"%d" % (1 // n) for n in (1, 0)))
+        error = yield failure(transaction.commit())
+        assert isinstance(error, exc.TransactionAbortedError) and isinstance(error.cause, ZeroDivisionError)
+        yield sent(producer, b"next")
+        assert [values for state, values in ended(cluster) if state == "committed"] == [[b"next"]]
+        yield producer.close()
+
+
+@pytest.mark.parametrize("end", ["commit", "abort"])
+@on_loop()
+def test_bound_calls_never_join_next_transaction(end):
+    with scripted() as cluster:
+        producer = yield connected(cluster)
+        first = yield begun(producer)
+        yield getattr(first, end)()
+        second = yield begun(producer)
+        for call, message in (first.produce, b"late"), (first.produce_many, [b"late"]):
+            with pytest.raises(exc.UsageError):
+                call("t", message)
+        second.produce("t", b"own")
+        yield second.commit()
+        assert ended(cluster) == [("committed", [b"own"])]
+        yield producer.close()
+
+
+@pytest.mark.parametrize("way", ["waiting", "afterwards", "send_offsets", "explicit offsets"])
+@on_loop()
+def test_batch_fetched_during_failed_commit_is_not_committed(way):
+    with scripted() as cluster:
+        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        first, response = (yield begun(producer, consumer)), Future()
+        yield one_by_one(consumer, 1)
+        cluster.brokers[0].on("end_txn", [response])
+        committing = futures.keep_quiet(first.commit())
+        assert (yield one_by_one(consumer, 1)) == [b"b"]
+        response.set_result(Error(TRANSACTION_ABORTABLE))
+        if way != "waiting":
+            yield failure(committing)
+        if way.endswith("offsets"):
+            second = yield begun(producer)
+            error = yield failure(second.send_offsets(consumer, None if way == "send_offsets" else {"in": {0: 2}}))
+            yield second.abort()
+        else:
+            error = yield failure((yield begun(producer, consumer)).commit())
+        assert isinstance(error, exc.TransactionAbortedError) and "rewound" in str(error)
+        assert (yield one_by_one(consumer, 2)) == [b"a", b"b"]
+        yield (yield begun(producer, consumer)).commit()
+        assert committed_offsets(cluster) == [{("in", 0): 2}]
+        yield [consumer.close(), producer.close()]
+
+
+@on_loop()
+def test_topics_argument_limits_commit_and_rewind():
+    with scripted() as cluster:
+        consumer, producer = yield [with_two_topics(cluster), connected(cluster)]
+        assert (yield [consumer.consume(topic, max_records=1) for topic in "ab"]) == [[0], [0]]
+        yield (yield producer.transaction(consumer, topics=["a"]).begin()).commit()
+        assert (yield consumer.consume("a")) == [1]
+        yield (yield producer.transaction(consumer, topics=["b"]).begin()).abort()
+        assert committed_offsets(cluster) == [{("a", 0): 1}]
+        assert [consumer.position(topic, 0) for topic in "ab"] == [2, 0]
+        for arguments in (None, ["a"]), (consumer, "a"), (consumer, []), (consumer, [5]), (consumer, 5):
+            with pytest.raises(exc.ConfigurationError, match="topic"):
+                producer.transaction(*arguments)
+        with pytest.raises(exc.UsageError, match="other"):
+            producer.transaction(consumer, ["other"])
+        yield [consumer.close(), producer.close()]
+
+
+@pytest.mark.parametrize("is_same_call", [False, True])
+@on_loop()
+def test_expired_id_after_lost_response_is_not_reported_as_abort(is_same_call):
+    with scripted() as cluster:
+        consumer, broker = (yield with_input(cluster, b"a")), cluster.brokers[0]
+        if is_same_call:
+            producer = yield connected(cluster)
+            transaction = yield begun(producer, consumer)
+            yield one_by_one(consumer, 1)
+            broker.on("end_txn", [lost_after(broker)])
+        else:
+            producer, transaction = yield in_doubt(cluster, lost_after(broker), consumer)
+            broker.on("end_txn", None)
+        broker.on("end_txn", [Error(INVALID_PRODUCER_ID_MAPPING)])
+        error = yield failure(transaction.commit())
+        assert isinstance(error, exc.FencedError) and "may have been committed" in str(error)
+        yield producer.close()
+        assert (yield consumed_by_another(cluster, consumer)) == [b"b"]
+        yield consumer.close()
+
+
+@on_loop()
+def test_abort_empties_batch_that_is_about_to_be_delivered():
+    with scripted() as cluster:
+        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        transaction = yield begun(producer, consumer)
+        yield one_by_one(consumer, 1)
+        yield until(lambda: consumer._fetcher.has_buffered("in"))
+        values, _ = yield gen.multi([consumer.consume("in"), transaction.abort()])
+        assert values + (yield one_by_one(consumer, 2 - len(values))) == [b"a", b"b"]
+        yield [consumer.close(), producer.close()]

@@ -1,0 +1,138 @@
+"""Several tasks share a transactional producer or a consumer."""
+import asyncio
+import contextlib
+
+import pytest
+import tornado
+from tornado import gen
+
+from kiel import exc
+from tests.clients.test_transaction_scope import committed_offsets, with_two_topics
+from tests.clients.test_transactions_py3 import on_asyncio
+from tests.support.transactional import connected, ended, producer_of, scripted, sent
+
+
+@pytest.mark.parametrize("call, message", [("produce", b"x"), ("try_produce", b"x"), ("produce_many", [b"x"])])
+@on_asyncio
+async def test_task_of_aborted_block_can_only_use_its_own_transactions(call, message):
+    async def leftover():
+        await opened.wait()
+        try:
+            with pytest.raises(exc.UsageError, match="aborted transaction block"):
+                await getattr(producer, call)("t", message)
+            await second.produce("t", b"bound")
+        finally:
+            tried.set()
+        await finished.wait()
+        await sent(producer, b"begin")
+        async with producer.transaction():
+            producer.produce("t", b"block")
+
+    with scripted() as cluster:
+        opened, tried, finished = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        async with producer_of(cluster) as producer:
+            with contextlib.suppress(KeyError):
+                async with producer.transaction():
+                    task = asyncio.ensure_future(leftover())
+                    raise KeyError()
+            async with producer.transaction() as second:
+                opened.set()
+                await tried.wait()
+            finished.set()
+            await task
+        assert ended(cluster) == [("committed", [value]) for value in (b"bound", b"begin", b"block")]
+
+
+@on_asyncio
+async def test_only_outside_task_is_warned_and_only_once(logbook):
+    async def send():
+        await producer.produce_many("t", [b"x"])
+        await producer.produce("t", b"x")
+
+    async def outsider():
+        await opened.wait()
+        await send()
+
+    with scripted() as cluster:
+        async with producer_of(cluster) as producer, producer_of(cluster, transactional_id="other") as other:
+            opened, task = asyncio.Event(), asyncio.ensure_future(outsider())
+            async with producer.transaction(), other.transaction():
+                await asyncio.ensure_future(send())
+                assert logbook.lines() == []
+                opened.set()
+                await task
+        assert len(logbook.expect("outside the transaction block")) == 1
+        assert ended(cluster) == [("committed", [b"x"] * 4)]
+
+
+@pytest.mark.parametrize("in_child_task", [False, True])
+@pytest.mark.parametrize("aborted, committed", ["ab", "ba"])
+@on_asyncio
+async def test_task_per_topic_commits_and_rewinds_only_its_batch(aborted, committed, in_child_task):
+    async def handle(topic):
+        async with lock, producer.transaction(consumer) as transaction:
+            if topic == aborted:
+                await transaction.abort()
+
+    async def work(topic):
+        assert await consumer.consume(topic, max_records=1) == [0]
+        ready[topic].set()
+        for event in ready.values():
+            await event.wait()
+        await (asyncio.ensure_future(handle(topic)) if in_child_task else handle(topic))
+
+    with scripted() as cluster:
+        consumer, producer = await with_two_topics(cluster), await connected(cluster)
+        lock, ready = asyncio.Lock(), {topic: asyncio.Event() for topic in "ab"}
+        await asyncio.gather(work("a"), work("b"))
+        assert [offsets for offsets in committed_offsets(cluster)[0].items() if offsets[1]] == [((committed, 0), 1)]
+        assert (consumer.position(aborted, 0), consumer.position(committed, 0)) == (0, 1)
+        await asyncio.gather(consumer.close(), producer.close())
+
+
+@pytest.mark.parametrize("way", ["directly", "helper task", "reader task"])
+@on_asyncio
+async def test_one_transaction_commits_batches_of_several_topics(way, logbook):
+    async def read(topics):
+        for topic in topics:
+            assert await consumer.consume(topic, max_records=1) == [0]
+
+    async def reader():
+        await read("ab")
+        queue.put_nowait(None)
+        await queue.join()
+
+    with scripted() as cluster:
+        consumer, producer, queue = await with_two_topics(cluster), await connected(cluster), asyncio.Queue()
+        if way == "reader task":
+            task = asyncio.ensure_future(reader())
+            await queue.get()
+        else:
+            await read("a")
+            await (read("b") if way == "directly" else asyncio.ensure_future(read("b")))
+        async with producer.transaction(consumer):
+            pass
+        assert committed_offsets(cluster) == [{("a", 0): 1, ("b", 0): 1}]
+        if way != "directly":
+            logbook.expect("topics=[...]")
+        if way == "reader task":
+            queue.task_done()
+            await task
+        await asyncio.gather(consumer.close(), producer.close())
+
+
+@pytest.mark.skipif(tornado.version_info < (6, 3), reason="gen.coroutine does not keep a context of its own")
+@on_asyncio
+async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
+    @gen.coroutine
+    def other():
+        yield (yield producer.transaction().begin()).commit()
+        assert (yield consumer.consume("b", max_records=1)) == [0]
+
+    with scripted() as cluster:
+        consumer, producer = await with_two_topics(cluster), await connected(cluster)
+        await other()
+        async with producer.transaction(consumer):
+            await consumer.consume("a", max_records=1)
+        assert committed_offsets(cluster) == [{("a", 0): 1}]
+        await asyncio.gather(consumer.close(), producer.close())
