@@ -1,7 +1,9 @@
 """Small helpers for Futures that several parties hold."""
 import collections
 import datetime
+import functools
 
+import six
 from tornado import gen, ioloop
 from tornado.concurrent import Future
 
@@ -49,6 +51,43 @@ def keep_quiet(future):
     """Look at the error of `future` when it ends, so that nothing is logged where nobody waits for it."""
     future.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
     return future
+
+
+def shielded(future):
+    # type: (Any) -> Any
+    """Return a Future of the same outcome that can be cancelled without affecting `future`."""
+    if future.done():
+        return future
+    outer = Future()
+
+    def copy(inner):
+        # type: (Any) -> None
+        if inner.cancelled():
+            outer.cancel()
+        else:
+            pass_on(inner, outer)
+
+    future.add_done_callback(copy)
+    return outer
+
+
+def public_coroutine(function):
+    # type: (Callable[..., Any]) -> Callable[..., Any]
+    """``gen.coroutine`` for a call that the application may cancel.
+
+    A Tornado coroutine runs to its end even if its Future is cancelled, and Tornado then logs its exception as an
+    error, for example the ClosedError that follows at shutdown. This discards the outcome of a cancelled call.
+    """
+    coroutine = gen.coroutine(function)
+    if six.PY2:  # Futures cannot be cancelled there, and keep their tracebacks this way.
+        return coroutine
+
+    @functools.wraps(coroutine)
+    def call(*args, **kwargs):
+        # type: (*Any, **Any) -> Any
+        return shielded(coroutine(*args, **kwargs))
+
+    return call
 
 
 def within(seconds, future):

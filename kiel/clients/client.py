@@ -12,6 +12,7 @@ from kiel.clients import unclosed
 from kiel.clients.sending import Answer, Sending, send_when_open
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
+from kiel.consuming.handover import Handover
 from kiel.durations import REQUEST, Durations
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
 from kiel.protocol.records import chosen
@@ -153,6 +154,8 @@ class Client(object):
         self._before_first_metadata()
         try:
             yield cluster.start()
+            if self.closing or cluster.stopped:
+                raise ClosedError("this %s was closed while it was connecting" % type(self).__name__)
         except KielError:
             cluster.stop()
             if not self.closing:
@@ -199,12 +202,22 @@ class Client(object):
         return self._at_home(lambda: self._close(timeout_ms))
 
     def __aenter__(self):
-        return self._entered()
+        connecting, entered = self.connect(), Handover()
 
-    @gen.coroutine
-    def _entered(self):
-        yield self.connect()
-        raise gen.Return(self)
+        def undo():
+            # Python calls no __aexit__ after a cancelled __aenter__.
+            if connecting.cancel():
+                self._asked_no_more(connecting)
+            if self._is_connected:
+                futures.keep_quiet(self.close())
+
+        def enter(_):
+            if not connecting.cancelled():
+                futures.pass_on(connecting, entered, lambda _: self)
+
+        entered.on_cancel = entered.give_back = undo
+        connecting.add_done_callback(enter)
+        return entered
 
     def __aexit__(self, *exc_info):
         return self.close()
@@ -220,7 +233,7 @@ class Client(object):
             Client._abandon(self)
             return futures.resolved(None)
         if self._home is None or self._home.is_here():
-            return call()
+            return futures.shielded(call())
         if self._home.is_running():
             return self._home.ask(call)
         self._abandon()

@@ -2,7 +2,7 @@
 import six
 from tornado import gen
 
-from kiel import settings
+from kiel import futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.coordination import arguments
 from kiel.coordination.transaction_input import TransactionInput
@@ -32,7 +32,7 @@ class Committing(BaseConsumer):
         offsets = self._group.offsets
         return offsets.commits.topics if offsets is not None else set()
 
-    @gen.coroutine
+    @futures.public_coroutine
     def commit_offsets(self, offsets=None, metadata=None):
         # type: (Union[Dict[str, Dict[int, int]], str, None], Optional[str]) -> Any
         """Commit {topic: {partition: offset of the next record}} (default: what is acknowledged).
@@ -72,7 +72,7 @@ class Committing(BaseConsumer):
             raise UsageError("offsets in ZooKeeper can't be committed by a transaction: keep them in Kafka")
         return TransactionInput(self._group)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def committed(self, topic, partitions=None):
         # type: (str, Optional[Iterable[int]]) -> Any
         """{partition: offset that the group has committed, or None}, of some partitions or (default) of all.

@@ -7,7 +7,7 @@ import platform
 import six
 from tornado import gen
 
-from kiel import clock, settings
+from kiel import clock, futures, settings
 from kiel.clients.client import Client
 from kiel.clients.committing import Committing
 from kiel.clients.consumer import BaseConsumer
@@ -98,7 +98,7 @@ class GroupConsumer(Committing):
         member = self._group.member
         return member.coordinator_id if member is not None else None
 
-    @gen.coroutine
+    @futures.public_coroutine
     def determine_coordinator(self):
         """Wait until the group's coordinator is known, and give its broker's id; it is looked up by itself.
 
@@ -107,7 +107,7 @@ class GroupConsumer(Committing):
         yield self._until(lambda: self.coordinator_id is not None, "the coordinator of group %s" % self.group_name)
         raise gen.Return(self.coordinator_id)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def determine_offsets(self, topic, start=None):
         """Wait until this consumer has partitions of the topic, and it is known where each of them begins.
 

@@ -1,14 +1,19 @@
 """A call of ``Client.send``: requests that are on their way to brokers, and what comes of each."""
+import functools
 import sys
 
+from tornado import gen
 from tornado.concurrent import Future, future_set_exc_info
 
-from kiel import clock, futures
+from kiel import callbacks, clock, futures
 from kiel.durations import REQUEST
-from kiel.exc import BrokerConnectionError, KielError, ProtocolError
+from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Dict, Optional  # noqa: F401
+
+# Waiting for a coroutine handler ends with the handler or with the client; this only paces the timer.
+HANDLER_CHECK_SECONDS = 60
 
 
 class Sending(object):
@@ -69,6 +74,30 @@ class Answer(object):
                 self._sending.exc_info = futures.exc_info(error)
             except Exception:  # an application's handlers may raise any
                 self._sending.exc_info = sys.exc_info()
+        if result is not None and callbacks.is_awaitable(result):
+            self._is_done = True
+            self._sending.client._tasks.spawn(self._await_handler(callbacks.as_future(result)))
+        else:
+            self._end(result)
+
+    @gen.coroutine
+    def _await_handler(self, handling):
+        # type: (Any) -> Any
+        """End with the result of an asynchronous handler. One that hangs does not block close()."""
+        client, name, result = self._sending.client, "handle_%s_response" % self._request.api, None
+        while not (handling.done() or client.cluster.stopped):
+            pause = client._tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)
+            handling.add_done_callback(functools.partial(futures.resolve, pause))
+            yield pause
+        if not handling.done():
+            handling.cancel()
+            result = ClosedError("this %s was closed before %s finished" % (type(client).__name__, name))
+        elif handling.cancelled():
+            self._sending.exc_info = futures.exc_info(UsageError("%s was cancelled before it finished" % name))
+        elif handling.exception() is not None:
+            self._sending.exc_info = futures.exc_info(handling.exception())
+        else:
+            result = handling.result()
         self._end(result)
 
     def set_exception(self, error):

@@ -4,10 +4,13 @@ import sys
 import warnings
 import weakref
 
-from kiel import process
+from kiel import futures, process
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, MutableSet  # noqa: F401
+
+# How long the end of asyncio.run() waits for a close() that is in progress
+CLOSE_SECONDS = 3.0
 
 _connected = weakref.WeakSet()  # type: MutableSet[Any]
 
@@ -24,6 +27,9 @@ class _Goodbye(object):
 
     def aclose(self):
         # type: () -> Any
+        if self._client.closing:
+            # A close() whose caller was cancelled may still be flushing, committing or leaving its group.
+            return futures.ended([futures.keep_quiet(futures.within(CLOSE_SECONDS, self._client._close_ended))])
         return self._client._before_loop_closes()
 
 

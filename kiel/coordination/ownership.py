@@ -1,10 +1,11 @@
 """What a member of a group owns of its topics: how it begins with partitions, and how it gives them up."""
 import collections
 import logging
+import types
 
 from tornado import gen
 
-from kiel import clock, futures, settings
+from kiel import callbacks, clock, futures, settings
 from kiel.consuming import newcomers
 from kiel.consuming.offsets import RESETS
 from kiel.exc import ConfigurationError, KielError, NoOffsetsError, UsageError
@@ -120,7 +121,7 @@ class Ownership(object):
             yield self._group.offsets.check_topics({topic for topic, _ in had})
             left = yield self._commit(tps, deadline)
             if had and self._consumer.pre_rebalance_callback is not None:
-                yield self._call_back(self._consumer.pre_rebalance_callback, set(had))
+                yield self._call_back(self._consumer.pre_rebalance_callback, _check_finished, set(had))
                 left = yield self._commit(tps, deadline)
             if left:
                 log.warning(
@@ -204,7 +205,7 @@ class Ownership(object):
         log.info("group %s: this member has %s now", self._group.name, _in_words(self.tps))
         given = None
         if self._consumer.post_rebalance_callback is not None:
-            given = yield self._call_back(self._consumer.post_rebalance_callback, set(old), set(self._announced))
+            given = yield self._call_back(self._consumer.post_rebalance_callback, _run_generator, set(old), set(self.tps))
         raise gen.Return(given)
 
     def _check_offsets(self, given):
@@ -360,14 +361,15 @@ class Ownership(object):
     # -- the application
 
     @gen.coroutine
-    def _call_back(self, callback, *partitions):
+    def _call_back(self, callback, check, *partitions):
         """What the application's callback gives; an error of it is logged, and told by the next call."""
         name, answer = getattr(callback, "__name__", callback), None
         self.is_calling_back = True
         try:
             answer = self._run(callback, partitions)
-            if gen.is_future(answer) or hasattr(answer, "__await__"):
-                answer = yield self._answered(name, gen.convert_yielded(answer))
+            if callbacks.is_awaitable(answer):
+                answer = yield self._answered(name, callbacks.as_future(answer))
+            answer = check(answer)
         except Exception as error:
             log.exception("group %s: %s failed", self._group.name, name)
             self._group.tell(error)
@@ -403,6 +405,23 @@ class Ownership(object):
     def _came_late(self, name, ended):
         if not ended.cancelled() and ended.exception() is not None:
             log.error("group %s: %s failed: %r", self._group.name, name, ended.exception())
+
+
+def _check_finished(result):
+    return callbacks.refuse_generator("pre_rebalance_callback", result)
+
+
+def _run_generator(result):
+    """A post_rebalance_callback may yield ((topic, partition), offset) pairs, but is not run as a coroutine."""
+    if isinstance(result, types.GeneratorType):
+        pairs = []
+        for pair in result:
+            if not isinstance(pair, (tuple, list)):
+                break
+            pairs.append(pair)
+        else:
+            return pairs
+    return callbacks.refuse_generator("post_rebalance_callback", result)
 
 
 def _in_words(tps):

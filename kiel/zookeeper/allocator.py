@@ -1,5 +1,6 @@
 """PartitionAllocator: shares partitions out among the members of a group that ZooKeeper keeps."""
 import logging
+import sys
 
 from kazoo.exceptions import (
     AuthFailedError,
@@ -12,7 +13,7 @@ from kazoo.exceptions import (
 )
 from tornado import gen
 
-from kiel import clock, futures, settings
+from kiel import callbacks, clock, futures, settings
 from kiel.exc import ClosedError, ConfigurationError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shares
 from kiel.zookeeper.checks import check_hosts, check_name
@@ -81,8 +82,9 @@ class PartitionAllocator(object):
         self.consumer_name = check_name("the consumer's name", consumer_name)
         self.allocator_fn = settings.function("allocator_fn", allocator_fn)
         self.members = self.partitions = self.places = frozenset()
-        self._on_rebalance = self._guarded(on_rebalance)
-        self._on_error = self._guarded(on_error)
+        self._on_rebalance = self._guarded("on_rebalance", on_rebalance)
+        self._on_error = self._guarded("on_error", on_error)
+        self._callbacks = set()  # asyncio keeps only weak references to running tasks
         self._topics = topics
         seconds = settings.number("session_timeout_ms", session_timeout_ms, 100) / 1000.0
         try:
@@ -103,7 +105,7 @@ class PartitionAllocator(object):
 
     # -- life
 
-    @gen.coroutine
+    @futures.public_coroutine
     def start(self, seed_partitions, timeout_ms=60000):
         """Become a member; {topic: [numbers]} are shared out from now on, beside what is shared out already.
 
@@ -208,15 +210,27 @@ class PartitionAllocator(object):
             self._topics = topics
             self._look_again()
 
-    def _guarded(self, callback):
+    def _guarded(self, name, callback):
         """`callback`, which is the application's, or nothing: an error of it ends no membership."""
+
+        def report(error):
+            log.error("group %s: %s callback %r failed", self.group_name, name, callback, exc_info=error)
+
+        def finished(future):
+            if not future.cancelled() and future.exception() is not None:
+                report(futures.exc_info(future.exception()))
 
         def call(*arguments):
             try:
-                if callback is not None:
-                    callback(*arguments)
+                result = None if callback is None else callbacks.refuse_generator(name, callback(*arguments))
+                if callbacks.is_awaitable(result):
+                    # It runs in the background: waiting here would delay the session's heartbeats.
+                    running = callbacks.as_future(result)
+                    self._callbacks.add(running)
+                    running.add_done_callback(self._callbacks.discard)
+                    running.add_done_callback(finished)
             except Exception:
-                log.exception("group %s: %r failed", self.group_name, callback)
+                report(sys.exc_info())
 
         return call
 
@@ -239,7 +253,7 @@ class PartitionAllocator(object):
         """Have none of the topic's partitions shared out any more."""
         return self._change(frozenset(), {each for each in self.partitions if shares.split(each)[0] == topic})
 
-    @gen.coroutine
+    @futures.public_coroutine
     def _change(self, added, removed):
         self._seeds = (self._seeds | added) - removed
         while not self._is_stopping:
