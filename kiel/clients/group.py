@@ -315,7 +315,7 @@ class GroupConsumer(Committing):
         ``heartbeat_age_ms`` (since the coordinator answered last; None before), and while ``process()`` is at work
         ``processing``.
         """
-        found, member = {}, self._group.member
+        found, member = super(GroupConsumer, self).health(), self._group.member
         if self._processing is not None:
             found["processing"] = self._processing.health()
         elif member is None:
@@ -323,7 +323,6 @@ class GroupConsumer(Committing):
         now = clock.now()
         found.update({"state": "connecting"} if member is None else member.health())
         found["is_member"] = member is not None and member.has_share
-        found["assigned"] = self.allocation
         found["partitions"] = {
             topic: {
                 partition: {
@@ -353,6 +352,8 @@ class GroupConsumer(Committing):
             )
         if topic is not None:
             self.check_topic(topic)
+        if not self.autocommit:
+            self._assignment.uncommitted.owners.note(topic)
 
     def _is_prepared(self, topic, start):
         return self._group.refusal(topic) is None and super(GroupConsumer, self)._is_prepared(topic, start)
