@@ -209,6 +209,12 @@ class BrokerConnectionError(KielError):
     def __init__(self, address, stage, reason, permanent=False):
         super(BrokerConnectionError, self).__init__("broker at %s: %s (%s)" % (address, reason, stage))
         self.address, self.stage, self.reason, self.permanent = address, stage, reason, permanent
+        host, _, port = text_of(address).rpartition(":")
+        self.host, self.port = (host.strip("[]"), int(port)) if host and port.isdigit() else (address, None)
+
+
+# kiel 0.9's name. It is not in __all__, because a star import would shadow the built-in.
+ConnectionError = BrokerConnectionError
 
 
 class AuthenticationError(BrokerConnectionError):

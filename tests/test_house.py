@@ -110,7 +110,8 @@ def test_the_tests_cluster_is_a_house_of_its_own():
 
 
 def test_every_error_can_be_had_from_kiel():
-    errors = {name for name, each in vars(kiel.exc).items() if isinstance(each, type) and issubclass(each, Exception)}
+    classes = [each for each in vars(kiel.exc).values() if isinstance(each, type)]
+    errors = {each.__name__ for each in classes if issubclass(each, Exception)}
     assert {"KielError", "BrokerError"} < errors and errors <= set(kiel.__all__)
 
 

@@ -130,6 +130,12 @@ class Cluster(object):
         found = self.topics.get(topic, {}).get(partition)
         return found.leader if found is not None else None
 
+    get_leader = leader  # kiel 0.9's name
+
+    def __iter__(self):
+        """Iterate over the ids of the known brokers."""
+        return iter(sorted(self.brokers))
+
     def leader_epoch(self, topic, partition):
         """The epoch of the partition's leader, by which brokers find who has an older view; -1 if it isn't known."""
         found = self.topics.get(topic, {}).get(partition)

@@ -3,6 +3,9 @@ from kiel.exc import ProtocolError
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Optional  # noqa: F401
+
 # key types
 GROUP = 0
 TRANSACTION = 1
@@ -36,6 +39,11 @@ class GroupCoordinatorResponse(Response):
         Field("coordinators", Array(Coordinator), since=4),
     )
 
+    # kiel 0.9's names, for the response to GroupCoordinatorRequest(group=...)
+    coordinator_id = property(lambda self: self.node_id)
+    coordinator_host = property(lambda self: self.host)
+    coordinator_port = property(lambda self: self.port)
+
     def coordinator(self, key):
         """The Coordinator of `key`, which was asked for; ProtocolError if the broker left it out."""
         if self.decoded_version is not None and self.decoded_version < _BATCHED:
@@ -66,6 +74,19 @@ class GroupCoordinatorRequest(Request):
         Field("key_type", Int8, since=1),
         Field("coordinator_keys", Array(String), since=4),
     )
+
+    def __init__(self, group=None, **values):
+        # type: (Optional[str], **Any) -> None
+        """`group` looks up one consumer group. The response then has the coordinator in its top-level fields."""
+        if group is not None:
+            values["coordinator_key"] = group
+        super(GroupCoordinatorRequest, self).__init__(**values)
+
+    group = property(lambda self: self.coordinator_key)
+
+    def last_version(self):
+        # type: () -> int
+        return _BATCHED - 1 if self.coordinator_key else self.versions[1]
 
     def least_version(self):
         return (self.versions[0], self.kafka) if self.key_type == GROUP else (1, "0.11")

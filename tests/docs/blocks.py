@@ -15,6 +15,13 @@ def page(name):
         return source.read()
 
 
+def namespace(name):
+    """Run all Python blocks of a page, and return the names that they define."""
+    names = {}
+    exec("\n".join(python(name)), names)
+    return names
+
+
 def python(name):
     """The blocks of Python on that page, each as it can be pasted."""
     found = re.findall(MARKDOWN if name.endswith(".md") else RST, page(name), re.DOTALL if name.endswith(".md") else 0)

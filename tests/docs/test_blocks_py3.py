@@ -33,6 +33,9 @@ PLAYED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.
 PLAYED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
 PLAYED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing_py3.py
 
+# Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
+PLAYED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
+
 # What a column of the manual shows without scrolling
 WIDTH = 88
 

@@ -1,0 +1,114 @@
+"""Programs in the style of kiel 0.9, and the examples of docs/extending.rst, on real Kafka and ZooKeeper."""
+import json
+import uuid
+
+import pytest
+from tornado import gen, httpclient, httpserver, testing, web
+
+from kiel import clients, constants, exc
+from tests.docs import blocks
+from tests.support.clients import connected
+from tests.support.loop import on_loop
+from tests.support.managing import App
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def examples():
+    return blocks.namespace("docs/extending.rst")
+
+
+def new_topic(kafka):
+    name = "original-" + uuid.uuid4().hex
+    kafka.create_topic(name, partitions=4)
+    return name
+
+
+class Orders(web.RequestHandler):
+    @gen.coroutine
+    def post(self, number):
+        yield self.settings["producer"].produce(self.settings["topic"], {"number": int(number)})
+
+    @gen.coroutine
+    def get(self, member):
+        consumer = self.settings["consumers"][int(member)]
+        orders = yield consumer.consume(self.settings["topic"])
+        self.write(json.dumps([order["number"] for order in orders]))
+
+
+@pytest.mark.parametrize("compression", [constants.GZIP, constants.SNAPPY])
+@on_loop(timeout=100)
+def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka, zookeeper, compression):
+    topic = new_topic(kafka)
+
+    def one_and_the_rest(members, partitions):
+        assignment = {member: {topic: []} for member in members}
+        for number in range(len(partitions)):
+            assignment[members[-1 if number else 0]][topic].append(number)
+        return assignment
+
+    producer = clients.Producer(
+        kafka.bootstrap, key_maker=lambda order: order["number"], compression=compression, batch_size=0,
+        partitioner=lambda key, partitions: partitions[key % len(partitions)],
+    )  # fmt: skip
+    options = dict(topics=[topic], autocommit=False, auto_offset_reset="earliest", allocator_fn=one_and_the_rest)
+    consumers = [clients.GroupedConsumer(kafka.bootstrap, topic, [zookeeper.address], **options) for _ in range(2)]
+    consumers.sort(key=lambda consumer: consumer.name)
+    application = web.Application([(r"/(\d+)", Orders)], producer=producer, consumers=consumers, topic=topic)
+    server, browser = httpserver.HTTPServer(application), httpclient.AsyncHTTPClient(force_instance=True)
+    listener, port = testing.bind_unused_port()
+    server.add_socket(listener)
+    try:
+        yield [client.connect() for client in [producer] + consumers]
+        yield until(lambda: [each.allocation for each in consumers] == [{topic: [0]}, {topic: [1, 2, 3]}], 30)
+        for number in range(20):
+            yield browser.fetch("http://127.0.0.1:%d/%d" % (port, number), method="POST", body="")
+        for member, expected in enumerate([[0, 4, 8, 12, 16], [number for number in range(20) if number % 4]]):
+            received = []
+            while len(received) < len(expected):
+                response = yield browser.fetch("http://127.0.0.1:%d/%d" % (port, member))
+                received += json.loads(response.body.decode("ascii"))
+            assert sorted(received) == expected
+            consumers[member].acknowledge()
+            yield consumers[member].commit_offsets("some text")
+        assert (yield consumers[0].committed(topic)) == {0: 5, 1: 5, 2: 5, 3: 5}
+    finally:
+        server.stop()
+        browser.close()
+        yield [client.close() for client in [producer] + consumers]
+
+
+@on_loop(timeout=60)
+def test_subclass_sends_its_own_request(kafka, examples):
+    consumer, found = (yield connected(examples["LocatingConsumer"](kafka.bootstrap))), None
+    while found is None:
+        try:
+            found = yield consumer.find_coordinator("any")
+        except exc.BrokerError as error:
+            # The first lookup creates the offsets topic.
+            assert error.retriable
+    assert [found] == list(consumer.cluster) == [1]
+    yield consumer.close()
+
+
+@on_loop(timeout=60)
+def test_custom_allocator_example(kafka, zookeeper, examples):
+    topics = [new_topic(kafka), new_topic(kafka)]
+    consumers = yield [connected(examples["make_joiner"](kafka.bootstrap, zookeeper.address, topics)) for _ in "ab"]
+    consumers.sort(key=lambda consumer: consumer.name)
+    expected = [dict.fromkeys(topics, [0, 2]), dict.fromkeys(topics, [1, 3])]
+    yield until(lambda: [each.allocation for each in consumers] == expected, 30)
+    yield [each.close() for each in consumers]
+
+
+@on_loop(timeout=60)
+def test_custom_assignor_example(kafka, examples):
+    topic = new_topic(kafka)
+    consumers = yield [connected(examples["make_standby"](kafka.bootstrap, [topic])) for _ in "ab"]
+    apps = [App(consumer, topic) for consumer in consumers]
+    yield until(lambda: all(each.health()["state"] == "stable" for each in consumers), 30)
+    yield until(lambda: sorted(len(app.share) for app in apps) == [0, 4], 30)
+    standby, active = sorted(apps, key=lambda app: len(app.share))
+    yield active.stop()
+    yield until(lambda: len(standby.share) == 4, 30)
+    yield standby.stop()
