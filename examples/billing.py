@@ -1,11 +1,11 @@
-"""Has a service charge the orders of a topic, many side by side, though it fails at times: what process() is for.
+"""Uses process() to charge orders concurrently through an unreliable service, with retries and a dead-letter topic.
 
-    python examples/billing.py                              300 orders, on a cluster inside this process
-    python examples/billing.py --brokers localhost:9092     a topic of yours, until SIGTERM or Ctrl-C
+    python examples/billing.py                              300 orders on an embedded cluster
+    python examples/billing.py --brokers localhost:9092     your own topic, until SIGTERM or Ctrl-C
     echo '{"number": 1}' | python -m kiel produce orders --brokers localhost:9092
 
-The last line sends an order there. charge() and work() are what an application writes itself. The service is a stand-in
-that runs in this process as well (payments.py). Start several processes with --brokers, and they share the partitions.
+The last command sends one order. charge() and work() are the application code; payments.py is a fake service in the
+same process. Several processes started with --brokers form one consumer group.
 """
 
 import argparse
@@ -72,7 +72,7 @@ async def tell(consumer, payments):
     before = None
     while True:
         now = collections.Counter(consumer.health().get("processing"), charged=len(payments.charged))
-        line = "charged: %(charged)d, at work: %(running)d, to be tried again: %(retrying)d" % now
+        line = "charged: %(charged)d, running: %(running)d, retrying: %(retrying)d" % now
         if line != before:
             print(line, flush=True)
         before = line
@@ -118,15 +118,15 @@ async def dead_letters(brokers, topic):
 
 def report(payments, given_up, committed):
     """Print what the service, the dead letters and the committed offsets say; gives the exit code."""
-    print("tried again: %d" % sum(calls > 1 for calls in payments.calls.values()))
-    print("among the dead letters: %d" % sum(map(len, given_up.values())))
+    print("retried: %d" % sum(calls > 1 for calls in payments.calls.values()))
+    print("dead-lettered: %d" % sum(map(len, given_up.values())))
     for why, numbers in sorted(given_up.items()):
         print("    %s: %s" % (why, ", ".join(map(str, sorted(numbers)))))
     found = set(range(ORDERS)).intersection(payments.charged.union(*given_up.values()))
     if len(found) == committed == ORDERS:
-        print("No order was left out: all %d are charged or among the dead letters, and committed." % ORDERS)
+        print("No order was lost: all %d are charged or dead-lettered, and committed." % ORDERS)
         return 0
-    text = "Of %d orders only %d are charged or among the dead letters, and %d are committed."
+    text = "Of %d orders only %d are charged or dead-lettered, and %d are committed."
     print(text % (ORDERS, len(found), committed))
     return 1
 
@@ -138,8 +138,8 @@ async def run(job, brokers, topic):
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Have a service charge the orders of a topic.")
-    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="use this Kafka, not a cluster inside this process")
+    parser = argparse.ArgumentParser(description="Charge the orders in a topic through a payment service.")
+    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: an embedded cluster)")
     parser.add_argument("--topic", default="orders")
     options = parser.parse_args()
     logging.basicConfig(format="%(levelname)s: %(message)s")

@@ -1,4 +1,4 @@
-"""A stand-in for the service that billing.py calls: busy for some orders, slow with others; and some it refuses."""
+"""A fake payment service for billing.py. It is busy or slow for some orders and rejects others."""
 
 import asyncio
 import collections
@@ -37,7 +37,7 @@ class _Charge(web.RequestHandler):
         order = escape.json_decode(self.request.body)
         number = order.get("number") if isinstance(order, dict) else None
         if not isinstance(number, int):
-            self.refuse("no order has the number %s" % (number,))
+            self.refuse("invalid order number: %s" % (number,))
             return
         self.payments.calls[number] += 1
         if number % 50 == 33:

@@ -122,7 +122,7 @@ class _ReaderSettings(_DeliverySettings, total=False):
     max_bytes: int
 
 class _ConsumerSettings(_ReaderSettings, Generic[_V], total=False):
-    deserializer: Callable[[bytes], _V] | None
+    deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None
 
 class _MemberSettings(_ReaderSettings, total=False):
     offset_refresh_ms: float
@@ -158,7 +158,7 @@ class _Client:
     ) -> Future[None]: ...
 
 class _BaseConsumer(_Client, Generic[_V]):
-    deserializer: Callable[[bytes], _V]
+    deserializer: Callable[[bytes], Awaitable[_V] | _V]
     max_wait_time: float
     min_bytes: int
     max_bytes: int
@@ -193,6 +193,7 @@ class _BaseConsumer(_Client, Generic[_V]):
     def offsets_for_times(
         self, times: Mapping[str, Mapping[int, _Time]]
     ) -> Future[dict[str, dict[int, _OffsetAndTimestamp | None]]]: ...
+    def health(self) -> dict[str, Any]: ...
 
 class SingleConsumer(_BaseConsumer[_V]):
     BEGINNING: ClassVar[int]
@@ -230,7 +231,6 @@ class _GroupConsumer(_BaseConsumer[_V]):
         self, offsets: Mapping[str, Mapping[int, int]] | str | None = None, metadata: str | None = None
     ) -> Future[None]: ...
     def committed(self, topic: str, partitions: Iterable[int] | None = None) -> Future[dict[int, int | None]]: ...
-    def health(self) -> dict[str, Any]: ...
     @overload
     def process(
         self,
@@ -289,7 +289,7 @@ class ManagedConsumer(_GroupConsumer[_V]):
         brokers: _Brokers,
         group: str,
         topics: _Topics,
-        deserializer: Callable[[bytes], _V] | None = None,
+        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None = None,
         membership_protocol: _Protocol | Sequence[_Protocol] = ...,
         autocommit: bool = True,
         auto_commit_interval_ms: float = 100,
@@ -316,7 +316,7 @@ class GroupedConsumer(_GroupConsumer[_V]):
         brokers: _Brokers,
         group: str,
         zk_hosts: str | Sequence[str],
-        deserializer: Callable[[bytes], _V] | None = None,
+        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None = None,
         partition_allocator: _Allocator | None = None,
         autocommit: bool = True,
         max_wait_time: float = 1000,

@@ -53,37 +53,36 @@ _PLAIN_KEYS = frozenset([bytes, six.text_type, int, type(None)])
 
 
 class Producer(Client):
-    """Sends records.
+    """Sends records to Kafka in batches. See :doc:`producing`.
 
-    :param brokers: as for :class:`~kiel.clients.client.Client`, as are the keyword arguments not listed here
-    :param serializer: message -> bytes (text is encoded as UTF-8); JSON with sorted keys by default. A message
-        that is None isn't handed to it: that is a record with a null value
-    :param key_maker: message -> key, for records that are produced without one
-    :param partitioner: (key, sorted list of the topic's partition ids) -> partition id, for
-        records that are produced without a partition. By default a key decides as in the Java client, and records
-        without a key go to one partition a batch, to each as many bytes. Integer and UUID keys are passed unchanged,
-        string keys as bytes
+    :param brokers: bootstrap brokers. See :class:`~kiel.clients.client.Client`, also for further keyword arguments
+    :param serializer: ``serializer(message)`` returns bytes or a string (encoded as UTF-8). The default writes JSON
+        with sorted keys. A message of None bypasses it and becomes a tombstone
+    :param key_maker: ``key_maker(message)`` returns the key for a record produced without one
+    :param partitioner: ``partitioner(key, sorted partition ids)`` returns the partition for a record produced without
+        one. It receives integer and UUID keys unchanged and string keys as bytes. The default hashes keys like the
+        Java client and spreads batches without keys evenly by bytes
     :param batch_size: maximum records per batch; 0 and None mean 1, which sends each record without waiting
-    :param batch_bytes: the most bytes of a batch, before compression; a larger record has a batch of its own
-    :param linger_ms: how long a batch waits for more records; with 0 it goes as soon as the broker's connection
-        and its partition (which has one batch in flight at a time) are free
+    :param batch_bytes: maximum bytes per batch before compression; a larger record gets its own batch
+    :param linger_ms: how long a batch waits for more records. With 0, it is sent once its partition has no batch in
+        flight and the connection can take a request
     :param compression: None, "gzip", "snappy", "lz4" or "zstd" (Kafka 2.1 and later), or ``kiel.constants.GZIP`` or
         ``SNAPPY``
-    :param compression_level: the codec's own, None for its default
-    :param required_acks: "all" or -1 (all replicas in sync), 1 (the leader), or 0 (none: records are gone
-        once they are written, and their offset is -1; a connection's first batch for a partition is acknowledged)
-    :param ack_timeout: milliseconds that the broker may wait for replicas; at most request_timeout_ms count
-    :param delivery_timeout_ms: how long a record may take in all, waiting and retries included
-    :param buffer_bytes: how much may be unacknowledged; past that, records wait for room
-    :param max_request_bytes: the most bytes of a request, and of a record
-    :param enable_idempotence: whether retries can't make duplicates (KIP-98). True needs required_acks="all"
-        and Kafka 0.11; None means wherever these are given
-    :param metadata_max_idle_ms: how long metadata of a topic is kept fresh after the last record for it
-    :param partitioner_availability_timeout_ms: a partition gets no more records without a key while its broker
-        takes longer than this for what it has, unless all do; 0 for no such limit
-    :param transactional_id: has all records sent in transactions (:meth:`transaction`; Kafka 0.11 and later). It names
-        this producer: the next one that connects with the same id takes its place, and aborts what it has left open
-    :param transaction_timeout_ms: a transaction that is open for so long is aborted
+    :param compression_level: the codec's level, or None for its default
+    :param required_acks: "all" or -1 (all in-sync replicas), 1 (the leader) or 0. With 0, offsets are reported as -1,
+        and the broker acknowledges only a connection's first batch for each partition
+    :param ack_timeout: milliseconds that the broker may wait for replicas, capped at ``request_timeout_ms``
+    :param delivery_timeout_ms: time limit for each record, including queueing and retries
+    :param buffer_bytes: limit on unacknowledged bytes; further records wait for buffer space
+    :param max_request_bytes: maximum size of a request and of a record
+    :param enable_idempotence: prevents duplicates from retries (KIP-98). True requires ``required_acks="all"`` and
+        Kafka 0.11; None enables it when both hold
+    :param metadata_max_idle_ms: how long a topic's metadata is refreshed after its last record
+    :param partitioner_availability_timeout_ms: records without a key avoid brokers that are slower than this, unless
+        all are; 0 disables the check
+    :param transactional_id: makes the producer transactional (:meth:`transaction`, Kafka 0.11 and later). Connecting
+        fences the previous producer with this id and aborts its open transaction
+    :param transaction_timeout_ms: how long a transaction may stay open before it is aborted
     """
 
     def __init__(
@@ -131,7 +130,7 @@ class Producer(Client):
         )
         if enable_idempotence and self.required_acks != -1:
             raise ConfigurationError(
-                'enable_idempotence=True needs required_acks "all", not %r' % (required_acks,)
+                'enable_idempotence=True requires required_acks "all", not %r' % (required_acks,)
             )
         self.transactional_id = transactional_id
         self.transaction_timeout_ms = settings.whole("transaction_timeout_ms", transaction_timeout_ms, 1)
@@ -170,9 +169,9 @@ class Producer(Client):
         if not settings.text("transactional_id", self.transactional_id):
             raise ConfigurationError("transactional_id must not be empty")
         if self.required_acks != -1:
-            raise ConfigurationError('a transactional_id needs required_acks "all", not %r' % (required_acks,))
+            raise ConfigurationError('transactional_id requires required_acks "all", not %r' % (required_acks,))
         if self.enable_idempotence is False:
-            raise ConfigurationError("a transactional_id needs idempotence: leave out enable_idempotence=False")
+            raise ConfigurationError("transactional_id requires idempotence; remove enable_idempotence=False")
 
     def _numbering(self):
         if self.transactional_id is not None:
@@ -186,7 +185,7 @@ class Producer(Client):
         return records.builder(newest_magic(spoken), self._codec, self.compression_level)
 
     def metrics(self):
-        """As for any client, with what was sent to each partition, and what waits."""
+        """Return the client metrics plus per-partition record counts and buffer usage."""
         return dict(
             super(Producer, self).metrics(),
             produced=self._sent_counts.told(),
@@ -197,7 +196,7 @@ class Producer(Client):
 
     @property
     def unsent_count(self):
-        """How many records were produced and are not yet acknowledged."""
+        """The number of records that are waiting for acknowledgement."""
         return sum(six.itervalues(self._outcomes.unsent))
 
     @gen.coroutine
@@ -215,16 +214,16 @@ class Producer(Client):
     # -- what the application calls
 
     def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
-        """A Future of the record's RecordMetadata (topic, partition, offset, timestamp): it is acknowledged then.
+        """Send a record and return a Future of its :class:`RecordMetadata`, resolved on acknowledgement.
 
-        The record is sent whether or not that is yielded. Calls that aren't yielded one by one share batches, and
-        their order is kept in each partition. `key` is text (encoded as UTF-8), bytes, a bytearray or None;
-        an integer or a UUID is stored as its string.
-        `timestamp` is a datetime (naive means UTC) or milliseconds since 1970, by default now. `headers` is a
-        dict or a list of (text, text or bytes or None).
+        The record is sent even if the Future is cancelled or never awaited. Concurrent calls share batches and keep
+        their order within each partition.
 
-        The Future raises ProduceError, with its ``cause``; a warning is logged too, for whoever doesn't look.
-        UsageError is raised at once by a producer that is closed or not connected.
+        :param key: a string (encoded as UTF-8), bytes, a bytearray or None; an integer or UUID is stored as its string
+        :param timestamp: a datetime (naive means UTC) or Unix time in milliseconds; defaults to now
+        :param headers: a dict or a list of (name, value) pairs; values are strings, bytes or None
+        :raises ProduceError: from the Future, with the reason in ``cause``; a warning is also logged
+        :raises UsageError: immediately, if the producer is closed, not connected, or needs an open transaction
         """
         self.check_usable()
         if self._transactor is not None:
@@ -235,24 +234,22 @@ class Producer(Client):
         return future
 
     def try_produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
-        """The same as ``produce`` for whoever can't wait: BufferFullError while ``buffer_bytes`` is used up."""
+        """Like ``produce``, but raise BufferFullError instead of waiting for buffer space."""
         self.check_usable()
         if self._intake.is_full:
             raise BufferFullError(self.buffer_bytes, self.unsent_count)
         return self.produce(topic, message, key, partition, timestamp, headers)
 
     def produce_many(self, topic, messages, key=None, partition=None):
-        """Produce all of an iterable and give the number of records, once the last of them is acknowledged.
+        """Send every message of an iterable. Return a Future of the record count, resolved when all are acknowledged.
 
-        The iterable is read while there is room in `buffer_bytes`, in slices of at most 5 ms. `key` is a function
-        of the message and stands in for ``key_maker``.
+        The iterable is read in short slices while there is buffer space. ``key(message)`` replaces ``key_maker``.
+        Reading continues past a record that is too large or cannot be serialized. Any other failure stops it, as does
+        cancelling the Future; messages already read are still sent. Errors from the iterable propagate unchanged.
 
-        A record that is at fault itself (its serializer fails, it is too large) doesn't end the reading, any other
-        failure does. When all that was read has ended, the first failure is raised: a ProduceError with the
-        numbers of records ``acknowledged`` and ``failed``. The iterable's own errors are raised as they are, and
-        ConfigurationError for a `topic`, `partition` or `key` that can't be right.
-
-        Where the Future is cancelled (Python 3), reading ends; what was read by then is sent.
+        :raises ProduceError: the first failure, once all records have finished, with ``acknowledged`` and ``failed``
+            counts
+        :raises ConfigurationError: `topic`, `partition` or `key` is invalid
         """
         future, tally = Future(), Tally()
         try:
@@ -283,20 +280,23 @@ class Producer(Client):
         yield many.read(tally, topic, messages, partition, settings.function("key", key) or self.key_maker)
 
     def transaction(self, consumer=None, topics=None):
-        """A :class:`~kiel.Transaction` to begin: ``async with producer.transaction():``.
+        """Return a new :class:`~kiel.Transaction`, for ``async with producer.transaction() as tx:``.
 
-        With a `consumer` in a group (made with ``autocommit=False``), what that hands out belongs to it, too: it is
-        committed along with the records, or comes again if the transaction is aborted.
+        :param consumer: a group consumer with ``autocommit=False``. The transaction commits the offsets of the records
+            that it delivers; an abort redelivers them
+        :param topics: the consumer's topics to commit or rewind. The default is all except those that another task
+            consumes independently; see :doc:`transactions`
         """
         if self._turn is None:
-            raise UsageError("transactions take a Producer with a transactional_id")
+            raise UsageError("transaction() requires a Producer created with a transactional_id")
         return Transaction(self._turn, consumer, topics)
 
     def flush(self, timeout_ms=None):
-        """Send all that was produced so far without lingering, and wait until it is acknowledged or has failed.
+        """Send all buffered records without lingering, and wait until each is acknowledged or has failed.
 
-        DeadlineError if that takes longer than `timeout_ms`; nothing is lost by it. What fails is raised where it
-        was produced.
+        A failed record raises from its own Future, not here.
+
+        :raises DeadlineError: `timeout_ms` passed; the records are still being sent
         """
         # A Future of its own, so that a deadline that passes after a cancellation is not logged as an error
         flushing, future = self._checked_flush(timeout_ms), Future()
@@ -324,9 +324,9 @@ class Producer(Client):
             yield self._outcomes.progress.wait(left)
 
     def close(self, timeout_ms=30000):
-        """Flush, and give back every socket and task; a second call does nothing.
+        """Abort any open transaction, flush, and release all sockets and tasks. Calling it again is safe.
 
-        What isn't acknowledged within `timeout_ms` fails with a ProduceError, and DeadlineError is raised here.
+        :raises DeadlineError: `timeout_ms` passed; unacknowledged records fail with ProduceError
         """
         return super(Producer, self).close(timeout_ms)
 
@@ -355,7 +355,8 @@ class Producer(Client):
             # (What wasn't committed doesn't count.)
             return
         if self.unsent_count and not self.closing:
-            log.warning("%d records that were produced are lost: close() or flush() sends them", self.unsent_count)
+            text = "%d unacknowledged records may be lost; await the producer's close() or flush() before exiting"
+            log.warning(text, self.unsent_count)
 
     @gen.coroutine
     def wind_down(self):
@@ -375,7 +376,8 @@ class Producer(Client):
         try:
             yield self._turn.close(self._close_timeout_ms / 1000.0)
         except gen.TimeoutError:
-            raise DeadlineError("the transaction could not be aborted within %d ms" % self._close_timeout_ms)
+            text = "transactional id %s: the coordinator did not confirm the end of the transaction within %d ms"
+            raise DeadlineError(text % (self.transactional_id, self._close_timeout_ms))
         finally:
             self._transactor.stop()
 
@@ -430,37 +432,37 @@ class Producer(Client):
         return serialized(message, self.serializer)
 
     def handle_produce_response(self, response):
-        """Give each batch its answer: it is acknowledged, has failed, or is to be sent again."""
+        """Acknowledge, fail or retry each batch of the request."""
         return self._sender.take_produce_response(response)
 
     def handle_init_producer_id_response(self, response):
-        """Take the producer id under which batches are numbered, or give the BrokerError that says why not."""
+        """Store the producer id, or return the BrokerError."""
         if response.request.transactional_id is not None:
             return transaction_requests.read_error(response)
         return self._sender.take_init_producer_id_response(response)
 
     def handle_group_coordinator_response(self, response):
-        """The Coordinator of a transaction or of a group, or the BrokerError."""
+        """Return the transaction or group Coordinator, or the BrokerError."""
         return coordinator.read(response)
 
     def handle_add_partitions_to_txn_response(self, response):
-        """None, or the error that says most."""
+        """Return the most severe partition error, or None."""
         return self._transactor.read_partitions(response)
 
     def handle_add_offsets_to_txn_response(self, response):
-        """The response, or the BrokerError."""
+        """Return the response, or the BrokerError."""
         return transaction_requests.read_error(response)
 
     def handle_txn_offset_commit_response(self, response):
-        """None, or the error that says most."""
+        """Return the most severe partition error, or None."""
         return transaction_requests.read_offsets(response)
 
     def handle_end_txn_response(self, response):
-        """The response, or the BrokerError."""
+        """Return the response, or the BrokerError."""
         return transaction_requests.read_error(response)
 
     def handle_describe_transactions_response(self, response):
-        """None, or an error while the transaction before is being completed."""
+        """Return an error while the previous transaction is still completing, otherwise None."""
         return transaction_requests.read_completion(response)
 
     def _fail_everything(self, error):
@@ -474,7 +476,7 @@ def _check_partition(topic, partition):
     if partition is not None and not (type(partition) is int and partition >= 0):
         settings.whole("partition", partition)
     if not isinstance(topic, six.string_types):
-        raise ConfigurationError("a topic's name is text, not %r" % (topic,))
+        raise ConfigurationError("topic must be a string, not %s" % settings.describe(topic))
 
 
 def _to_headers(headers):

@@ -27,10 +27,10 @@ def serialized(message, serializer):
     except (TypeError, ValueError) as error:
         if serializer is not to_json:
             raise
-        text = "a %s can't be written as JSON (%s): that takes a serializer= of yours, which gives text or bytes"
+        text = "cannot serialize a %s as JSON (%s); pass a serializer= that returns a string or bytes"
         raise TypeError(text % (type(message).__name__, error))
     try:
-        return to_bytes(value, "what the serializer gives")
+        return to_bytes(value, "the serializer's result")
     except TypeError:
         callbacks.refuse_awaitable("serializer", value)
         raise

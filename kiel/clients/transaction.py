@@ -33,8 +33,8 @@ if sys.version_info >= (3,):
 
 log = logging.getLogger(__name__)
 
-_GIVEN_UP = "the application has said so before it had begun"
-_WAS_IN_DOUBT = "the transaction of which that wasn't known: %s"
+_GIVEN_UP = "the application cancelled or aborted it before begin() finished"
+_WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed: %s"
 
 
 class Turn(object):
@@ -66,16 +66,17 @@ class Turn(object):
         try:
             yield futures.within(seconds, committing)
         except TransactionAbortedError as error:
-            log.warning(_WAS_IN_DOUBT, error)
+            log.warning(_WAS_IN_DOUBT, self.producer.transactional_id, error)
         except (KielError, gen.TimeoutError):
             # (Whoever has it was told so.)
-            log.warning("a producer closes, and it isn't known whether its last transaction is committed")
+            text = "transactional id %s: closing the producer although the outcome of its last commit is unknown"
+            log.warning(text, self.producer.transactional_id)
 
 
 class Transaction(object):
-    """What a producer sends from ``begin`` to ``commit``, and offsets of consumers: all of it counts, or nothing.
+    """Records and consumer offsets that are committed atomically. Create one with :meth:`Producer.transaction`.
 
-    With ``async with`` it begins, is committed at the end, and aborted where something is raised.
+    ``async with`` begins the transaction and commits it when the block ends. An exception or a cancellation aborts it.
     """
 
     def __init__(self, turn, consumer, topics=None):
@@ -99,10 +100,12 @@ class Transaction(object):
 
     def begin(self):
         # type: () -> Any
-        """Begin it. What the producer sends belongs to it from then on, and what the consumer has in hand, or is given.
+        """Begin the transaction and return a Future of it. It includes the consumer's unacknowledged batches.
 
-        :raises UsageError: another transaction of the producer is open
-        :raises FencedError: another producer has the transactional id
+        :raises UsageError: the producer has another open transaction
+        :raises FencedError: the producer is fenced; close it
+        :raises UncertainError: the outcome of the previous commit is still unknown
+        :raises DeadlineError: the coordinator did not respond within ``api_timeout_ms``
         """
         asked = Handover()  # type: Any
         asked.give_back = lambda: futures.keep_quiet(self.abort())
@@ -134,7 +137,7 @@ class Transaction(object):
     def _begin(self):
         # type: () -> Any
         if self._state != "new":
-            raise UsageError("a transaction is begun once: transaction() gives another one")
+            raise UsageError("cannot begin a transaction twice; call producer.transaction() for a new one")
         if self._consumer is not None:
             self._input(self._consumer)
         self._state = "waiting"
@@ -183,13 +186,14 @@ class Transaction(object):
                 # (Not by commit(): whoever has it and hasn't heard of its end can still ask for that by abort().)
                 yield before._commit(True)
             except TransactionAbortedError as error:
-                log.warning(_WAS_IN_DOUBT, error)
+                log.warning(_WAS_IN_DOUBT, self._turn.producer.transactional_id, error)
         elif before._state == "ending" or before._is_given_up:
             yield futures.ended([before._ended])
         else:
             raise UsageError(
-                "a transaction of this producer is open, and it has one at a time: end it first. What goes on side "
-                "by side takes producers with a transactional_id each, or turns (tornado.locks.Lock)"
+                "transactional id %s already has an open transaction, and can have only one at a time; guard "
+                "transactions with a lock, or give each task a producer with its own transactional_id"
+                % self._turn.producer.transactional_id
             )
 
     def _input(self, consumer):
@@ -219,6 +223,8 @@ class Transaction(object):
         :raises UsageError: this transaction is not open
         """
         self._check_open()
+        self._turn.producer.check_usable()
+        self._transactor.check_open()
         produce_many = self._turn.producer.produce_many
         return self._turn.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
 
@@ -244,17 +250,17 @@ class Transaction(object):
     @gen.coroutine
     def send_offsets(self, consumer, offsets=None, metadata=None):
         # type: (Any, Optional[Dict[str, Dict[int, int]]], Optional[str]) -> Any
-        """Commit offsets of the consumer's group along with the transaction.
+        """Add a consumer's offsets to the transaction. ``commit`` does this for the transaction's own consumer.
 
-        By default these are all that it has acknowledged and not committed; what is in hand counts as handled by that.
-        If the transaction is aborted, all that was handed out since the last commit comes again. `offsets` is {topic:
-        {partition: offset of the next record}} instead, which moves nothing, now or if it is aborted. `metadata` is a
-        text to be kept along with them.
+        By default this acknowledges the current batch and adds all uncommitted offsets. An abort then redelivers every
+        record delivered since the last commit.
 
-        ``commit`` does this for the consumer that ``transaction`` was given.
-
-        :raises TransactionAbortedError: a rebalance has taken the partitions away, or the broker refuses them
-        :raises UsageError: the consumer isn't in a group, or commits by itself
+        :param offsets: {topic: {partition: offset of the next record}} to add instead. The consumer's position does
+            not change, even after an abort
+        :param metadata: a string to store as commit metadata
+        :raises TransactionAbortedError: a rebalance revoked the partitions, or the broker rejected the offsets
+        :raises ConfigurationError: the consumer is not in a consumer group
+        :raises UsageError: the consumer has ``autocommit`` enabled
         """
         _check_consumer(consumer)
         if metadata is not None:
@@ -294,15 +300,15 @@ class Transaction(object):
     def _check_open(self):
         # type: () -> None
         if self._state != "open":
-            raise UsageError("this transaction isn't open: it is %s" % self._state)
+            raise UsageError("the transaction is not open (it is %s); begin a transaction first" % self._state)
 
     def commit(self):
         # type: () -> Any
-        """A Future of the end: all that was produced in it is acknowledged, and counts, as do the offsets.
+        """Wait until every record is acknowledged, then commit. Cancelling the Future does not stop the commit.
 
-        :raises TransactionAbortedError: nothing of it counts, and its consumers' records come again: begin another one
-        :raises FencedError: the same, and this producer is over
-        :raises UncertainError: no answer has come in time. Another call finds out, as does ``begin`` of the next one
+        :raises TransactionAbortedError: nothing was committed and the input is redelivered; begin a new transaction
+        :raises FencedError: the producer must be closed. The transaction may have been committed
+        :raises UncertainError: the outcome is unknown; call ``commit`` again or begin the next transaction
         """
         if self._state != "in doubt":
             self._check_open()
@@ -345,14 +351,14 @@ class Transaction(object):
     @gen.coroutine
     def abort(self):
         # type: () -> Any
-        """Have nothing of it count; its consumers' records come again. One that has ended stays as it is.
+        """Abort the transaction and rewind its consumers. Does nothing if the transaction has ended.
 
-        A time-out stops neither ``begin`` nor ``commit``. This does away with what begins. Of a commit it waits for the
-        end, and is the one who says how it was.
+        Call this after a timeout around ``begin`` or ``commit``. It cancels a pending ``begin``. It waits for a pending
+        ``commit`` and reports the outcome.
 
-        :raises UsageError: the transaction was being committed, and is by now
-        :raises UncertainError: it was being committed, and nobody has said whether it is
-        :raises FencedError: the same, and this producer is over
+        :raises UsageError: the pending commit succeeded
+        :raises UncertainError: the outcome of the pending commit is unknown
+        :raises FencedError: the outcome is unknown, and the producer must be closed
         """
         if self._state == "open":
             yield self._abort()
@@ -366,7 +372,7 @@ class Transaction(object):
             if self._unsettled is not None:
                 raise self._unsettled
             if self._state == "committed":
-                raise UsageError("the transaction can't be aborted: it was being committed, and is by now")
+                raise UsageError("cannot abort the transaction: it has already been committed")
 
     @gen.coroutine
     def _abort(self):
@@ -432,7 +438,7 @@ def _checked_topics(consumer, topics):
         raise ConfigurationError("topics requires a consumer; use transaction(consumer, topics=[...])")
     names = list(topics) if hasattr(topics, "__iter__") and not isinstance(topics, six.string_types) else []
     if not names:
-        raise ConfigurationError("topics must be a non-empty list of topic names, not %r" % (topics,))
+        raise ConfigurationError("topics must be a non-empty list of topic names, not %s" % settings.describe(topics))
     for name in names:
         settings.check_topic(name)
         consumer.check_topic(name)
@@ -443,7 +449,8 @@ def _check_consumer(consumer):
     # type: (Any) -> None
     """Raise what says why its offsets can't be committed by a transaction."""
     if not isinstance(consumer, Committing):
-        raise ConfigurationError("only a consumer in a group has offsets to commit, which %r is not" % (consumer,))
+        text = "a transaction requires a consumer in a group (ManagedConsumer or GroupedConsumer), not a %s"
+        raise ConfigurationError(text % type(consumer).__name__)
     consumer.check_usable()
     if consumer.autocommit:
-        raise UsageError("the consumer commits by itself: make it with autocommit=False, so that transactions do")
+        raise UsageError("a transaction cannot use a consumer that autocommits; create it with autocommit=False")

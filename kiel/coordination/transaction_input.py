@@ -74,7 +74,7 @@ class TransactionInput(object):
         member = self._group.member
         generation = member.commit_generation
         if generation is None:
-            raise DeadlineError("it isn't certain whether this member still owns its partitions")
+            raise DeadlineError("group %s: cannot confirm that this member still owns its partitions" % self.group_name)
         gone = {tp for tp in self._asked if not self._group.offsets.commits.stands(tp, self._tenures)}
         if gone:
             raise CommitFailedError(self._group.name, gone)
@@ -90,7 +90,8 @@ class TransactionInput(object):
         if self._taken is not None:
             return
         if self._assignment.taken is not None:
-            raise UsageError("the consumer takes part in another transaction already")
+            text = "group %s: the consumer is already in another transaction; commit or abort that one first"
+            raise UsageError(text % self.group_name)
         taken, uncommitted = Taken(), self._assignment.uncommitted
         self._taken = self._assignment.taken = taken
         self._is_late, self._rewound = is_late, set(uncommitted.rewound)

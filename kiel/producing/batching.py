@@ -318,7 +318,7 @@ class Accumulator(object):
             if any(0 <= index < batch.builder.count for index in bad):
                 return self._bad_records(batch, bad, row, error)
             if row.name == _OLD_FORMAT and batch.sequence != NO_SEQUENCE and not self.numbering.is_needed:
-                text = "%s: producing without idempotence, so a retry may make a duplicate: %s"
+                text = "%s: producing without idempotence, so retries may create duplicates: %s"
                 log.info(text, batch.partition_name, error)
                 self._land(batch).takes_numbers = False
                 self.numbering.forget(batch)
@@ -404,7 +404,7 @@ class Accumulator(object):
         size = "%d bytes" % batch.builder.size
         if batch.builder.codec:
             size += " (%d compressed)" % batch.sent_bytes
-        text = "a record of %s for %s is more than the broker takes (%s): %s"
+        text = "a record of %s for %s exceeds the broker's size limit (%s): %s"
         error = RecordTooLargeError(text % (size, batch.partition_name, setting, error))
         return self._end(batch, error, is_record_at_fault=True)
 
@@ -553,9 +553,9 @@ class Accumulator(object):
 
     def _overdue(self, batch):
         return DeadlineError(
-            "it was not acknowledged within delivery_timeout_ms; %s" % (
+            "delivery_timeout_ms expired; %s" % (
                 "the last failure was: %s" % batch.failure if batch.failure else
-                "no answer has come" if batch.attempts else "it was not sent"
+                "the broker did not respond" if batch.attempts else "the record was not sent"
             ),
             batch.failure,
         )

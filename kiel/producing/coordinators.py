@@ -62,7 +62,7 @@ class Coordinators(object):
             pause = self._pause(result, attempt)
             attempt += 1
             if clock.now() + pause > deadline or self._client.cluster.stopped or not is_wanted():
-                text = "the coordinator of %s %s hasn't done it in time: %s"
+                text = "the request to the coordinator of %s %s timed out: %s"
                 raise DeadlineError(text % (coordinator.KINDS[kind], key, result), unanswered or result)
             yield self._tasks.sleep_unless_closed(pause)
 

@@ -106,7 +106,7 @@ class Intake(object):
             text = "a record of up to %d bytes is larger than max_request_bytes=%d"
             return RecordTooLargeError(text % (size, self._client.max_request_bytes))
         return RecordTooLargeError(
-            "a record that takes %d bytes is over buffer_bytes=%d" % (cost, self._client.buffer_bytes)
+            "a record that needs %d bytes exceeds buffer_bytes=%d" % (cost, self._client.buffer_bytes)
         )
 
     def _has_room(self, cost):
@@ -168,7 +168,7 @@ class Intake(object):
             partition = self._client.partitioner(partitioner_key, list(topic.partitions))
             if partition not in topic.partitions:
                 callbacks.refuse_awaitable("partitioner", partition)
-                raise ValueError("partitioner chose %r, which is none of %r" % (partition, topic.partitions))
+                raise ValueError("partitioner chose %r; it must return one of %r" % (partition, topic.partitions))
             return partition
         if key is not None:
             return partitioner.keyed(key, topic.partitions)
@@ -231,7 +231,8 @@ class Intake(object):
         if self.sender.dropping is not None:
             self.fail_all(self.sender.dropping)
         if self._line:
-            self._fail_line(self._line, DeadlineError("there was no room in buffer_bytes in time"), now)
+            error = DeadlineError("delivery_timeout_ms expired while waiting for buffer space (buffer_bytes)")
+            self._fail_line(self._line, error, now)
         if self._may_admit():
             self.admit_line()
             self._outcomes.progress.ring()

@@ -111,7 +111,7 @@ class Outcomes(object):
     def refuse(self, waiters, topic, partition, cause, is_record_at_fault):
         """They were not sent, and won't be."""
         self.count_refused(len(waiters), cause)
-        self._say("can't be sent", len(waiters), topic, partition, cause)
+        self._say("cannot be sent", len(waiters), topic, partition, cause)
         self.reject(waiters, topic, partition, cause, is_record_at_fault, False)
 
     def count_refused(self, count, cause):
@@ -134,7 +134,7 @@ class Outcomes(object):
         self._said[said] = now + SAY_AGAIN_SECONDS, 0
         if len(self._said) > MOST_SAID:
             self._said.popitem(last=False)
-        since = "; %d before that" % more if more else ""
+        since = ", plus %d since the last warning" % more if more else ""
         log.warning("records for %s that %s: %d%s: %s", said[0], what, count, since, said[1])
 
     def say_rest(self):
@@ -142,7 +142,7 @@ class Outcomes(object):
         for (name, failure), (again_at, more) in list(self._said.items()):
             if more:
                 self._said[name, failure] = again_at, 0
-                log.warning("records for %s that failed as well: %d: %s", name, more, failure)
+                log.warning("further records for %s that failed as well: %d: %s", name, more, failure)
 
     def reject(self, waiters, topic, partition, cause, is_record_at_fault, were_sent=True):
         if self.on_failure is not None:

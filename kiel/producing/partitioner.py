@@ -22,7 +22,7 @@ def to_bytes(data, what="a key"):
         return data.encode("utf-8")
     if isinstance(data, (bytes, bytearray, memoryview)):
         return bytes(data.tobytes() if isinstance(data, memoryview) else data)
-    raise TypeError("%s has to be text, bytes, a bytearray or None, not %s" % (what, type(data).__name__))
+    raise TypeError("%s must be a string, bytes, a bytearray or None, not %s" % (what, type(data).__name__))
 
 
 def encode_key(key):

@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 _TRANSACTION_TIMEOUT_MS = 2 ** 31 - 1
 
 # Stands until there is another reason why a request has no answer.
-_NO_ANSWER = ProtocolError("the request ended without an answer", "produce")
+_NO_ANSWER = ProtocolError("the request ended without a response", "produce")
 
 
 class Sender(object):
@@ -257,7 +257,7 @@ class Sender(object):
         """The message format that a broker takes."""
         magic = newest_magic(connection.versions.get(ProduceRequest.key))
         if magic < 2 and self._is_idempotence_wanted:
-            text = "enable_idempotence=True needs Kafka 0.11 or later, and the broker at %s is older"
+            text = "enable_idempotence=True requires Kafka 0.11 or later, but the broker at %s is older"
             raise UnsupportedVersionError(text % connection.address)
         return magic
 
@@ -316,7 +316,7 @@ class Sender(object):
                     leaders[topic.name, answer.index] = answer.current_leader
                 self._settle(self._accumulator.answered(batch, answer, now))
         for batch in six.itervalues(flying):
-            missing = ProtocolError("there is no answer for %s" % batch.partition_name, "produce")
+            missing = ProtocolError("the response omits %s" % batch.partition_name, "produce")
             self._settle(self._accumulator.unanswered(batch, missing, now))
         if leaders:
             cluster.follow(leaders, response.node_endpoints)
@@ -364,7 +364,7 @@ class Sender(object):
                 yield cluster.connection(broker_id)
                 break
             except KielError as error:
-                log.debug("broker %d is still out of reach: %s", broker_id, error)
+                log.debug("broker %d is still unreachable: %s", broker_id, error)
             yield self._tasks.sleep_unless_closing(self._tasks.backoff(attempt))
             attempt += 1
         self._reaching.remove(broker_id)
@@ -404,7 +404,7 @@ class Sender(object):
         is_answer = not isinstance(error, BrokerConnectionError)
         if is_answer and not self._is_idempotence_wanted and not batching.may_pass(error):
             level = logging.INFO if isinstance(error, UnsupportedVersionError) else logging.WARNING
-            log.log(level, "producing without idempotence, so a retry may make a duplicate: %s", error)
+            log.log(level, "producing without idempotence, so retries may create duplicates: %s", error)
             self._accumulator.numbering.is_on = False
             return
         self._ask_identity_at = clock.now() + self._tasks.backoff(self._identity_attempt)

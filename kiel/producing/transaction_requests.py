@@ -88,8 +88,8 @@ class TransactionRequests(object):
         if self.identity is not None:
             if connection.versions.get(request.key, (0, 0))[1] < KNOWS_EPOCH:
                 raise NoWayBackError(
-                    "it isn't known what has become of some of its records, and Kafka before 2.5 can't tell whether "
-                    "there is a newer producer"
+                    "the outcome of some records is unknown, and Kafka before 2.5 cannot bump the producer epoch "
+                    "without fencing a newer producer"
                 )
             request.producer_id, request.producer_epoch = self.identity
         return request
@@ -139,10 +139,10 @@ class TransactionRequests(object):
         if self._one_partition is not None:
             named.add(self._one_partition)
         if len(named) > 1:
-            who = "members of groups in ZooKeeper" if knows_members else "members of groups (before Kafka 2.5)"
+            who = "members of ZooKeeper groups" if knows_members else "group members before version 2.5"
             raise UsageError(
-                "Kafka doesn't know %s: each partition needs a Producer with a transactional_id of its own, the same "
-                "wherever the partition goes, and send_offsets(consumer, offsets) of that partition alone; these are %s"
+                "Kafka cannot fence %s, so one producer cannot commit offsets for several partitions (%s); use one "
+                "Producer with a fixed transactional_id per partition, and send_offsets(consumer, offsets)"
                 % (who, ", ".join("%s[%d]" % (topic, partition) for _, topic, partition in sorted(named)[:5]))
             )
         self._one_partition = named.pop() if named else None

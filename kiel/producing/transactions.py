@@ -157,10 +157,11 @@ class Transactions(object):
             raise error
         if self.state != "open":
             if self.state in ("committing", "in doubt", "aborting"):
-                raise UsageError("the transaction is being ended: begin another one after that")
+                text = "transactional id %s: the transaction is being committed or aborted; begin a new one"
+                raise UsageError(text % self._id)
             raise UsageError(
-                "a producer with a transactional_id sends records in transactions alone: `async with "
-                "producer.transaction():`, or yield the begin() of what transaction() gives"
+                "transactional id %s: cannot produce outside a transaction; use `async with producer.transaction():` "
+                "or yield producer.transaction().begin()" % self._id
             )
 
 
@@ -176,4 +177,4 @@ def outcome_lost(error):
 def overdue(timeout_ms):
     # type: (float) -> DeadlineError
     """The cause for a transaction that its coordinator would abort soon."""
-    return DeadlineError("it was open for longer than transaction_timeout_ms=%g allows" % timeout_ms)
+    return DeadlineError("the transaction did not finish within transaction_timeout_ms=%g" % timeout_ms)

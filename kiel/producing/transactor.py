@@ -114,7 +114,8 @@ class Transactor(object):
             # It wasn't heard that it is aborted.
             yield self._abort()
             if machine.state == "doomed":
-                raise DeadlineError("no answer has come in time that the transaction before is aborted")
+                text = "transactional id %s: the coordinator has not confirmed the previous abort; retry later"
+                raise DeadlineError(text % self._id)
         if machine.state == "ready" and (self._numbering.identity is None or self._has_new_version()):
             machine.move("epoch of no use")
         if machine.state == "new":
@@ -138,7 +139,7 @@ class Transactor(object):
                 self.machine.fence(error)
                 return
             if isinstance(error, BrokerError) and error.name == _TIMEOUT_REFUSED:
-                text = "transaction_timeout_ms=%d is more than the brokers allow (transaction.max.timeout.ms there)"
+                text = "transaction_timeout_ms=%d exceeds the brokers' transaction.max.timeout.ms; lower it"
                 raise ConfigurationError(text % self._timeout_ms)
             raise
         self._take_identity(answer)
@@ -177,7 +178,7 @@ class Transactor(object):
         """Abort it before its coordinator does: that would fence this producer."""
         cause = transactions.overdue(self._timeout_ms)
         if self.fail(cause):
-            log.warning("transactional id %s: the transaction is aborted: %s", self._id, cause)
+            log.warning("transactional id %s: aborting: %s", self._id, cause)
         if self.machine.state == "doomed":
             self._tasks.spawn(self._abort_overdue())
 
@@ -229,7 +230,7 @@ class Transactor(object):
         # type: () -> None
         """See to what batches wait for: that the coordinator has heard of their partitions, or can."""
         if self._numbering.lacks_identity and self._may_send():
-            self.fail(KielError("a batch that may have arrived is too large to be sent again"))
+            self.fail(KielError("cannot split an oversized batch that may have been written; retry the transaction"))
         if self._numbering.unknown and self._adding is None and self._may_send():
             is_held = self._numbering.is_held
             self._adding = self.note(self._await_completion() if is_held else self._add_partitions())
@@ -316,7 +317,7 @@ class Transactor(object):
             yield self._ask(lambda _: self._requests.completion(), self._may_send)
         except KielError as error:
             # (If it matters, whoever gets the records says so.)
-            log.debug("transactional id %s: whether the last transaction is complete isn't known: %s", self._id, error)
+            log.debug("transactional id %s: cannot check whether the last transaction completed: %s", self._id, error)
         self._numbering.go_on()
 
     def _may_send(self):
@@ -411,7 +412,7 @@ class Transactor(object):
         machine = self.machine
         if machine.state not in ("open", "doomed"):
             return
-        error = machine.error() or TransactionAbortedError("the application has said so")
+        error = machine.error() or TransactionAbortedError("the application aborted it")
         machine.move("aborting")
         self._sender.drop(error)
         try:
@@ -451,7 +452,7 @@ class Transactor(object):
             self.machine.move("unanswered")
             if is_committed:
                 raise UncertainError(error)
-            log.warning("transactional id %s: no answer yet that a transaction is aborted: %s", self._id, error)
+            log.warning("transactional id %s: abort not confirmed; the next begin() retries it: %s", self._id, error)
         elif transactions.verdict(error) == transactions.FENCED:
             self.machine.fence(error)
         elif is_committed and self._end_attempts > 1 and getattr(error, "name", None) not in _NOT_COMMITTED:
@@ -460,7 +461,7 @@ class Transactor(object):
         elif is_committed:
             self.machine.fail(error)
         else:
-            log.warning("transactional id %s: it can't be told that a transaction is aborted: %s", self._id, error)
+            log.warning("transactional id %s: the abort failed; the next begin() bumps the epoch: %s", self._id, error)
             self.machine.move("refused")
 
     def stop(self):

@@ -243,7 +243,7 @@ def test_what_was_produced_on_a_loop_that_has_ended_is_said_to_be_lost(cluster, 
     loop.run_until_complete(main())
     loop.close()
     asyncio.run(later())
-    logbook.expect("2 records that were produced are lost")
+    logbook.expect("2 unacknowledged records may be lost")
 
 
 PROGRAM = """
@@ -280,13 +280,13 @@ def test_a_program_that_ends_without_close(cluster, arguments):
 
 
 def test_a_loop_of_tornado_can_not_be_held_up(cluster):
-    assert end_without_close(cluster, "tornado").startswith("10 records that were produced are lost")
+    assert end_without_close(cluster, "tornado").startswith("10 unacknowledged records may be lost")
     assert arrived(cluster) == []
 
 
 def test_a_program_ends_though_its_records_are_not_taken(cluster):
     cluster.push_errors("produce", ["REQUEST_TIMED_OUT"] * 1000)
-    assert end_without_close(cluster).startswith("10 records that were produced are lost")
+    assert end_without_close(cluster).startswith("10 unacknowledged records may be lost")
 
 
 def test_a_client_that_was_dropped_open_is_warned_of(cluster):

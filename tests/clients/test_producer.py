@@ -978,7 +978,7 @@ def test_the_loop_is_free_while_every_message_of_bulk_work_fails(logbook):
         error = yield failure(producer.produce_many("t", range(10000)))
         yield ticker.stop()
         assert error.failed == 10000 and ticker.gap < 0.15
-        logbook.expect("can't be sent")
+        logbook.expect("cannot be sent")
         yield producer.close()
 
 
@@ -1000,11 +1000,11 @@ def test_the_same_failure_is_logged_once_and_counted(logbook):
 @pytest.mark.parametrize("settings, record, said", [
     ({}, {"key": 47.11}, "a key must be"),
     ({"key_maker": lambda message: message}, {}, "a key must be"),
-    ({}, {"headers": {"retries": 3}}, "the header retries has to be text, bytes"),
-    ({"serializer": lambda message: message}, {}, "what the serializer gives has to be text, bytes"),
-    ({"serializer": None}, {"message": {1, 2}}, "a set can't be written as JSON"),
+    ({}, {"headers": {"retries": 3}}, "the header retries must be a string, bytes"),
+    ({"serializer": lambda message: message}, {}, "the serializer's result must be a string, bytes"),
+    ({"serializer": None}, {"message": {1, 2}}, "cannot serialize a set as JSON"),
     pytest.param(
-        {"serializer": bytes}, {"message": 5}, "a value with serializer=bytes has to be text, bytes",
+        {"serializer": bytes}, {"message": 5}, "a value with serializer=bytes must be a string, bytes",
         marks=pytest.mark.skipif(str is bytes, reason="bytes() writes a number's digits on Python 2"),
     ),
 ])
@@ -1014,7 +1014,7 @@ def test_what_is_wrong_with_a_record_is_named(logbook, settings, record, said):
         producer = yield connected(cluster, **dict({"serializer": None}, **settings))
         error = yield failure(producer.produce("t", **dict({"message": {"a": 1}}, **record)))
         assert str(error).startswith("record for t can't be sent: " + said)
-        logbook.expect("records for t that can't be sent: 1: " + said)
+        logbook.expect("records for t that cannot be sent: 1: " + said)
         yield producer.close()
 
 

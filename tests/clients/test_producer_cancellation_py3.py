@@ -98,6 +98,7 @@ async def test_cancelled_transactions_process_each_record_once(style, way):
     with scripted() as cluster:
         values = [b"%d" % n for n in range(100)]
         consumer, producer = await with_input(cluster, *values), await connected(cluster)
+        consumer.max_wait_time = 10  # each rewind waits for the fetch in flight
         for iterations in range(45):
             await until(lambda: consumer._fetcher.has_buffered("in") or not iterations)
             await interrupt(way, iterations, block if style == "block" else explicit)

@@ -48,7 +48,7 @@ def test_a_record_that_fails_makes_commit_fail_also_where_nobody_looks_at_it(bad
         error = yield failure(transaction.commit())
         assert isinstance(error, exc.TransactionAbortedError) and isinstance(error.cause, kind)
         assert ended(cluster) == [("aborted", [b"good"])]
-        logbook.expect("can't be sent")
+        logbook.expect("cannot be sent")
         yield sent(producer, b"next")
         assert ended(cluster)[1:] == [("committed", [b"next"])]
         yield closed(producer, cluster)
@@ -68,7 +68,7 @@ def test_a_record_that_fails_gives_a_consumer_its_records_again(logbook):
             again = yield consumer.consume("in")
         yield transaction.commit()
         assert again == [b"a"] and cluster.transactional(u"id").ended == [("committed", [], {("in", 0): 1})]
-        logbook.expect("can't be sent")
+        logbook.expect("cannot be sent")
         yield consumer.close()
         yield closed(producer, cluster)
 
@@ -125,7 +125,7 @@ def test_one_that_can_not_be_committed_any_more_is_aborted_in_time_as_well(logbo
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
         producer.produce("t", Unserializable())
-        logbook.expect("can't be sent")
+        logbook.expect("cannot be sent")
         yield until(lambda: ended(cluster))
         assert cluster.seen("end_txn")[0].time - started < 1
         assert isinstance((yield failure(transaction.commit())).cause, TypeError)
@@ -263,8 +263,8 @@ def test_close_waits_for_no_broker_for_longer_than_it_may(ends, logbook):
         if ends:
             assert isinstance((yield failure(committing)), exc.UncertainError)
         else:
-            yield until(lambda: any("no answer yet" in line for line in logbook.lines()))
-            logbook.expect("no answer yet that a transaction is aborted")
+            yield until(lambda: any("abort not confirmed" in line for line in logbook.lines()))
+            logbook.expect("abort not confirmed")
         assert not producer._tasks._running
 
 
@@ -334,10 +334,10 @@ def test_an_abort_without_an_answer_is_told_again_with_the_next_begin(protocol, 
         yield producer.produce("t", b"x")
         cluster.brokers[0].on("end_txn", Never())
         yield transaction.abort()
-        logbook.expect("no answer yet")
+        logbook.expect("abort not confirmed")
         error = yield failure(producer.transaction().begin())
         assert isinstance(error, exc.DeadlineError)
-        logbook.expect("no answer yet")
+        logbook.expect("abort not confirmed")
         cluster.brokers[0].on("end_txn", None)
         yield sent(producer, b"y")
         assert ended(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]

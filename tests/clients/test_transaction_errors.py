@@ -299,5 +299,5 @@ def test_an_error_for_an_abort(name, follows, protocol, logbook):
             yield sent(producer, b"second")
             assert ended(cluster) == [("aborted", [b"first"]), ("committed", [b"second"])]
         if follows == ABORTED:
-            assert name in logbook.expect("can't be told that a transaction is aborted")[0]
+            assert name in logbook.expect("abort failed")[0]
         yield producer.close()

@@ -60,4 +60,4 @@ def test_an_answer_that_comes_when_the_transaction_is_aborted_already(cluster, l
     yield another.send_offsets(member, {"events": {0: 2}})
     yield another.commit()
     yield [producer.close(), member.close()]
-    logbook.expect("the transaction is aborted")
+    logbook.expect("aborting")

@@ -71,7 +71,7 @@ def test_one_transaction_is_open_at_a_time():
         producer = yield connected(cluster)
         transaction = yield begun(producer)
         error = yield failure(transaction.begin())
-        assert isinstance(error, exc.UsageError) and "begun once" in str(error)
+        assert isinstance(error, exc.UsageError) and "twice" in str(error)
         for other in (producer.transaction(), producer.transaction()):
             error = yield failure(other.begin())
             assert isinstance(error, exc.UsageError) and "one at a time" in str(error)

@@ -67,7 +67,7 @@ def test_records_come_again_if_it_turns_out_that_it_was_not_committed(is_done, a
         started = producer.loop.time()
         yield producer.close(timeout_ms=100 if is_done else 1000)
         assert producer.loop.time() - started < 2 and not producer._tasks._running
-        logbook.expect("it isn't known whether its last transaction is committed")
+        logbook.expect("last commit is unknown")
         assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
         cluster.brokers[0].on("end_txn", None)
         assert (yield consumed_by_another(cluster, consumer)) == again

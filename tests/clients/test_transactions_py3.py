@@ -68,7 +68,7 @@ async def test_a_record_that_fails_is_told_at_the_end_of_the_block(logbook):
             async with producer.transaction():
                 producer.produce("t", b"x")
         assert ended(cluster) == [("committed", [b"x"])]
-        logbook.expect("can't be sent")
+        logbook.expect("cannot be sent")
 
 
 @on_asyncio
@@ -105,7 +105,7 @@ async def test_abort_after_a_commit_that_was_cancelled_says_that_it_was_made_all
         cluster.brokers[0].on("end_txn", [Late(0.1)])
         transaction = await with_cancelled_commit(producer, 0.01)
         await asyncio.sleep(pause)
-        with pytest.raises(exc.UsageError, match="is by now"):
+        with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
         assert ended(cluster) == [("committed", [b"x"])]
         await closed(producer, cluster)
@@ -127,7 +127,7 @@ async def test_abort_says_so_after_a_block_whose_end_was_cancelled_too():
         working.cancel()
         await asyncio.wait([working])
         await asyncio.sleep(0.3)
-        with pytest.raises(exc.UsageError, match="is by now"):
+        with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
         await closed(producer, cluster)
 
@@ -225,7 +225,7 @@ async def test_a_commit_that_is_cancelled_and_has_no_answer_is_found_out_by_the_
         logbook.expect("after Future was cancelled")
         cluster.brokers[0].on("end_txn", None)
         await sent(producer, b"y")
-        with pytest.raises(exc.UsageError, match="is by now"):
+        with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
         assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
         await closed(producer, cluster)

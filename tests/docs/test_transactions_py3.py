@@ -108,7 +108,7 @@ def test_a_coroutine_of_tornado(kafka, logbook):
         assert (await committed(kafka.bootstrap, "sales"))[-2:] == [{"item": "coffee"}, {"item": "milk"}]
 
     asyncio.run(scene())
-    logbook.expect("can't be written as JSON")
+    logbook.expect("as JSON")
 
 
 def test_a_producer_for_each_partition(kafka, sums):

@@ -132,11 +132,11 @@ def told(call):
 
 
 @pytest.mark.parametrize("state, words", [
-    ("new", "in transactions alone"),
-    ("ready", "in transactions alone"),
-    ("committing", "is being ended"),
-    ("in doubt", "is being ended"),
-    ("aborting", "is being ended"),
+    ("new", "outside a transaction"),
+    ("ready", "outside a transaction"),
+    ("committing", "being committed or aborted"),
+    ("in doubt", "being committed or aborted"),
+    ("aborting", "being committed or aborted"),
 ])  # fmt: skip
 def test_a_state_in_which_nothing_can_be_added_says_so(state, words):
     machine = machine_in(state)
