@@ -114,29 +114,29 @@ class KielError(Exception):
 
 
 class ConfigurationError(KielError):
-    """A setting that can't be right; the message names it and what it may be."""
+    """A setting or argument is invalid. The message names it and the allowed values."""
 
 
 class UnknownSettingError(ConfigurationError, TypeError):
-    """A setting that the client doesn't have; the message names the nearest one that it has."""
+    """The client has no such setting. The message suggests the closest one."""
 
 
 class UsageError(KielError):
-    """A call that can't be right at this time: on a closed client, in a forked child, twice at once."""
+    """A call is invalid in the current state: on a closed client, in a forked child, or during another call."""
 
 
 class ClosedError(UsageError):
-    """The client was closed; whoever waited on it or asks more of it is told with this."""
+    """The client is closed. Both pending and new calls raise this."""
 
 
 class MissingDependencyError(KielError):
-    """Something optional is needed and isn't installed; the message names the package."""
+    """An optional dependency is not installed. The message names the package."""
 
 
 class NoBrokersError(KielError):
-    """None of the brokers could be reached; the message lists each address with its reason.
+    """No broker is reachable. The message lists each address with its error.
 
-    ``cause`` is one of their errors: one that trying again can't mend, if there is any.
+    ``cause`` is one of those errors, a non-retriable one if there is any.
     """
 
     def __init__(self, message, cause=None):
@@ -145,11 +145,11 @@ class NoBrokersError(KielError):
 
 
 class NoOffsetsError(KielError):
-    """A partition has no offset to read from: out of range, with ``auto_offset_reset="none"``."""
+    """A partition has no valid offset to read from, and ``auto_offset_reset`` is "none"."""
 
 
 class DeadlineError(KielError):
-    """An operation with a time-out of its own didn't end in time; ``cause`` is the last failure, if any."""
+    """An operation timed out. ``cause`` is the last failure, if any."""
 
     def __init__(self, message, cause=None):
         super(DeadlineError, self).__init__(message)
@@ -157,21 +157,21 @@ class DeadlineError(KielError):
 
 
 class UncertainError(KielError):
-    """A change was asked for, and no answer came: it may have been made, or be made yet. ``cause`` says what happened.
+    """A change was requested but no response arrived, so it may have been applied or may still be.
 
-    See how things are before you ask for it again.
+    Check the cluster's state before you retry. ``cause`` is the underlying error.
     """
 
     def __init__(self, cause):
-        text = "it isn't known whether this was done; see before you try again: %s"
+        text = "the outcome is unknown; check whether the change was applied before you retry: %s"
         super(UncertainError, self).__init__(text % text_of(cause))
         self.cause = cause
 
 
 class AdminError(KielError):
-    """Some of what an Admin was asked for has failed.
+    """An Admin call failed for some of its resources.
 
-    ``results`` is {thing: its result, or its KielError}, with a (topic, partition) for each partition.
+    ``results`` maps each resource to its result or KielError. A partition's key is (topic, partition).
     """
 
     def __init__(self, results):
@@ -183,27 +183,27 @@ class AdminError(KielError):
 
 
 class Reject(KielError):
-    """Raised by a handler of ``process()``: no trying mends this record, so that it isn't tried again."""
+    """Raise this in a ``process()`` handler to fail the record permanently, without retries."""
 
 
 class Retry(KielError):
-    """Raised by a handler of ``process()``: the record is to be tried again, `after_ms` from now at the earliest."""
+    """Raise this in a ``process()`` handler or a deserializer to retry the record after at least `after_ms`."""
 
-    def __init__(self, message="it is to be tried again", after_ms=0):
+    def __init__(self, message="retry requested", after_ms=0):
         super(Retry, self).__init__(message)
         self.after_ms = float(after_ms or 0)
 
 
 class HandlerTimeoutError(KielError):
-    """A handler of ``process()`` has taken longer than `timeout_ms`, and was cancelled."""
+    """A ``process()`` handler exceeded `timeout_ms` and was cancelled."""
 
 
 class BrokerConnectionError(KielError):
-    """A broker couldn't be reached, or hung up; whatever waited on its connection fails with this.
+    """A broker is unreachable or closed the connection. All requests in flight on it fail with this error.
 
-    ``address`` is "host:port", ``reason`` is what happened and ``stage`` is where it went wrong: "resolve", "connect",
-    "tls", "handshake", "sasl", "read", "write" or "closed". ``permanent`` is True where trying again can't help before
-    somebody changes a setting: of a wrong password or certificate, or of TLS on one side alone.
+    ``address`` is "host:port", also available as ``host`` and ``port``. ``reason`` describes the failure. ``stage`` is
+    "resolve", "connect", "tls", "handshake", "sasl", "read", "write" or "closed". ``permanent`` is True if a retry
+    cannot succeed until a setting changes, as with a wrong password or certificate, or TLS on only one side.
     """
 
     def __init__(self, address, stage, reason, permanent=False):
@@ -218,25 +218,24 @@ ConnectionError = BrokerConnectionError
 
 
 class AuthenticationError(BrokerConnectionError):
-    """A broker refuses the credentials or the SASL mechanism, or can't prove that it knows them itself."""
+    """The broker rejected the credentials or the SASL mechanism, or failed to authenticate itself."""
 
     def __init__(self, address, reason, permanent=True):
         super(AuthenticationError, self).__init__(address, "sasl", reason, permanent)
 
 
 class RequestTimeoutError(BrokerConnectionError):
-    """A response was overdue; its connection is closed, since nothing after it could be trusted."""
+    """A request timed out. Its connection is closed, so that a late response cannot be mistaken for another."""
 
 
 class UnhandledResponseError(KielError):
-    """A response came to a client that has no ``handle_<api>_response`` method for it."""
+    """The client has no ``handle_<api>_response`` method for a request's API."""
 
 
 class ProtocolError(KielError):
-    """Bytes that don't follow Kafka's protocol.
+    """Data violates the Kafka protocol.
 
-    ``api`` (a name), ``version`` and ``position`` (a byte offset into the message) say where; each is None
-    where it isn't known.
+    ``api`` (a name), ``version`` and ``position`` (a byte offset in the message) locate it. Each is None if unknown.
     """
 
     def __init__(self, reason, api=None, version=None, position=None):
@@ -250,74 +249,74 @@ class ProtocolError(KielError):
 
 
 class AllocationError(KielError):
-    """How partitions were shared out can't be right; the message names them, or what went wrong."""
+    """An allocator or assignor failed or returned an invalid assignment. The message has the details."""
 
 
 class RebalanceError(KielError):
-    """A consumer couldn't become a member of its group; ``cause`` is the last failure.
+    """The consumer could not join its consumer group. The next call tries again.
 
-    ``group`` is the group's name, ``failures`` how many there were in a row. The next call tries anew.
+    ``group`` is the group id, ``failures`` the number of consecutive failures, and ``cause`` the last one.
     """
 
     def __init__(self, group, failures, cause):
-        text = "group %s: not joined after %d failures in a row, the last was: %s"
+        text = "group %s: could not join after %d consecutive failures; last error: %s"
         super(RebalanceError, self).__init__(text % (group, failures, text_of(cause)))
         self.group, self.failures, self.cause = group, failures, cause
 
 
 class CommitFailedError(KielError):
-    """Offsets weren't committed, since a rebalance took their partitions away; ``partitions`` says which.
+    """An offset commit failed because a rebalance revoked the partitions.
 
-    It is a set of (topic, partition). They are another member's now, who handles what wasn't committed.
+    ``partitions`` is a set of (topic, partition). Their new owner receives the uncommitted records again.
     """
 
     def __init__(self, group, partitions):
         named = ", ".join("%s[%d]" % place for place in sorted(partitions))
         super(CommitFailedError, self).__init__(
-            "group %s: not committed, since a rebalance has taken the partitions away: %s" % (group, named)
+            "group %s: offset commit failed because a rebalance revoked these partitions: %s" % (group, named)
         )
         self.group, self.partitions = group, partitions
 
 
 class TransactionAbortedError(KielError):
-    """The transaction is aborted, and nothing of it counts; ``cause`` says why. Begin another one."""
+    """The transaction was aborted, for the reason in ``cause``. The producer can begin another one."""
 
     def __init__(self, cause):
-        super(TransactionAbortedError, self).__init__("the transaction is aborted: %s" % text_of(cause))
+        super(TransactionAbortedError, self).__init__("the transaction was aborted: %s" % text_of(cause))
         self.cause = cause
 
 
 class FencedError(KielError):
-    """This producer is over, since another one has its transactional id, or for what ``cause`` says.
+    """The producer can no longer be used, usually because another producer took over its transactional id.
 
-    Its last transaction is aborted, unless all of it was there and about to be committed.
+    ``cause`` is the underlying error. If a commit was in progress, the last transaction may have been committed.
     """
 
     def __init__(self, transactional_id, cause):
-        text = "the producer with the transactional id %s is over: %s"
+        text = "the producer with transactional id %s can no longer be used: %s"
         why = text_of(cause)
         if isinstance(cause, BrokerError):
-            why = "another one has connected with the same id (%s)" % why
+            why = "another producer connected with the same id, or a transaction exceeded its timeout (%s)" % why
         super(FencedError, self).__init__(text % (text_of(transactional_id), why))
         self.cause = cause
 
 
 class ZooKeeperError(KielError):
-    """ZooKeeper can't be reached, refuses, or has something else where kiel keeps its groups."""
+    """ZooKeeper is unreachable, denied access, or holds unexpected data in kiel's znodes."""
 
 
 class UnsupportedVersionError(KielError):
-    """The broker and kiel share no version of an API that could carry the request."""
+    """The broker and kiel have no common API version that supports the request."""
 
 
 class UnsupportedCodecError(KielError):
-    """Records are compressed with a codec that is unknown, or that nothing installed can read or write."""
+    """The compression codec is unknown, or no installed library supports it."""
 
 
 class RecordError(KielError):
-    """A record or batch at one place of a log can't be read; ``cause`` says why.
+    """A record or batch cannot be read.
 
-    ``topic``, ``partition`` and ``offset`` say where.
+    ``topic``, ``partition`` and ``offset`` locate it, and ``cause`` is the underlying error.
     """
 
     def __init__(self, topic, partition, offset, cause):
@@ -326,18 +325,18 @@ class RecordError(KielError):
 
 
 class BufferFullError(KielError):
-    """A producer has no room for a record now: brokers take them more slowly than they come, or not at all."""
+    """The producer's buffer is full, because brokers are unavailable or slower than the application."""
 
     def __init__(self, buffer_bytes, unsent_count):
-        text = "buffer_bytes=%d is used up by %d records that aren't acknowledged yet"
+        text = "the producer's buffer is full (buffer_bytes=%d, %d records unacknowledged); retry later"
         super(BufferFullError, self).__init__(text % (buffer_bytes, unsent_count))
         self.buffer_bytes, self.unsent_count = buffer_bytes, unsent_count
 
 
 class CorruptRecordError(RecordError):
-    """The bytes of a batch are damaged, or compressed in a way that can't be read here.
+    """A record batch is corrupt or cannot be decompressed.
 
-    The position stays: the partition is fetched again after a while, and ``seek`` passes over the batch.
+    The position does not advance, and the partition is fetched again after a backoff. Use ``seek`` to skip the batch.
     """
 
 
@@ -346,8 +345,8 @@ class RecordTooLargeError(KielError):
 
 
 _CONFLUENT = (
-    "; it begins with a zero byte and the number of a schema (%d), as values of Confluent's schema registry do: that "
-    "takes a deserializer= of yours"
+    "; the value appears to be in Confluent's schema registry format (schema id %d), which "
+    "requires a custom deserializer="
 )
 
 
@@ -355,7 +354,7 @@ class DeserializationError(KielError):
     """A value's deserializer failed; ``record`` is the Record with its raw value, ``cause`` the failure."""
 
     def __init__(self, record, cause):
-        text = "%s[%d] at offset %d can't be deserialized: %s: %s" % (
+        text = "%s[%d] at offset %d cannot be deserialized: %s: %s" % (
             record.topic, record.partition, record.offset, type(cause).__name__, text_of(cause)
         )
         value = record.value
@@ -366,14 +365,14 @@ class DeserializationError(KielError):
 
 
 class ProduceError(KielError):
-    """A record was not acknowledged; ``cause`` says why.
+    """A record was not acknowledged, for the reason in ``cause``.
 
-    ``topic`` and ``partition`` (None if it wasn't chosen yet) say where it was going. From ``produce_many`` it is the
-    first failure, and ``acknowledged`` and ``failed`` are the numbers of records.
+    ``topic`` and ``partition`` (None if not yet chosen) are its destination. ``produce_many`` raises its first failure,
+    with record counts in ``acknowledged`` and ``failed``.
     """
 
     def __init__(self, topic, partition, cause, acknowledged=0, failed=1, was_sent=True):
-        what = "was not acknowledged" if was_sent else "can't be sent"
+        what = "was not acknowledged" if was_sent else "cannot be sent"
         super(ProduceError, self).__init__(
             "record for %s %s: %s" % (partition_name(topic, partition), what, text_of(cause))
         )
@@ -399,12 +398,12 @@ class BrokerError(KielError):
 
 
 class AuthorizationError(BrokerError):
-    """The broker refuses this principal the topic, group, cluster or transactional id."""
+    """ACLs deny this principal access to the topic, group, cluster or transactional id."""
 
 
 class InvalidTopicError(BrokerError):
-    """A topic's name that no broker accepts."""
+    """The topic name is invalid."""
 
 
 class UnknownTopicError(BrokerError):
-    """A topic or partition that doesn't exist, or that this principal may not know of."""
+    """The topic or partition does not exist, or ACLs hide it from this principal."""

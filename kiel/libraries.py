@@ -11,6 +11,6 @@ def load(module, package):
         return importlib.import_module(module)
     except Exception as error:  # a library built for something else may fail in any way
         raise exc.MissingDependencyError(
-            "the package %s is needed (pip install %s), and can't be imported: %s"
+            "the package %s is required (pip install %s) but failed to import: %s"
             % (package, package, exc.text_of(error) or type(error).__name__)
         )

@@ -30,7 +30,7 @@ SHARED = "Clients must reach each broker directly. Give each broker a unique add
 # Errors name an application's settings: these are their options here.
 OPTIONS = (
     ("ssl_options", "--tls"), ("ca_certs", "--ca"), ("certfile", "--cert"), ("keyfile", "--key"),
-    ("leave sasl", "--sasl-mechanism"),
+    ("remove sasl", "--sasl-mechanism"),
 )  # fmt: skip
 
 OWN = ("localhost", "127.0.0.1", "::1", "0.0.0.0")
@@ -46,7 +46,7 @@ def on(stage, error, problem, host, settings):
     if stage == "connect":
         return REFUSED if "refused" in problem else SILENT
     if stage == "tls":
-        if "certificate isn't for" in problem:
+        if "certificate is not valid for" in problem:
             return NAMES % error.address
         return CERTIFICATE if "certificate" in problem else TLS
     if stage == "handshake":
@@ -55,7 +55,7 @@ def on(stage, error, problem, host, settings):
 
 
 def _on_sasl(sasl, problem):
-    if "doesn't take the mechanism" in problem:
+    if "does not support the SASL mechanism" in problem:
         return MECHANISM
     if sasl.name.startswith("SCRAM"):
         return SCRAM % sasl.username

@@ -260,7 +260,7 @@ class Cluster(object):
         try:
             yield self.refresh()
         except KielError as error:
-            log.debug("the cluster could not be healed: %s", error)
+            log.debug("metadata refresh failed: %s", error)
 
     @gen.coroutine
     def learn_of(self, names):
@@ -268,7 +268,7 @@ class Cluster(object):
         try:
             yield self._refresh(sorted(names))
         except KielError as error:
-            log.debug("nothing could be learned of %s: %s", ", ".join(sorted(names)), error)
+            log.debug("metadata request for %s failed: %s", ", ".join(sorted(names)), error)
 
     @gen.coroutine
     def _refresh(self, chosen=None):
@@ -295,7 +295,7 @@ class Cluster(object):
         answer = yield self._ask_anyone(asked, self._candidates(names), creates)
         starts_over = answer.response.error_code == REBOOTSTRAP
         if starts_over:
-            log.info("broker at %s says that its cluster is to be looked up anew", answer.connection.address)
+            log.info("broker at %s asked this client to bootstrap again", answer.connection.address)
             answer.connection.close()
             answer = yield self._ask_anyone(asked, self._addresses, creates)
         yield futures.in_slices(read_partitions(answer.response, self._is_followed))
@@ -357,7 +357,7 @@ class Cluster(object):
                 raise errors.exception(response.error_code, about="metadata", api=API)
             if is_known and self._is_foreign(response):
                 # Addresses are given to others, as in Kubernetes. Those that the application gave are right.
-                reason = "it belongs to another cluster now, %s" % response.cluster_id
+                reason = "it belongs to another cluster, %s" % response.cluster_id
                 chosen.close()
                 raise BrokerConnectionError(chosen.address, "read", reason)
         except KielError as error:
@@ -385,7 +385,7 @@ class Cluster(object):
             self.brokers = {}
         if self._unreachable:
             self._unreachable = False
-            log.info("brokers can be reached again")
+            log.info("brokers are reachable again")
         self._source = answer.connection.address
         self.controller_id, self.cluster_id = response.controller_id, response.cluster_id
         asked = response.request.topics
@@ -501,7 +501,7 @@ class Cluster(object):
             yield self._stopping.wait(pause)
         broker = self.brokers.get(broker_id)
         if broker is None:
-            raise BrokerConnectionError("broker %d" % broker_id, "resolve", "the cluster doesn't list it")
+            raise BrokerConnectionError("broker %d" % broker_id, "resolve", "not listed in the cluster metadata")
         try:
             opened = yield self._attempts.connect(broker.host, broker.port)
             if opened.state == "broken":
@@ -541,7 +541,7 @@ def _check_name(name):
     except UnicodeError:
         size = None
     if size is None or size > LONGEST_TOPIC:
-        reason = "it isn't UTF-8" if size is None else "it has %d bytes, of at most %d" % (size, LONGEST_TOPIC)
+        reason = "the name is not UTF-8" if size is None else "name has %d bytes; limit is %d" % (size, LONGEST_TOPIC)
         code = errors.named("INVALID_TOPIC_EXCEPTION").code
         raise errors.exception(code, about="topic %s" % partition_name(name), text=reason)
 

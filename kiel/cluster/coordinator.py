@@ -90,4 +90,4 @@ def _reach_any(client, error):
         yield client.cluster.refresh()
     except KielError as failure:
         error = failure
-    raise gen.Return(error or BrokerConnectionError("any broker", "resolve", "none is known"))
+    raise gen.Return(error or BrokerConnectionError("any broker", "resolve", "no broker is known"))

@@ -46,7 +46,7 @@ class Reach(object):
         self._away_since.pop(broker_id, None)
         if broker_id in self._told:
             self._told.remove(broker_id)
-            log.info("broker %d can be reached again", broker_id)
+            log.info("broker %d is reachable again", broker_id)
 
     def failed(self, broker, error, source, is_told):
         # type: (Broker, KielError, str, bool) -> KielError
@@ -62,7 +62,7 @@ class Reach(object):
         away = clock.now() - self._away_since.setdefault(broker.id, clock.now())
         if away >= (NEVER_THERE_SECONDS if is_new else AWAY_SECONDS) and broker.id not in self._told and not is_told:
             self._told.add(broker.id)
-            log.warning("broker %d can't be reached for %d s, and its partitions wait: %s", broker.id, away, error)
+            log.warning("broker %d unreachable for %d s; its partitions are stalled: %s", broker.id, away, error)
         return error
 
     def keep(self, broker_ids):
@@ -77,7 +77,7 @@ class Reach(object):
 def _with_hint(broker, error, source):
     # type: (Broker, Any, str) -> BrokerConnectionError
     """`error`; of an address that never worked it says where the address came from."""
-    reason = "%s; broker %d is advertised there by %s: its advertised.listeners have to be reachable from here" % (
+    reason = "%s; broker %d's address came from %s; its advertised.listeners must be reachable from here" % (
         error.reason, broker.id, source,
     )
     return BrokerConnectionError(error.address, error.stage, reason, error.permanent)

@@ -67,8 +67,8 @@ def connect(host, port, settings, alive, addresses=None):
             break
     if addresses.tell_versions:
         raise failure
-    hint = "a port that speaks TLS does so" if settings.sasl is None else "SASL needs Kafka 0.10 or later"
-    reason = "%s; %s, or it isn't Kafka's port" % (failure.reason, hint)
+    hint = "the listener may require TLS" if settings.sasl is None else "SASL requires Kafka 0.10 or later"
+    reason = "%s; %s, or this is not a Kafka port" % (failure.reason, hint)
     raise BrokerConnectionError(connection.address, "handshake", reason)
 
 

@@ -139,8 +139,8 @@ class Connection(object):
             self._move("authenticated")
             self._idleness.begin()
         except gen.TimeoutError:
-            late = "answer to the handshake" if self._requests.sent or self.state == "securing" else "token for SASL"
-            self._fail(RequestTimeoutError(self.address, self._stage, "no %s in time" % late))
+            late = "the handshake response" if self._requests.sent or self.state == "securing" else "a SASL token"
+            self._fail(RequestTimeoutError(self.address, self._stage, "timed out waiting for %s" % late))
             raise self.cause
         except iostream.StreamClosedError as error:
             self._hung_up(error)
@@ -152,14 +152,14 @@ class Connection(object):
     @gen.coroutine
     def _resolve_host(self, deadline):
         if not 0 < self.port < 65536:
-            raise BrokerConnectionError(self.address, "resolve", "it has a port that can't be")
+            raise BrokerConnectionError(self.address, "resolve", "the port must be from 1 to 65535")
         try:
             resolving = reaching.resolve(self.host, self.port)
             found = yield futures.within(deadline - clock.now(), self._unless_it_fails(resolving))
         except gen.TimeoutError:
-            raise BrokerConnectionError(self.address, "resolve", "its name was not resolved in time")
+            raise BrokerConnectionError(self.address, "resolve", "the DNS lookup timed out")
         except (IOError, UnicodeError) as error:
-            raise BrokerConnectionError(self.address, "resolve", "its name can't be resolved: %s" % error)
+            raise BrokerConnectionError(self.address, "resolve", "cannot resolve the hostname: %s" % error)
         raise gen.Return(found)
 
     @gen.coroutine
@@ -169,10 +169,10 @@ class Connection(object):
             connecting.add_done_callback(self._connected)
             yield self._unless_it_fails(connecting)
         except gen.TimeoutError:
-            raise BrokerConnectionError(self.address, "connect", "no connection in time")
+            raise BrokerConnectionError(self.address, "connect", "the connection attempt timed out")
         except (IOError, iostream.StreamClosedError) as error:
             reason = getattr(error, "real_error", None) or error
-            raise BrokerConnectionError(self.address, "connect", "it can't be reached: %s" % reason)
+            raise BrokerConnectionError(self.address, "connect", "cannot connect: %s" % reason)
 
     @gen.coroutine
     def _secure(self, deadline):
@@ -211,11 +211,11 @@ class Connection(object):
         if theirs and max(low, theirs[0]) <= min(high, theirs[1]):
             return min(high, theirs[1])
         if theirs and theirs[0] > high:
-            advice = "%s is needed" % ("a newer kiel" if high == request.versions[1] else "an older Kafka")
+            advice = "%s is required" % ("a newer kiel" if high == request.versions[1] else "an older Kafka")
         else:
-            advice = "Kafka %s or later is needed" % kafka
+            advice = "Kafka %s or later is required" % kafka
         raise UnsupportedVersionError(
-            "broker at %s and kiel share no version of %s: the broker speaks %s, kiel %d to %d; %s"
+            "broker at %s and kiel have no common version of %s: the broker supports %s, kiel %d to %d; %s"
             % (self.address, request.api, "%d to %d" % theirs if theirs else "none", low, high, advice)
         )
 
@@ -228,7 +228,7 @@ class Connection(object):
         future = future or Future()
         try:
             if self.state not in ("ready", "renewing"):
-                raise self.cause or BrokerConnectionError(self.address, "closed", "the connection isn't open")
+                raise self.cause or BrokerConnectionError(self.address, "closed", "the connection is not open")
             version = self.version_for(request)
         except KielError as error:
             future.set_exception(error)
@@ -390,18 +390,18 @@ class Connection(object):
 
     def _overdue(self, waiting):
         if waiting.request.answered:
-            stage, reason = self._stage, "no answer to %s in time"
+            stage, reason = self._stage, "the %s request timed out"
         else:
-            stage, reason = "write", "%s could not be written in time"
+            stage, reason = "write", "writing the %s request timed out"
         self._fail(RequestTimeoutError(self.address, stage, reason % waiting.request.api))
 
     def _held_up(self, waiting):
         """A request that wasn't sent fails alone: those that were would come again on the next connection."""
         seconds = self._requests.held_until - clock.now()
-        why = "the broker hasn't taken its credentials anew yet"
+        why = "SASL re-authentication is still in progress"
         if seconds > 0:
-            why = "the broker throttles this client for another %d s" % seconds
-        reason = "%s could not be sent in time: %s" % (waiting.request.api, why)
+            why = "the broker is throttling this client for another %d s" % seconds
+        reason = "the %s request timed out before it was sent: %s" % (waiting.request.api, why)
         futures.reject(waiting.future, RequestTimeoutError(self.address, "write", reason))
 
     # -- the end
@@ -414,7 +414,7 @@ class Connection(object):
         return self.state == "ready" and not self._requests
 
     def _end_idle(self):
-        reason = "the client closed the connection, which nothing used for %d s" % self.settings.max_idle
+        reason = "the client closed the connection after it was idle for %d s" % self.settings.max_idle
         self._fail(BrokerConnectionError(self.address, "closed", reason))
 
     def abandon(self):

@@ -18,9 +18,9 @@ def foreign(connection, spoken):
         return None
     address = connection.address
     if spoken == TLS:
-        return BrokerConnectionError(address, "tls", "the port speaks TLS: set ssl_options", permanent=True)
+        return BrokerConnectionError(address, "tls", "the listener uses TLS; set ssl_options", permanent=True)
     if spoken == HTTP:
-        return BrokerConnectionError(address, "handshake", "the port speaks HTTP, not Kafka", permanent=True)
+        return BrokerConnectionError(address, "handshake", "the port serves HTTP, not Kafka", permanent=True)
     return None
 
 
@@ -39,7 +39,7 @@ def hung_up(connection, error, stage, awaits_token, is_served):
         told, permanent = tls.explain(reason, connection.host, is_secured=True)
         if permanent:
             return BrokerConnectionError(connection.address, "tls", told, permanent)
-    told = "it closed the connection%s" % (": %s" % reason if reason else "")
+    told = "the broker closed the connection%s" % (": %s" % reason if reason else "")
     if connection.state == "ready" and connection.settings.sasl is None and not is_served:
-        told += "; a port that wants SASL does so at the first request: set sasl"
+        told += "; if the listener requires SASL, set sasl"
     return BrokerConnectionError(connection.address, stage, told)

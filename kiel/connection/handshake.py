@@ -14,8 +14,8 @@ from kiel.protocol.sasl_handshake import SaslHandshakeRequest
 # After so long without an answer to ApiVersions another request follows it. Kafka 0.9 answers that one alone.
 PATIENCE_SECONDS = 0.5
 
-NOT_WANTED = "the port wants no authentication: leave sasl out, or take the port of a listener that does"
-REFUSED_SILENTLY = "it closed the connection, as Kafka before 1.0 does when it refuses the credentials"
+NOT_WANTED = "the listener does not use SASL; remove sasl or connect to a SASL listener"
+REFUSED_SILENTLY = "the broker closed the connection, which is how Kafka before 1.0 rejects credentials"
 
 _NOT_EXPECTED = errors.named("ILLEGAL_SASL_STATE").code
 
@@ -73,14 +73,14 @@ def refusal(connection, response):
     if not code or api not in (SaslHandshakeRequest.api, SaslAuthenticateRequest.api):
         return None
     if api == SaslAuthenticateRequest.api:
-        reason = "it refuses the credentials: %s" % (response.error_message or errors.lookup(code).text)
+        reason = "the broker rejected the credentials: %s" % (response.error_message or errors.lookup(code).text)
     elif code == _NOT_EXPECTED and connection.state == "renewing":
-        return AuthenticationError(connection.address, "it won't authenticate this client again", permanent=False)
+        return AuthenticationError(connection.address, "the broker rejected re-authentication", permanent=False)
     elif code == _NOT_EXPECTED:
         reason = NOT_WANTED
     else:
         offered = ", ".join(response.mechanisms) or "none"
-        reason = "it doesn't take the mechanism %s, only %s" % (connection.settings.sasl.name, offered)
+        reason = "the listener does not support the SASL mechanism %s, only %s" % (connection.settings.sasl.name, offered)
     return AuthenticationError(connection.address, reason, permanent=not connection.settings.sasl.may_pass(reason))
 
 
@@ -145,13 +145,13 @@ def _next_token(connection, exchange, answer):
         # It is neither bytes nor a Future. The error would show it.
         pass
     except gen.TimeoutError:
-        raise AuthenticationError(address, "there was no token for %s in time" % name, permanent=False)
+        raise AuthenticationError(address, "timed out waiting for the %s token" % name, permanent=False)
     except Exception as error:
-        reason = "there is no token for %s: %s: %s" % (name, type(error).__name__, error)
+        reason = "cannot get a token for %s: %s: %s" % (name, type(error).__name__, error)
         raise AuthenticationError(address, reason, permanent=False)
     if not isinstance(token, bytes):
         kind, token = type(token).__name__, None
-        raise AuthenticationError(address, "a token for %s has to be bytes, not a %s" % (name, kind))
+        raise AuthenticationError(address, "a token for %s must be bytes, not a %s" % (name, kind))
     raise gen.Return(token)
 
 

@@ -55,7 +55,7 @@ def connect(addresses, seconds):
     )
     if found is not None:
         raise gen.Return(found)
-    errors = [error for _, error in failures] or [IOError("the name has no address")]
+    errors = [error for _, error in failures] or [IOError("the hostname has no address")]
     raise ([error for error in errors if not isinstance(error, gen.TimeoutError)] or errors)[-1]
 
 
@@ -84,7 +84,7 @@ def set_options(sock):
             sock.setsockopt(*option)
     except socket.error as error:
         # Some systems have no such option. The rest works without.
-        log.debug("no probes for an idle connection: %s", error)
+        log.debug("cannot enable TCP keepalive: %s", error)
 
 
 def _as_it_is(host, port):

@@ -21,14 +21,14 @@ _NOT_TLS = (
 # What comes of a refusal after the handshake (TLS 1.3) that nobody can decrypt: Kafka 2.8 sends such ones.
 _GARBLED = ("BAD_RECORD_MAC", "RECORD_LAYER_FAILURE")
 
-NOT_TLS = "the port doesn't speak TLS: leave ssl_options out, or take the port of a listener that does"
-HUNG_UP = "it closed the connection during the TLS handshake"
-_UNTRUSTED = "its certificate isn't signed by a CA that is trusted here (%s): name that CA's file as ca_certs"
-_REFUSED = "the broker refuses this client's TLS (%s): it may want a certificate that it trusts (certfile, keyfile)"
-_ENCRYPTED = "the key has a password: make an ssl.SSLContext, whose load_cert_chain takes it"
+NOT_TLS = "the listener does not use TLS; remove ssl_options or connect to a TLS listener"
+HUNG_UP = "the broker closed the connection during the TLS handshake"
+_UNTRUSTED = "its certificate is not signed by a trusted CA (%s); set ca_certs to the CA's file"
+_REFUSED = "the broker rejected the TLS handshake (%s); it may require a trusted client certificate (certfile, keyfile)"
+_ENCRYPTED = "the key is encrypted; pass an ssl.SSLContext and give the password to its load_cert_chain()"
 _NO_PAIR = (
-    "certfile has to hold a certificate and, without a keyfile, its key, both as PEM; "
-    "where the key has a password, that has to be right"
+    "certfile must contain a PEM certificate and, without a keyfile, its PEM key; "
+    "if the key is encrypted, check the password"
 )
 
 
@@ -45,18 +45,18 @@ def context(name, value, password=None):
         return ssl.create_default_context()
     if not isinstance(value, dict):
         raise ConfigurationError(
-            "%s has to be True, a dict or an ssl.SSLContext, not a %s" % (name, type(value).__name__)
+            "%s must be True, a dict or an ssl.SSLContext, not a %s" % (name, type(value).__name__)
         )
     unknown = sorted(map(str, set(value) - set(OPTIONS)))
     if unknown:
-        raise ConfigurationError("%s can't have %s, only %s" % (name, ", ".join(unknown), ", ".join(OPTIONS)))
+        raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(unknown), ", ".join(OPTIONS)))
     if "keyfile" in value and "certfile" not in value:
-        raise ConfigurationError("%s has a keyfile, but no certfile that it belongs to" % name)
+        raise ConfigurationError("%s has a keyfile but no certfile; set both" % name)
     try:
         return _from_dict(dict(value), password or _no_password)
     except (EnvironmentError, TypeError, ValueError) as error:
         files = ["%s=%s" % (key, settings.describe_path(value[key])) for key in _FILES if key in value]
-        raise ConfigurationError("%s can't be used: %s (%s)" % (name, error, ", ".join(files) or "no files"))
+        raise ConfigurationError("%s cannot be used: %s (%s)" % (name, error, ", ".join(files) or "no files"))
 
 
 def _from_dict(options, password):
@@ -92,15 +92,15 @@ def explain(error, host, is_secured=False):
     """
     text, code = str(error), getattr(error, "verify_code", None)
     if code in _FOR_ANOTHER_HOST or (isinstance(error, ssl.CertificateError) and code is None):
-        return "its certificate isn't for %s: use a name that it is for, or have one made for this name" % host, True
+        return "its certificate is not valid for %s; use a hostname that it lists, or reissue it" % host, True
     if code in _EXPIRED:
-        return "it needs a new certificate: %s" % error.verify_message, True
+        return "the broker needs a new certificate: %s" % error.verify_message, True
     if code:
         return _UNTRUSTED % error.verify_message, True
     if "CERTIFICATE_VERIFY_FAILED" in text:
         return _UNTRUSTED % "or has expired", True
     if is_secured and any(name in text for name in _GARBLED):
-        return _REFUSED % "without a reason that can be read", True
+        return _REFUSED % "unreadable alert", True
     if any(name in text for name in _NOT_TLS):
         return NOT_TLS, True
     alert = text.partition(" alert ")[2].partition(" (")[0]

@@ -115,7 +115,7 @@ def _numbers_reader(of, compact, nullable):
 
 
 def _too_many(count, at, start, end):
-    return ProtocolError("an array of %d can't be in %d bytes" % (count, end - start), position=at)
+    return ProtocolError("an array of %d cannot fit in %d bytes" % (count, end - start), position=at)
 
 
 def _array_reader(of, version, compact, nullable):
@@ -292,7 +292,7 @@ def _read_tags(known, values, data, at, end):
     """Put the tagged fields in `known` ({tag: (name, reader)}) into `values`, and skip the others."""
     count, at = read_uvarint(data, at, end)
     if count * 2 > end - at:
-        raise ProtocolError("%d tagged fields can't be in %d bytes" % (count, end - at), position=at)
+        raise ProtocolError("%d tagged fields cannot fit in %d bytes" % (count, end - at), position=at)
     for _ in six.moves.range(count):
         tag, at = read_uvarint(data, at, end)
         size, start = read_uvarint(data, at, end)
@@ -412,7 +412,7 @@ def _omission_check(cls, version, strict):
     def step(out, made):
         for field, default in defaults:
             if getattr(made, field.name) != default:
-                raise ProtocolError("%s can't be carried by version %d" % (_label(cls, field), version))
+                raise ProtocolError("%s is not supported by version %d" % (_label(cls, field), version))
 
     return step
 

@@ -128,7 +128,7 @@ class Conversation(object):
         """
         self._check()
         if self._is_receiving:
-            raise RuntimeError("what came before hasn't been gone through")
+            raise RuntimeError("the previous data has not been fully processed")
         self._is_receiving = True
         try:
             for frame in (data[4:],) if self._is_one(data) else self._frames(data):
@@ -184,9 +184,9 @@ class Conversation(object):
             return length
         self.spoken = _SPOKEN.get(prefix) or _SPOKEN.get(prefix[:2])
         if self.spoken is not None:
-            hint = "the port speaks %s, not Kafka's protocol" % self.spoken
+            hint = "the port uses %s, not Kafka's protocol" % self.spoken
         else:
-            hint = "at least %d and at most %d are possible" % (least, self._max_frame_bytes)
+            hint = "expected at least %d and at most %d" % (least, self._max_frame_bytes)
         raise ProtocolError("the broker announces a response of %d bytes: %s" % (length, hint), position=0)
 
     @property
@@ -217,14 +217,14 @@ class Conversation(object):
         """What a response answers, and where in its frame it starts."""
         correlation_id = _length.unpack_from(frame)[0]
         if not self._sent:
-            raise ProtocolError("correlation id %d came where no request is unanswered" % correlation_id)
+            raise ProtocolError("received correlation id %d with no request in flight" % correlation_id)
         sent = self._sent[0]
         if sent.request.may_be_left_out and len(self._sent) > 1 and self._sent[1].correlation_id == correlation_id:
             self.left_out.append(self._sent.popleft().correlation_id)
             sent = self._sent[0]
         if sent.correlation_id != correlation_id and not (correlation_id == 0 and sent.request.may_lose_its_id):
             raise ProtocolError(
-                "correlation id %d came where %d is the next" % (correlation_id, sent.correlation_id),
+                "received correlation id %d, expected %d" % (correlation_id, sent.correlation_id),
                 sent.request.api, sent.version, 0,
             )
         response_class = sent.request.response

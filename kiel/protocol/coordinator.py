@@ -54,7 +54,7 @@ class GroupCoordinatorResponse(Response):
         for coordinator in self.coordinators:
             if coordinator.key == key:
                 return coordinator
-        raise ProtocolError("there is no answer about %s" % key, self.api, self.decoded_version)
+        raise ProtocolError("the response omits %s" % key, self.api, self.decoded_version)
 
 
 class GroupCoordinatorRequest(Request):
@@ -95,5 +95,5 @@ class GroupCoordinatorRequest(Request):
         if version >= _BATCHED or not self.coordinator_keys:
             return self
         if len(self.coordinator_keys) > 1:
-            raise ProtocolError("more than one coordinator can't be asked for by version %d" % version)
+            raise ProtocolError("more than one coordinator is not supported by version %d" % version)
         return GroupCoordinatorRequest(coordinator_key=self.coordinator_keys[0], key_type=self.key_type)

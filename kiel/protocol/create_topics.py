@@ -48,7 +48,7 @@ class CreatableReplicaAssignment(Struct):
 class CreatableTopicConfig(Struct):
     parts = (
         Field("name", String),
-        Field("value", Nullable(String), default=""),
+        Field("value", Nullable(String), default="", sensitive=True),
     )
 
 

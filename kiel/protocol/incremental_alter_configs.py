@@ -25,7 +25,7 @@ class AlterableConfig(Struct):
     parts = (
         Field("name", String),
         Field("config_operation", Int8),
-        Field("value", Nullable(String), default=""),
+        Field("value", Nullable(String), default="", sensitive=True),
     )
 
 

@@ -65,6 +65,6 @@ class LeaveGroupRequest(Request):
         member = self.members[0]
         if len(self.members) > 1 or member.group_instance_id is not None:
             raise ProtocolError(
-                "more than one member, or a group_instance_id, can't be carried by version %d" % version
+                "more than one member, or a group_instance_id, is not supported by version %d" % version
             )
         return LeaveGroupRequest(group_id=self.group_id, member_id=member.member_id)

@@ -63,7 +63,7 @@ class OffsetFetchResponse(Response):
             if group.group_id == group_id:
                 topic_ids.name(group.topics, self._asked(group_id))
                 return group
-        raise ProtocolError("there is no answer about %s" % group_id, self.api, self.decoded_version)
+        raise ProtocolError("the response omits %s" % group_id, self.api, self.decoded_version)
 
     def _asked(self, group_id):
         groups = self.request.groups if self.request is not None else ()
@@ -120,7 +120,7 @@ class OffsetFetchRequest(Request):
         if version >= _BATCHED or not self.groups:
             return self
         if len(self.groups) > 1:
-            raise ProtocolError("more than one group can't be asked about by version %d" % version)
+            raise ProtocolError("more than one group is not supported by version %d" % version)
         (group,) = self.groups
         return OffsetFetchRequest(
             group_id=group.group_id, topics=group.topics,

@@ -62,7 +62,7 @@ def cut_off(what, needed, at, end):
 
 def mistyped(label, kind, value):
     """The error for a value that can't be written; it tells only the value's type, which is no secret."""
-    return ProtocolError("%s is to be %s, not %s" % (label, kind, type(value).__name__))
+    return ProtocolError("%s must be %s, not %s" % (label, kind, type(value).__name__))
 
 
 def read_uvarint(data, at, end):
@@ -258,7 +258,7 @@ class Sized(object):
                 raise mistyped(label, self.name, value)
             length, pieces = given
             if length > longest:
-                raise ProtocolError("%s has %d bytes, of at most %d" % (label, length, longest))
+                raise ProtocolError("%s has %d bytes; the limit is %d" % (label, length, longest))
             out.append(pack_length(length))
             out.extend(pieces)
 

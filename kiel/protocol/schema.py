@@ -39,16 +39,16 @@ class Field(object):
     From `nullable_since` on it may be None. With a `tag` it is a tagged field, from `tagged_since` on (by
     default `since`). `ignorable`: it is left out, whatever its value, by a version that can't carry it.
     `lenient`: a null that may not be there is read as the default (librdkafka's mock cluster has such in
-    answers that are errors).
+    answers that are errors). `sensitive`: the value may be a secret, so repr() hides it.
     """
 
     def __init__(
         self, name, kind, since=0, until=None, default=_UNSET, ignorable=False, nullable_since=None, tag=None,
-        tagged_since=None, lenient=False
+        tagged_since=None, lenient=False, sensitive=False
     ):
         self.name, self.since, self.until, self.ignorable = name, since, until, ignorable
         self.kind = kind.of if isinstance(kind, Nullable) else kind
-        self.lenient = lenient
+        self.lenient, self.sensitive = lenient, sensitive
         self.nullable_since = since if isinstance(kind, Nullable) else nullable_since
         self.tag, self.tagged_since = tag, since if tagged_since is None else tagged_since
         if default is not _UNSET:
@@ -133,7 +133,9 @@ class Struct(object):
             value = getattr(self, field.name)
             if value == field.fresh():
                 continue
-            if value is not None and field.kind in (Bytes, Records):
+            if field.sensitive:
+                yield "%s=<hidden>" % field.name
+            elif value is not None and field.kind in (Bytes, Records):
                 yield "%s=<%d bytes>" % (field.name, len(value))
             elif value is not None and isinstance(field.kind, Array) and len(value) > 3:
                 yield "%s=<%d>" % (field.name, len(value))
@@ -261,6 +263,6 @@ def _plan(cls, version, plans=_plans, compile_one=compile_plan):
     if plan is None:
         first, last = cls.versions
         if not first <= version <= last:
-            raise ProtocolError("version isn't one of those that kiel speaks (%d to %d)" % (first, last))
+            raise ProtocolError("unsupported version (kiel supports %d to %d)" % (first, last))
         plan = plans[cls, version] = compile_one(cls, version, cls.is_flexible(version))
     return plan

@@ -17,15 +17,15 @@ PASSING = (2 ** 32 - 1765328228, 2 ** 32 - 1765328230)
 
 
 class GSSAPI(Mechanism):
-    """A Kerberos ticket for the brokers' `service`; the package gssapi is needed (``pip install gssapi``).
+    """SASL/GSSAPI (Kerberos) authentication. Raises MissingDependencyError without the ``gssapi`` package.
 
-    Tickets are those that the process has anyway (from ``kinit``, or by the variables KRB5CCNAME and
-    KRB5_CLIENT_KTNAME), or are got with the keys of a keytab, and got anew before they end. All of that is done by a
-    thread, since a KDC may have to be asked. MissingDependencyError without the package.
+    By default it uses the tickets of the process (``kinit``, KRB5CCNAME or KRB5_CLIENT_KTNAME). With a keytab, it
+    obtains tickets and renews them before they expire. Kerberos calls run in a thread, because they may contact the
+    KDC.
 
-    :param service: the first part of the brokers' principals, "kafka" in kafka/broker.example.com@EXAMPLE.COM
-    :param principal: whose tickets they are, if not the default one's
-    :param keytab: path of the file with the principal's keys
+    :param service: the brokers' service name, "kafka" in kafka/broker.example.com@EXAMPLE.COM
+    :param principal: the client principal, if not the default one
+    :param keytab: path of the principal's keytab
     """
 
     name = "GSSAPI"
@@ -34,14 +34,14 @@ class GSSAPI(Mechanism):
         self.service = settings.text("service", service)
         self.principal = None if principal is None else settings.text("principal", principal)
         self._store = None
-        self.hint = "; kinit gets a ticket, and with a principal and its keytab none is needed"
+        self.hint = "; run kinit to get a ticket, or set principal and keytab"
         if keytab is not None:
             if principal is None:
-                raise ConfigurationError("a keytab needs the principal whose keys are in it")
+                raise ConfigurationError("keytab requires principal; set both")
             # A cache that nobody else knows: tickets of another principal in it would be taken for this one's.
             cache = "MEMORY:kiel-%s" % binascii.hexlify(os.urandom(8)).decode("ascii")
             self._store = {"client_keytab": settings.text("keytab", keytab), "ccache": cache}
-            self.hint = "; the keytab %s has to be there, with the keys of %s" % (keytab, principal)
+            self.hint = "; keytab %s must exist and contain keys for %s" % (settings.describe_path(keytab), principal)
         self._library = libraries.load("gssapi", "gssapi")
 
     def exchange(self, host):
@@ -101,7 +101,7 @@ class _Talk(object):
         """Once both have proved who they are, the broker lists the layers that it has, and the client chooses."""
         offered = bytearray(self._context.unwrap(answer).message)
         if len(offered) != 4 or not offered[0] & NO_LAYER:
-            raise AuthenticationError(self._host, "it wants messages to be signed or encrypted by Kerberos")
+            raise AuthenticationError(self._host, "the broker requires an unsupported Kerberos security layer")
         # No size of buffers, which goes with the other layers, and no name to act as.
         return LastToken(self._context.wrap(b"\x01\0\0\0", False).message)
 

@@ -9,28 +9,27 @@ class LastToken(bytes):
 
 
 class Mechanism(object):
-    """A way to authenticate, to be handed to clients as ``sasl``; a subclass plugs in another (RFC 4422).
+    """Base class of the SASL mechanisms (RFC 4422) that clients accept as ``sasl``. Subclass it to add one.
 
-    One object serves all connections of a client, so what belongs to one exchange is kept in its generator.
+    All connections of a client share one instance, so keep the state of an exchange in its generator.
     """
 
     #: The mechanism's name as brokers list it, like "PLAIN".
     name = None
 
-    #: The Mechanism to try where a broker refuses this one, if the same credentials can be said in another way.
+    #: A fallback Mechanism that encodes the same credentials differently, tried if the broker rejects this one.
     otherwise = None
 
     def exchange(self, host):
-        """A generator of one authentication with the broker at `host`, as it is advertised or configured.
+        """Return a generator that authenticates once with the broker at `host` (as advertised or configured).
 
-        It yields what is to be sent (bytes, or a Future or awaitable of bytes), is sent back what the broker answers
-        (bytes), and returns when that was all. It raises ``AuthenticationError(host, reason)`` if the broker's answer
-        can't be trusted.
+        It yields each client token (bytes, or an awaitable of bytes), receives the broker's reply (bytes), and returns
+        when the exchange is complete. It raises ``AuthenticationError(host, reason)`` if a reply is invalid.
         """
         raise NotImplementedError("%s has no exchange()" % type(self).__name__)
 
     def may_pass(self, reason):
-        """Whether the next exchange may be accepted though a broker has refused one, which it gives `reason` for."""
+        """Return whether a retry may succeed after the broker rejected an exchange with `reason`."""
         return False
 
     def __repr__(self):

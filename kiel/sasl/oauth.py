@@ -22,19 +22,19 @@ LONGEST_REASON = 300
 
 
 class OAuthBearer(Mechanism):
-    """A token, which the function `token_provider` gives: as a text, or as an awaitable or Future of one.
+    """SASL/OAUTHBEARER authentication. `token_provider` returns the token as a string, or an awaitable of one.
 
-    It is called for each authentication, and on the IOLoop: one that asks over the network has to be a coroutine. What
-    it raises ends in an AuthenticationError; since that may pass, it is called again with the next try.
+    It is called on the event loop for every authentication, so it must be a coroutine if it uses the network. An
+    exception from it becomes a retriable AuthenticationError.
 
-    :param extensions: {name: value}, texts that brokers are told beside the token (KIP-342)
+    :param extensions: {name: value} of strings that are sent with the token (KIP-342)
     """
 
     name = "OAUTHBEARER"
 
     def __init__(self, token_provider, extensions=None):
         if not callable(token_provider):
-            raise ConfigurationError("token_provider has to be callable, not a %s" % type(token_provider).__name__)
+            raise ConfigurationError("token_provider must be callable, not a %s" % type(token_provider).__name__)
         self._token_provider = token_provider
         self._extensions = _check_extensions(settings.instance("extensions", extensions, dict) or {})
         self._was_accepted = False
@@ -44,7 +44,7 @@ class OAuthBearer(Mechanism):
         if refusal:
             # A broker waits for this before it refuses by Kafka's means too, and logs it.
             yield b"\x01"
-            reason = "it refuses the token: %s" % _reason(refusal)
+            reason = "the broker rejected the token: %s" % _reason(refusal)
             raise AuthenticationError(host, reason, permanent=not self.may_pass(reason))
         self._was_accepted = True
 
@@ -71,10 +71,10 @@ class OAuthBearer(Mechanism):
             reason = "the token provider failed: %s: %s" % (type(error).__name__, text_of(error))
             six.raise_from(AuthenticationError(host, reason, permanent=False), error)
         if not isinstance(token, six.string_types):
-            raise AuthenticationError(host, "the token provider gave a %s, not a text" % type(token).__name__)
+            raise AuthenticationError(host, "the token provider returned %s, not a string" % type(token).__name__)
         if not _TOKEN.match(token):
             raise AuthenticationError(
-                host, "the token provider gave what can't be a token: it is empty, or has a space, newline or the like"
+                host, "the token provider returned an invalid token: it is empty or has characters such as whitespace"
             )
         raise gen.Return(token)
 
@@ -82,9 +82,9 @@ class OAuthBearer(Mechanism):
 def _check_extensions(extensions):
     for name, value in extensions.items():
         if not isinstance(name, six.string_types) or not _EXTENSION_NAME.match(name) or name == "auth":
-            raise ConfigurationError('the name of an extension has to be of letters, and not "auth": %r' % (name,))
+            raise ConfigurationError('an extension name must contain only letters and cannot be "auth"')
         if not isinstance(value, six.string_types) or not _EXTENSION_VALUE.match(value):
-            raise ConfigurationError("extension %s has to be a text of printable ASCII characters" % name)
+            raise ConfigurationError("extension %s must be a string of printable ASCII characters" % name)
     return dict(extensions)
 
 

@@ -6,7 +6,11 @@ from kiel.sasl.mechanism import Mechanism
 
 
 class Plain(Mechanism):
-    """A `username` and its `password`. ConfigurationError if one of them is no text, empty, or has a NUL in it."""
+    """SASL/PLAIN authentication with `username` and `password`.
+
+    They are sent unencrypted, so use TLS. Raises ConfigurationError unless both are non-empty strings without NUL
+    characters.
+    """
 
     name = "PLAIN"
 

@@ -35,11 +35,11 @@ _Challenge = collections.namedtuple("_Challenge", ("nonce", "salt", "iterations"
 
 
 class Scram(Mechanism):
-    """A `username` and its `password`; `mechanism` is "SCRAM-SHA-256" or "SCRAM-SHA-512".
+    """SASL/SCRAM authentication. `mechanism` is "SCRAM-SHA-256" or "SCRAM-SHA-512".
 
-    Kafka keeps passwords as they were typed, so they are tried like that; where that is refused, they are prepared by
-    SASLprep (RFC 4013), if that makes a difference. ConfigurationError if one of the two is no text, empty, or has a
-    NUL in it.
+    Kafka does not normalize credentials, so kiel first tries `username` and `password` as given. If the broker rejects
+    them and SASLprep (RFC 4013) changes them, kiel tries the normalized form. Raises ConfigurationError unless both are
+    non-empty strings without NUL characters.
     """
 
     def __init__(self, username, password, mechanism="SCRAM-SHA-256"):
@@ -100,32 +100,32 @@ def signature(hash, salted, said):
 def _read_challenge(host, answer, nonce):
     found = _CHALLENGE.match(answer)
     if not found:
-        raise AuthenticationError(host, _refusal(answer) or "its first SCRAM message isn't one")
+        raise AuthenticationError(host, _refusal(answer) or "the broker's first SCRAM message is malformed")
     if not found.group("nonce").startswith(nonce) or found.group("nonce") == nonce:
-        raise AuthenticationError(host, "its SCRAM message answers somebody else: the nonce is wrong")
+        raise AuthenticationError(host, "the broker's SCRAM message has the wrong nonce")
     iterations = int(found.group("iterations"))
     if not LEAST_ITERATIONS <= iterations <= MOST_ITERATIONS:
         raise AuthenticationError(
             host,
-            "it wants the password hashed %d times; from %d to %d are possible"
+            "the broker requested %d SCRAM iterations; kiel accepts %d to %d"
             % (iterations, LEAST_ITERATIONS, MOST_ITERATIONS),
         )
     try:
         salt = base64.b64decode(found.group("salt"))
     except (binascii.Error, TypeError):
-        six.raise_from(AuthenticationError(host, "its first SCRAM message has a salt that isn't base64"), None)
+        six.raise_from(AuthenticationError(host, "the broker's SCRAM salt is not valid base64"), None)
     return _Challenge(found.group("nonce"), salt, iterations)
 
 
 def _check_outcome(host, answer, expected):
     found = _SIGNATURE.match(answer)
     if not found:
-        raise AuthenticationError(host, _refusal(answer) or "its last SCRAM message isn't one")
+        raise AuthenticationError(host, _refusal(answer) or "the broker's final SCRAM message is malformed")
     if not hmac.compare_digest(found.group(1), base64.b64encode(expected)):
-        raise AuthenticationError(host, "it can't prove that it knows the password: it may be somebody else")
+        raise AuthenticationError(host, "invalid SCRAM server signature; the broker may be an impostor")
 
 
 def _refusal(answer):
     """What a broker says where it refuses by SCRAM's own means, or None."""
     found = _REFUSAL.match(answer)
-    return "it refuses the name or password: %s" % found.group(1).decode("ascii") if found else None
+    return "the broker rejected the credentials: %s" % found.group(1).decode("ascii") if found else None
