@@ -200,7 +200,7 @@ def addresses(name, value):
     """
     given = [value] if isinstance(value, six.string_types) else value
     if not isinstance(given, (list, tuple)) or not all(isinstance(part, six.string_types) for part in given):
-        raise ConfigurationError('%s must be "host:port,..." or a list of "host:port", not %s' % (name, describe(value)))
+        raise ConfigurationError('%s must be "host:port,..." or a list of those, not %s' % (name, describe(value)))
     parts = [part for text in given for part in re.split(r"[,;\s]+", _without_json(text)) if part]
     found = [_address("%s, address %d" % (name, index), part) for index, part in enumerate(parts, 1)]
     if not found:

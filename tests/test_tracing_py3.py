@@ -93,4 +93,4 @@ def test_who_does_not_use_opentelemetry_does_not_import_it():
 def test_without_the_package_extract_says_what_to_install():
     program = "import sys; sys.modules['opentelemetry'] = None\nfrom kiel import tracing\ntracing.extract(None)"
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-    assert "MissingDependencyError: the package opentelemetry-api is needed (pip install" in ended.stderr
+    assert "MissingDependencyError: the package opentelemetry-api is required (pip install" in ended.stderr

@@ -55,7 +55,7 @@ def on(stage, error, problem, host, settings):
 
 
 def _on_sasl(sasl, problem):
-    if "does not support the SASL mechanism" in problem:
+    if "does not support the mechanism" in problem:
         return MECHANISM
     if sasl.name.startswith("SCRAM"):
         return SCRAM % sasl.username

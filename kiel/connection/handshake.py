@@ -80,7 +80,7 @@ def refusal(connection, response):
         reason = NOT_WANTED
     else:
         offered = ", ".join(response.mechanisms) or "none"
-        reason = "the listener does not support the SASL mechanism %s, only %s" % (connection.settings.sasl.name, offered)
+        reason = "the listener does not support the mechanism %s, only %s" % (connection.settings.sasl.name, offered)
     return AuthenticationError(connection.address, reason, permanent=not connection.settings.sasl.may_pass(reason))
 
 

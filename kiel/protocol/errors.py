@@ -76,7 +76,7 @@ _TABLE = (
     (50, "INVALID_TRANSACTION_TIMEOUT", GIVE_UP, False, "over the broker's transaction.max.timeout.ms"),
     (51, "CONCURRENT_TRANSACTIONS", RETRY, True, "the previous transaction is still completing"),
     (52, "TRANSACTION_COORDINATOR_FENCED", GIVE_UP, False, "a newer transaction coordinator is active"),
-    (53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", GIVE_UP, False, "access is denied; check the transactional id's ACLs"),
+    (53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", GIVE_UP, False, "access denied; check the transactional id's ACLs"),
     (54, "SECURITY_DISABLED", GIVE_UP, False, "the cluster has no authorizer"),
     (55, "OPERATION_NOT_ATTEMPTED", GIVE_UP, False, "skipped because another part of the request failed"),
     (56, "KAFKA_STORAGE_ERROR", REFRESH_METADATA, True, "the broker's disk failed"),

@@ -186,11 +186,11 @@ def test_credentials_that_are_refused(arguments, problem, hint):
 def test_credentials_that_nobody_wants():
     with ScriptedBroker() as broker:
         _, text = yield doctor([broker.address], "--sasl-mechanism", "PLAIN", "--username", "clerk")
-        assert "the port wants no authentication" in text and "sasl is --sasl-mechanism." in text
+        assert "the listener does not use SASL" in text and "sasl is --sasl-mechanism." in text
 
 
 def test_where_to_look_depends_on_the_mechanism():
-    error = AuthenticationError("broker:9092", "it refuses the credentials: invalid ones with SASL mechanism X")
+    error = AuthenticationError("broker:9092", "the broker rejected the credentials: invalid ones with SASL mechanism X")
     for sasl, hint in (
         (Scram("clerk", PASSWORD), advice.SCRAM % "clerk"),
         (OAuthBearer(lambda: "token"), advice.TOKEN),
@@ -207,7 +207,7 @@ def test_an_advertised_address_that_cannot_be_reached():
         cluster.brokers[1].advertised = "nowhere.invalid", 9092
         document, text = yield doctor(cluster.addresses[:1])
         assert [finding["ok"] for finding in document["brokers"]] == [True, False]
-        assert "nowhere.invalid:9092 (broker 2): its name can't be resolved" in text
+        assert "nowhere.invalid:9092 (broker 2): cannot resolve the hostname" in text
         assert advice.ADVERTISED % 2 in text
 
 

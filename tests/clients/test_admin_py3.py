@@ -65,7 +65,7 @@ def test_what_may_have_been_done_is_not_done_again(trouble):
         cluster.brokers[0].on("create_topics", [trouble])
         error = yield failure(admin.create_topics("a", partitions=1, replication=1))
         assert isinstance(error, kiel.UncertainError) and isinstance(error.cause, kiel.BrokerConnectionError)
-        assert "see before you try again" in str(error)
+        assert "outcome is unknown" in str(error)
         assert len(cluster.seen("create_topics")) == 1
         yield admin.close()
 
@@ -124,9 +124,9 @@ def test_an_older_kafka_is_told_of():
     with ScriptedCluster(versions=KAFKA_0_11) as cluster:
         admin = yield admin_of(cluster)
         error = yield failure(admin.create_topics("a"))
-        assert isinstance(error, kiel.UnsupportedVersionError) and "Kafka 2.4 or later is needed" in str(error)
+        assert isinstance(error, kiel.UnsupportedVersionError) and "Kafka 2.4 or later is required" in str(error)
         error = yield failure(admin.create_partitions({"a": 3}))
-        assert isinstance(error, kiel.UnsupportedVersionError) and "Kafka 1.0 or later is needed" in str(error)
+        assert isinstance(error, kiel.UnsupportedVersionError) and "Kafka 1.0 or later is required" in str(error)
         yield admin.create_topics("a", partitions=1, replication=1)
         assert "a" in cluster.topics
         yield admin.close()

@@ -178,7 +178,7 @@ def test_paused_alone_it_waits_too(cluster, writer):
     yield consumer.close()
 
 
-# Values that can't be deserialized
+# Values that cannot be deserialized
 
 
 BAD = [1, b"{", 2]

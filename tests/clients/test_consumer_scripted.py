@@ -350,7 +350,7 @@ def test_other_partitions_of_the_topic_go_on_past_a_corrupt_one():
         yield consumer.close()
 
 
-# -- values that can't be deserialized
+# -- values that cannot be deserialized
 
 
 def strict(value):
@@ -1083,6 +1083,6 @@ def test_a_value_of_confluents_schema_registry_is_recognised():
         broker.cluster.append("t", 0, batch([b"\x00\x00\x00\x01\x02rest", b"\x00"]))
         consumer = yield impatient(broker, deserializer=None, on_error="raise")
         error = yield failure(consumer.consume("t", start=BEGINNING))
-        assert "the number of a schema (258), as values of Confluent's schema registry do" in str(error)
+        assert "schema id 258" in str(error)
         assert "Confluent" not in str((yield failure(consumer.consume("t"))))
         yield consumer.close()

@@ -273,7 +273,7 @@ def test_who_is_unknown_to_the_coordinator_while_it_waits_gives_itself_up(logboo
         app = yield waiting_member(cluster)
         cluster.group("g").members.clear()
         yield until(lambda: logbook.records, 2)
-        logbook.expect("doesn't know this member")
+        logbook.expect("UNKNOWN_MEMBER_ID")
         append(cluster, 0, 6)
         yield until(lambda: app.is_member and 6 in app.values, 3)
         yield app.stop()

@@ -32,8 +32,8 @@ COMMITS = [
     ([("t", 0, 5)], "offsets has to be a dict"),
     ({"t": 5}, "offsets.*t.* has to be a dict"),
     ({"t": [(0, 5)]}, "offsets.*t.* has to be a dict"),
-    ({5: {0: 5}}, "topic has to be a text"),
-    ({UNWRITABLE: {0: 5}}, "topic can't be written in UTF-8"),
+    ({5: {0: 5}}, "topic must be a string"),
+    ({UNWRITABLE: {0: 5}}, "topic cannot be encoded as UTF-8"),
     ({"t": {"0": 5}}, "a partition of t has to be a number"),
     ({"t": {0.5: 5}}, "a partition of t has to be a whole number"),
     ({"t": {-1: 5}}, "a partition of t has to be"),
@@ -90,8 +90,8 @@ def test_committed_offsets_of_what_is_not_there():
             ("t", ["0"], "a partition of t has to be"),
             ("t", [-1], "a partition of t has to be"),
             ("t", [[0]], "partitions has to be a list"),
-            (5, [0], "topic has to be a text"),
-            (UNWRITABLE, None, "topic can't be written in UTF-8"),
+            (5, [0], "topic must be a string"),
+            (UNWRITABLE, None, "topic cannot be encoded as UTF-8"),
         ):
             error = yield refusal(consumer, consumer.committed(topic, partitions))
             with pytest.raises(ConfigurationError, match=text):
@@ -110,7 +110,7 @@ def test_a_static_member_needs_brokers_that_know_of_such():
         app = Bearing((yield member_of(cluster, group_instance_id="one")))
         yield until(lambda: app.told, 1)
         assert isinstance(app.told[0], UnsupportedVersionError)
-        assert "Kafka 2.3 (for group_instance_id) or later is needed" in str(app.told[0])
+        assert "Kafka 2.3 (for group_instance_id) or later is required" in str(app.told[0])
         assert cluster.seen("join_group") == []
         yield app.stop()
 

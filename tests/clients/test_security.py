@@ -80,7 +80,7 @@ def test_a_wrong_password_ends_connect_at_once(kind, logbook):
         assert isinstance(error, AuthenticationError) and error.permanent and "Invalid username" in str(error)
         assert clock.now() - began < 1 and len(broker.accounts.logins) == 1
         yield client.close()
-        lines = logbook.expect("refuses the credentials")
+        lines = logbook.expect("rejected the credentials")
         assert WRONG_PASSWORD not in "".join(lines + [str(error), repr(error), repr(client)])
 
 
@@ -122,7 +122,7 @@ def test_a_password_that_isnt_right_any_more_is_told_and_seldom_tried_until_it_i
                 assert clock.now() < end
                 yield gen.sleep(0.05)
         yield client.close()
-        logbook.allow("refuses the credentials")
+        logbook.allow("rejected the credentials")
 
 
 @on_loop(60)

@@ -53,7 +53,7 @@ def test_records_wait_for_the_next_token(logbook):
         assert guard.refusals == 0 and len(given) == len(set(given)) >= before + 4
         assert broker.cluster.log("t").end == 21
         yield producer.close()
-        logbook.allow("refuses the credentials")
+        logbook.allow("rejected the credentials")
 
 
 @on_loop()
@@ -72,7 +72,7 @@ def test_a_consumer_goes_on_with_the_next_token(logbook):
             found = yield consumer.consume("t")
         assert found == [2]
         yield consumer.close()
-        logbook.allow("refuses the credentials")
+        logbook.allow("rejected the credentials")
 
 
 @on_loop()

@@ -138,7 +138,7 @@ def test_an_error_for_partitions_that_the_coordinator_is_told_of(name, follows, 
             cause = (yield failure(future)).cause
             assert cause.name == name if name in OF_PARTITIONS and name != NOT_ATTEMPTED else told(cause, name, follows)
             assert not cluster.seen("produce") and not cluster.seen("end_txn")
-            logbook.allow("not allowed on the topic")
+            logbook.allow("TOPIC_AUTHORIZATION_FAILED")
         if follows == OVER:
             logbook.expect(name)
             assert isinstance((yield failure(begun(producer))), exc.FencedError)
@@ -163,7 +163,7 @@ def test_the_partition_that_is_at_fault_is_named(logbook):
         causes = yield [failure(future) for future in futures]
         kinds = [type(each.cause) for each in causes]
         assert kinds == [exc.TransactionAbortedError, exc.AuthorizationError, exc.TransactionAbortedError]
-        logbook.expect("not allowed on the topic")
+        logbook.expect("TOPIC_AUTHORIZATION_FAILED")
         yield producer.close()
 
 

@@ -404,7 +404,7 @@ def test_before_kafka_2_5_a_producer_is_over_when_it_is_not_known_what_has_becom
         yield producer.close()
 
 
-@pytest.mark.parametrize("code", [10, 29, 87], ids=["too large", "not allowed", "invalid"])
+@pytest.mark.parametrize("code", [10, 29, 87], ids=["too large", "AUTHORIZATION_FAILED", "invalid"])
 @on_loop(timeout=10)
 def test_before_kafka_2_5_a_record_that_was_refused_does_not_end_the_producer(code, logbook):
     with scripted(1, KAFKA_2_4) as cluster:

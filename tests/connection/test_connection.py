@@ -528,7 +528,7 @@ def test_a_broker_that_has_told_its_versions_is_never_taken_for_an_old_one():
         first = yield opening.connect(broker.host, broker.port)
         broker.on("api_versions", HangUp())
         error = yield failure(opening.connect(broker.host, broker.port))
-        assert isinstance(error, BrokerConnectionError) and "isn't Kafka's port" not in str(error)
+        assert isinstance(error, BrokerConnectionError) and "not a Kafka port" not in str(error)
         broker.on("api_versions", None)
         second = yield opening.connect(broker.host, broker.port)
         assert second.versions == first.versions
@@ -588,7 +588,7 @@ def test_a_broker_that_hangs_up_on_api_versions_is_asked_something_older():
         assert named((yield opened.send(ask()))) == ["t"]
         error = yield failure(opened.send(InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=0)))
         assert isinstance(error, UnsupportedVersionError)
-        assert "init_producer_id" in str(error) and "Kafka 0.11 or later is needed" in str(error)
+        assert "init_producer_id" in str(error) and "Kafka 0.11 or later is required" in str(error)
         opened.close()
 
 

@@ -86,7 +86,7 @@ def test_a_wrong_password(versions):
     with guarded(versions) as broker:
         error = yield failure(connect(broker, Plain("clerk", WRONG_PASSWORD)))
         assert isinstance(error, AuthenticationError) and error.stage == "sasl" and error.permanent
-        assert "refuses the credentials" in str(error) and WRONG_PASSWORD not in str(error) + repr(error)
+        assert "rejected the credentials" in str(error) and WRONG_PASSWORD not in str(error) + repr(error)
         assert ("Invalid username or password" in str(error)) == (versions != scripted.KAFKA_0_10)
         assert len(broker.connections) == (2 if versions == scripted.KAFKA_0_10 else 1)
         yield until(lambda: broker.open_connections == 0)
@@ -129,7 +129,7 @@ def test_a_mechanism_that_the_broker_hasnt_got(versions):
 def test_a_port_that_wants_no_authentication():
     with ScriptedBroker() as broker:
         error = yield failure(connect(broker))
-        assert isinstance(error, AuthenticationError) and error.permanent and "leave sasl out" in error.reason
+        assert isinstance(error, AuthenticationError) and error.permanent and "remove sasl" in error.reason
 
 
 @on_loop()
@@ -155,7 +155,7 @@ def failing():
 
 
 @pytest.mark.parametrize("token, permanent, hint", [
-    (failing, False, "ValueError: the issuer is away"), (lambda: Future(), False, "in time"),
+    (failing, False, "ValueError: the issuer is away"), (lambda: Future(), False, "timed out"),
     (lambda: gen.maybe_future(u"text"), True, "bytes"), (lambda: six.ensure_text(PASSWORD), True, "bytes"),
 ])  # fmt: skip
 @on_loop()

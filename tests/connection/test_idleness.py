@@ -24,7 +24,7 @@ def test_a_connection_that_nothing_uses_is_closed_without_a_word(logbook):
     with ScriptedBroker() as broker:
         opened = yield connect(broker)
         yield until(lambda: opened.state == "broken", 5)
-        assert opened.cause.stage == "closed" and "nothing used" in str(opened.cause)
+        assert opened.cause.stage == "closed" and "was idle" in str(opened.cause)
         yield until(lambda: broker.open_connections == 0)
         assert logbook.lines() == []
 

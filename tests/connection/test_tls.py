@@ -231,9 +231,9 @@ def test_a_connection_that_is_closed_during_the_tls_handshake_leaves_no_socket()
     ("PROTOCOL_SSL", "not a str"),
     ({"cafile": "ca.pem"}, "cafile"),
     ({"ca_certs": "/nowhere/ca.pem"}, "/nowhere/ca.pem"),
-    ({"certfile": __file__}, "certfile has to hold"),
+    ({"certfile": __file__}, "certfile must contain"),
     ({"keyfile": "key.pem"}, "certfile"),
-    ({"cert_reqs": "no"}, "can't be used"),
+    ({"cert_reqs": "no"}, "cannot be used"),
 ])  # fmt: skip
 def test_options_that_cant_be(value, hint):
     with pytest.raises(ConfigurationError) as raised:
@@ -246,5 +246,5 @@ def test_a_keys_password_is_asked_of_nobody_but_who_offers_it(authority):
     options = {"certfile": authority.issue("locked", password=b"open-sesame")}
     with pytest.raises(ConfigurationError) as raised:
         tls.context("ssl_options", options)
-    assert "the key has a password" in str(raised.value)
+    assert "the key is encrypted" in str(raised.value)
     assert tls.context("ssl_options", options, lambda: "open-sesame").verify_mode == ssl.CERT_REQUIRED

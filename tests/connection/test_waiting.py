@@ -65,7 +65,7 @@ def test_what_could_not_be_sent_in_time_fails_alone():
         first, second = opened.send(ask()), opened.send(ask())
         yield first
         error = yield failure(opened.send(ask()))
-        assert isinstance(error, RequestTimeoutError) and "throttles" in str(error)
+        assert isinstance(error, RequestTimeoutError) and "throttling" in str(error)
         assert opened.state == "ready" and not second.done()
         yield second
         assert len(broker.seen("metadata")) == 2

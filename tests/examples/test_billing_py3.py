@@ -52,7 +52,7 @@ def test_on_a_cluster_inside_the_process():
         (["--brokers", "127.0.0.1:1"], "no broker could be reached: broker at 127.0.0.1:1: "),
         (["--brokers", ""], "brokers names no broker: ''"),
         (["--brokers", "localhost:port"], "brokers: 'localhost:port' is no address"),
-        (["--brokers", "127.0.0.1:1", "--topic", ""], "topic has to be a text of 1 to 249 characters"),
+        (["--brokers", "127.0.0.1:1", "--topic", ""], "topic must be a string of 1 to 249 characters"),
         (["--orders", "5"], "unrecognized arguments: --orders 5"),
     ],
 )

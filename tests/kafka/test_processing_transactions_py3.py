@@ -86,7 +86,7 @@ def test_who_has_the_id_next_ends_the_one_before(kafka, logbook):
         assert sorted(await all_of(kafka.bootstrap, "taken-out")) == list(range(10))
 
     asyncio.run(scene())
-    for text in "process() has ended", "wasn't committed", "weren't committed", "were not acknowledged", "is over":
+    for text in "process() has ended", "wasn't committed", "weren't committed", "were not acknowledged", "can no longer be used":
         logbook.allow(text)
 
 

@@ -29,17 +29,17 @@ def wrong(name):
 # {what is wrong: (listener, what differs from the right options for it, the stage, what the error says)}. As for
 # ssl_options there are names of authorities that are trusted.
 FAULTS = {
-    "password": ("SASL_SSL", wrong("PLAIN"), "sasl", "refuses the credentials"),
-    "SCRAM": ("SASL_SSL", wrong("SCRAM-SHA-512"), "sasl", "refuses the credentials"),
-    "mechanism": ("SASL_PLAINTEXT", {"sasl": Unheard()}, "sasl", "doesn't take the mechanism UNHEARD, only "),
-    "SASL against none": ("SSL", {"sasl": mechanism_of("PLAIN")}, "sasl", "wants no authentication"),
+    "password": ("SASL_SSL", wrong("PLAIN"), "sasl", "rejected the credentials"),
+    "SCRAM": ("SASL_SSL", wrong("SCRAM-SHA-512"), "sasl", "rejected the credentials"),
+    "mechanism": ("SASL_PLAINTEXT", {"sasl": Unheard()}, "sasl", "does not support the mechanism UNHEARD, only "),
+    "SASL against none": ("SSL", {"sasl": mechanism_of("PLAIN")}, "sasl", "does not use SASL"),
     "none against SASL": ("SASL_PLAINTEXT", {}, "read", "set sasl"),
-    "no certificate": ("MUTUAL", {"ssl_options": "authority"}, "tls", "refuses this client's TLS"),
-    "CA": ("SSL", {"ssl_options": "another"}, "tls", "isn't signed by a CA that is trusted here"),
+    "no certificate": ("MUTUAL", {"ssl_options": "authority"}, "tls", "rejected the TLS handshake"),
+    "CA": ("SSL", {"ssl_options": "another"}, "tls", "not signed by a trusted CA"),
     "expired": ("EXPIRED", {}, "tls", "certificate has expired"),
-    "elsewhere": ("ELSEWHERE", {}, "tls", "isn't for localhost"),
-    "plain against TLS": ("SSL", {"ssl_options": None}, "tls", "the port speaks TLS"),
-    "TLS against plain": ("SASL_PLAINTEXT", {"ssl_options": "authority"}, "tls", "doesn't speak TLS"),
+    "elsewhere": ("ELSEWHERE", {}, "tls", "not valid for localhost"),
+    "plain against TLS": ("SSL", {"ssl_options": None}, "tls", "the listener uses TLS"),
+    "TLS against plain": ("SASL_PLAINTEXT", {"ssl_options": "authority"}, "tls", "does not use TLS"),
 }
 
 
@@ -76,8 +76,7 @@ def test_each_fault_is_told_for_what_it_is(secured_kafka, another_authority, log
         assert (error.stage, text in str(error)) == (stage, True), "%s: %s" % (name, error)
         assert isinstance(error, AuthenticationError) == (stage == "sasl")
         logbook.expect(text)
-    # Tornado's word on a certificate that was refused
-    logbook.allow("error on read")
+    logbook.allow_tls_failures()
 
 
 @pytest.mark.slow
@@ -90,6 +89,7 @@ def test_certificates_of_a_kafka_that_can_have_but_one(certificate, running_zook
         error = yield told(security.options("SSL"), security.ports["SSL"])
     assert (error.stage, text in str(error)) == (stage, True), error
     logbook.expect(text)
+    logbook.allow_tls_failures()
 
 
 @gen.coroutine
@@ -123,7 +123,7 @@ def test_acls_that_refuse_topic_and_group(secured_kafka, zookeeper, logbook):
     # Kafka 0.10 says of topics that somebody may know nothing of that they don't exist.
     if secured_kafka.version != "0.10.2.2":
         assert (yield refused(Producer(**outsider), lambda client: client.produce("theirs", 2))) == "topic theirs"
-        logbook.expect("not allowed on the topic")
+        logbook.expect("TOPIC_AUTHORIZATION_FAILED")
         assert (yield refused(SingleConsumer(**outsider), consume)) == "topic theirs"
     consumer = Noting(**writer)
     assert (yield refused(consumer, consume)) in ("theirs[0]", "theirs[1]")

@@ -195,9 +195,9 @@ def test_the_largest_frame_is_taken():
 
 
 def test_a_correlation_id_that_is_not_the_next_is_an_error():
-    assert "correlation id 1 came where 0 is the next" in str(broken(asking(1, 1), metadata_answer(1)))
-    assert "correlation id 99 came where 0 is the next" in str(broken(asking(1, 1), metadata_answer(99)))
-    assert "correlation id 0 came where no request is unanswered" in str(broken(asking(), metadata_answer(0)))
+    assert "correlation id 1, expected 0" in str(broken(asking(1, 1), metadata_answer(1)))
+    assert "correlation id 99, expected 0" in str(broken(asking(1, 1), metadata_answer(99)))
+    assert "correlation id 0 with no request in flight" in str(broken(asking(), metadata_answer(0)))
 
 
 def test_a_body_that_cannot_be_says_which_api_and_where():

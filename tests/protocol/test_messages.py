@@ -260,9 +260,9 @@ def test_topics_go_by_their_ids_where_all_of_these_are_known():
 
 
 def test_an_answer_that_leaves_out_what_was_asked_is_no_answer():
-    with pytest.raises(ProtocolError, match="no answer about g"):
+    with pytest.raises(ProtocolError, match="omits g"):
         read_back(GroupCoordinatorResponse(), 4).coordinator(u"g")
-    with pytest.raises(ProtocolError, match="no answer about g"):
+    with pytest.raises(ProtocolError, match="omits g"):
         read_back(OffsetFetchResponse(), 8).group(u"g")
 
 

@@ -124,7 +124,7 @@ def test_bytes_left_over_are_an_error():
     ],
 )
 def test_a_value_that_the_version_cannot_carry_is_refused(version, values, name):
-    with pytest.raises(ProtocolError, match="outer, version %d: %s can't be carried" % (version, name)):
+    with pytest.raises(ProtocolError, match="outer, version %d: %s is not supported" % (version, name)):
         Outer(**values).encode(version)
 
 
@@ -186,7 +186,7 @@ def test_unknown_tagged_fields_are_skipped():
         (b"\x01\x00\x05\x00\x00\x00\x06\x00", "tagged field 0 has 1 bytes left over"),
         (b"\x01\x00\x03\x00\x00\x06", "takes 4 bytes, 3 are left"),
         (b"\x01\x02\x05abc", "tagged field 2 takes 5 bytes, 3 are left"),
-        (b"\x7f\x02\x01a", "127 tagged fields can't be in 3 bytes"),
+        (b"\x7f\x02\x01a", "127 tagged fields cannot fit in 3 bytes"),
         (b"\xff\xff\xff\xff\xff", "32 bits"),
     ],
 )

@@ -62,7 +62,7 @@ def test_both_ends_are_known_and_messages_stay_as_they_are(kdc, client):
 
 @pytest.mark.parametrize(
     "layers, reason",
-    [(b"\x06\0\xff\xff", "signed or encrypted"), (b"\x01", "signed or encrypted"), (None, "Kerberos: ")],
+    [(b"\x06\0\xff\xff", "security layer"), (b"\x01", "security layer"), (None, "Kerberos: ")],
 )
 @on_loop()
 def test_a_broker_that_wants_something_else(kdc, client, layers, reason):

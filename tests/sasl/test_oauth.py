@@ -54,12 +54,12 @@ def test_each_authentication_has_a_token_of_its_own():
     [
         (fail_later, "the token provider failed: %s: the identity provider is away" % IOError.__name__, False),
         (fail, u"the token provider failed: ValueError: caf\u00e9", False),
-        (lambda: None, "the token provider gave a NoneType, not a text", True),
-        (lambda: bytearray(b"secret"), "the token provider gave a bytearray, not a text", True),
-        (lambda: "", "what can't be a token", True),
-        (lambda: "secret\n", "what can't be a token", True),
-        (lambda: "secret\x01auth=Bearer other", "what can't be a token", True),
-        (lambda: u"secret\u00e9", "what can't be a token", True),
+        (lambda: None, "the token provider returned NoneType, not a string", True),
+        (lambda: bytearray(b"secret"), "the token provider returned bytearray, not a string", True),
+        (lambda: "", "an invalid token", True),
+        (lambda: "secret\n", "an invalid token", True),
+        (lambda: "secret\x01auth=Bearer other", "an invalid token", True),
+        (lambda: u"secret\u00e9", "an invalid token", True),
     ],
 )
 @on_loop()
@@ -73,16 +73,16 @@ def test_a_provider_that_has_no_token(provider, reason, permanent):
 @pytest.mark.parametrize(
     "answer, reason",
     [
-        ({"status": "invalid_token"}, "it refuses the token: invalid_token"),
+        ({"status": "invalid_token"}, "the broker rejected the token: invalid_token"),
         (
             {"status": "insufficient_scope", "scope": "kafka", "openid-configuration": "https://idp/x"},
-            "it refuses the token: insufficient_scope (scope: kafka, openid-configuration: https://idp/x)",
+            "the broker rejected the token: insufficient_scope (scope: kafka, openid-configuration: https://idp/x)",
         ),
-        ({"status": [u"\u00e9"] * 100000}, "it refuses the token: ["),
-        ({"error": 1}, 'it refuses the token: {"error": 1}'),
-        ([], "it refuses the token: []"),
-        (b"no JSON \xff", "it refuses the token: no JSON"),
-        (b"[" * 1000000, "it refuses the token: [[["),
+        ({"status": [u"\u00e9"] * 100000}, "the broker rejected the token: ["),
+        ({"error": 1}, 'the broker rejected the token: {"error": 1}'),
+        ([], "the broker rejected the token: []"),
+        (b"no JSON \xff", "the broker rejected the token: no JSON"),
+        (b"[" * 1000000, "the broker rejected the token: [[["),
     ],
 )
 @on_loop()

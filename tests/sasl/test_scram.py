@@ -42,7 +42,7 @@ def test_both_ends_prove_that_they_know_the_password(name, hash):
     yield run(scram.exchange("broker"), ScramBroker(b"pencil", hash))
     error = yield failure(run(scram.exchange("broker"), ScramBroker(b"pencil2", hash)))
     assert isinstance(error, AuthenticationError) and error.permanent
-    assert "it refuses the name or password: invalid-proof" in str(error)
+    assert "the broker rejected the credentials: invalid-proof" in str(error)
 
 
 @on_loop()
@@ -85,17 +85,17 @@ def test_a_password_is_hashed_once_for_a_salt_and_never_on_the_loop():
 @pytest.mark.parametrize(
     "challenge, reason",
     [
-        (b"", "its first SCRAM message isn't one"),
-        (b"\xff" * 100, "its first SCRAM message isn't one"),
-        (b"m=new," + CHALLENGE, "its first SCRAM message isn't one"),
-        (CHALLENGE.replace(b"i=4096", b"i=-4096"), "its first SCRAM message isn't one"),
-        (CHALLENGE.replace(b"i=4096", b"i=" + b"9" * 1000000), "its first SCRAM message isn't one"),
-        (CHALLENGE.replace(b"gQ==", b"g"), "a salt that isn't base64"),
-        (CHALLENGE.replace(b"r=r", b"r=R"), "the nonce is wrong"),
-        (CHALLENGE.replace(b"%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", b""), "the nonce is wrong"),
+        (b"", "first SCRAM message is malformed"),
+        (b"\xff" * 100, "first SCRAM message is malformed"),
+        (b"m=new," + CHALLENGE, "first SCRAM message is malformed"),
+        (CHALLENGE.replace(b"i=4096", b"i=-4096"), "first SCRAM message is malformed"),
+        (CHALLENGE.replace(b"i=4096", b"i=" + b"9" * 1000000), "first SCRAM message is malformed"),
+        (CHALLENGE.replace(b"gQ==", b"g"), "salt is not valid base64"),
+        (CHALLENGE.replace(b"r=r", b"r=R"), "wrong nonce"),
+        (CHALLENGE.replace(b"%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", b""), "wrong nonce"),
         (CHALLENGE.replace(b"4096", b"4095"), "hashed 4095 times; from 4096 to 1000000 are possible"),
         (CHALLENGE.replace(b"4096", b"2147483647"), "hashed 2147483647 times"),
-        (b"e=unknown-user", "it refuses the name or password: unknown-user"),
+        (b"e=unknown-user", "the broker rejected the credentials: unknown-user"),
     ],
 )
 @on_loop()
@@ -108,11 +108,11 @@ def test_a_challenge_that_cannot_be_right(challenge, reason):
 @pytest.mark.parametrize(
     "outcome, reason",
     [
-        (b"", "its last SCRAM message isn't one"),
-        (b"v=", "its last SCRAM message isn't one"),
-        (b"v=" + base64.b64encode(b"x" * 32), "it can't prove that it knows the password"),
-        (OUTCOME[:-5], "it can't prove that it knows the password"),
-        (b"e=" + b"x" * 1000000, "it refuses the name or password: xxx"),
+        (b"", "final SCRAM message is malformed"),
+        (b"v=", "final SCRAM message is malformed"),
+        (b"v=" + base64.b64encode(b"x" * 32), "invalid SCRAM server signature"),
+        (OUTCOME[:-5], "invalid SCRAM server signature"),
+        (b"e=" + b"x" * 1000000, "the broker rejected the credentials: xxx"),
     ],
 )
 @on_loop()

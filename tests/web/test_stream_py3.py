@@ -685,7 +685,7 @@ def test_an_on_error_that_fails_holds_it_up_for_a_moment(brokers, logbook):
             assert stream.problem is None
 
     asyncio.run(scene())
-    for text in "on_error failed", "stands still", "can't be deserialized":
+    for text in "on_error failed", "stands still", "cannot be deserialized":
         logbook.allow(text)
 
 

@@ -1,0 +1,31 @@
+"""An awaitable callback result is awaited or refused."""
+from concurrent.futures import Future as ExecutorFuture
+
+import pytest
+from tornado.concurrent import Future
+
+from kiel import callbacks
+from kiel.exc import ConfigurationError
+from tests.support.loop import on_loop
+
+
+@pytest.mark.parametrize("kind", [Future, ExecutorFuture])
+@on_loop()
+def test_future_is_awaited_or_refused(kind):
+    result = kind()
+    with pytest.raises(ConfigurationError, match="partitioner"):
+        callbacks.refuse_awaitable("partitioner", result)
+    awaited = callbacks.as_future(result)
+    assert isinstance(awaited, Future) and not awaited.done()
+    result.set_result(7)
+    assert (yield awaited) == 7
+
+
+@pytest.mark.parametrize("value", [None, [1], {"a": 1}, Future])
+def test_plain_value_is_returned(value):
+    assert callbacks.refuse_generator("f", callbacks.refuse_awaitable("f", value)) is value
+
+
+def test_generator_is_refused():
+    with pytest.raises(ConfigurationError, match="handler.*gen.coroutine"):
+        callbacks.refuse_generator("handler", (each for each in [1]))
