@@ -112,6 +112,7 @@ class ManagedConsumer(GroupConsumer):
     @gen.coroutine
     def _connect(self):
         yield super(ManagedConsumer, self)._connect()
+        self.check_usable()
         self._subscription.update(self.cluster)
         member, seconds = ClassicMember(self._group, self._protocols), self.session_timeout_ms / 1000.0
         self._group.set_up(member, self.max_poll_interval_ms / 1000.0, seconds)
