@@ -65,7 +65,7 @@ class BatchOwners(object):
             return
         (mark, requests), task = _context.get(), _current_task()
         before = requests.get(topic)
-        if task is None and before is not None and before is self._latest.get(topic) and before.mark is mark:
+        if task is None and before is not None and before.mark is mark and before is self._latest.get(topic):
             # A record iterator repeats its task's request from a callback.
             return
         requests = dict(requests)

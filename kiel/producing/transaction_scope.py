@@ -45,7 +45,7 @@ class TransactionScope(object):
         """The block that the calling code is inside or was started from."""
         for block in () if _blocks is None else _blocks.get():
             if block.scope is self and block.has_begun:
-                return block  # type: ignore[no-any-return]
+                return block
         return None
 
     def enter(self):
