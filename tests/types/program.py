@@ -33,7 +33,7 @@ async def write() -> None:
     async with kiel.Producer("localhost", linger_ms=5, client_id="web") as producer:
         assert_type(await producer.produce("events", {"a": 1}, key="k", headers={"from": b"web"}), kiel.RecordMetadata)
         assert_type(await producer.produce_many("events", range(5)), int)
-        await producer.produce("events", 1, key=5)  # type: ignore[arg-type]
+        await producer.produce("events", 1, key=0.5)  # type: ignore[arg-type]
     kiel.Producer("localhost", lingr_ms=5)  # type: ignore[call-arg]
 
 
