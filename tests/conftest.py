@@ -71,9 +71,9 @@ def logbook(request):
         book.allow(" are late; after ")
     if not request.module.__name__.endswith("test_times"):
         # (Whichever test has the first one)
-        book.allow("without a time zone counts as UTC")
+        book.allow("is interpreted as UTC")
     if request.function.__name__ != "test_start_counts_the_first_time":
-        book.allow("seek() moves about in it")
+        book.allow("was first consumed with")
     if request.function.__name__ != "test_the_same_failure_is_logged_once_and_counted":
         # (The first of them was expected.)
         book.allow("that failed as well")

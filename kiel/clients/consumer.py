@@ -32,30 +32,30 @@ class _Call(object):
 
 
 class BaseConsumer(Reading):
-    """Hands out the records of the partitions that it is allocated, in batches.
+    """Base class of all consumers. Delivers the records of the assigned partitions in batches.
 
-    :param brokers: as for :class:`~kiel.clients.client.Client`, as are the keyword arguments that aren't
-        listed here
-    :param deserializer: turns a record's value (bytes) into what is handed out; JSON by default, `bytes`
-        leaves it as it is. A null value is None and isn't given to it.
-    :param max_wait_time: milliseconds that ``consume`` waits for records; a broker waits half of that for
-        `min_bytes` of them, so that a partition that is added to what it was asked for (by ``seek``, say) is
-        read in the same call
-    :param min_bytes: how much a broker gathers before it answers sooner than that
-    :param max_bytes: how many bytes of one partition a fetch brings, and about how many ``consume`` hands out
-        at most; a single record that is larger is delivered all the same
-    :param prefetch_bytes: how many bytes in all are fetched ahead of the application
-    :param on_error: what happens to a record whose value can't be deserialized: "skip" (a warning names it,
-        and ``skipped`` counts it), "raise" (DeserializationError; the next call goes on after it), or a
-        function (record with the raw value, error), which may be a coroutine; if that raises, the record
-        comes again
-    :param auto_offset_reset: where a partition goes on whose offset is out of range: "earliest", "latest" or
-        "none" (NoOffsetsError)
-    :param max_decompressed_bytes: a compressed batch that holds more is taken for damaged (CorruptRecordError)
-    :param isolation_level: "read_uncommitted", or "read_committed" to leave out what transactions have not
-        committed
-    :param rack: where this consumer runs, as the brokers' ``broker.rack`` has it: partitions are fetched from a
-        replica there, if the brokers' ``replica.selector.class`` says so (KIP-392, Kafka 2.4)
+    :param brokers: the bootstrap servers. See :class:`~kiel.clients.client.Client` for this and the other client
+        settings.
+    :param deserializer: converts a record's value from bytes. The default parses JSON; ``bytes`` keeps the raw
+        value. A tombstone is delivered as None without calling it. An awaitable result is awaited, in offset order
+        within each partition. If it raises ConnectionError, TimeoutError or ``kiel.Retry`` (``socket.error`` on
+        Python 2.7), the partition is held at that record and retried with backoff; see ``health``.
+    :param max_wait_time: milliseconds that ``consume`` waits for records. Fetch requests wait half as long for
+        `min_bytes`, so a partition that becomes fetchable, for example after ``seek``, is read in the same call.
+    :param min_bytes: the broker answers a fetch as soon as it has this many bytes.
+    :param max_bytes: the fetch size per partition, and the approximate limit on the decompressed size of a returned
+        batch. A single larger record is still delivered.
+    :param prefetch_bytes: the total size of the prefetch buffer, including decompressed record batches.
+    :param on_error: how to handle a value that cannot be deserialized. "skip" counts the record in ``skipped`` and
+        logs a rate-limited warning. "raise" raises DeserializationError, and the next call resumes after the record.
+        Neither skips a record after one of the transient errors above. A function or coroutine ``(record, error)``
+        receives every failure, with the raw value. The record is skipped if it returns and redelivered if it raises.
+    :param auto_offset_reset: where to resume when an offset is out of range: "earliest", "latest" or "none" (raise
+        NoOffsetsError).
+    :param max_decompressed_bytes: a record batch that decompresses to more than this raises CorruptRecordError.
+    :param isolation_level: "read_uncommitted", or "read_committed" to exclude open and aborted transactions.
+    :param rack: this consumer's rack, matching ``broker.rack``. Enables fetching from a follower in that rack if the
+        brokers set ``replica.selector.class`` (KIP-392, Kafka 2.4).
     """
 
     def __init__(
@@ -100,10 +100,10 @@ class BaseConsumer(Reading):
         self._fetcher.start()
 
     def close(self, acknowledge=False, timeout_ms=30000):
-        """Stop consuming, and give back every socket and task; a consume() that waits ends with ClosedError.
+        """Stop consuming and release all sockets and tasks. A pending ``consume`` raises ClosedError.
 
-        A batch that is still in the application's hands counts as handled only with `acknowledge`. In a group, what is
-        acknowledged is committed, and the group is left at once.
+        The last delivered batch is acknowledged only if `acknowledge` is true. A member of a consumer group commits
+        the acknowledged offsets (with `autocommit`) and leaves the group immediately.
         """
         return self._at_home(lambda: self._close(timeout_ms, acknowledge))
 
@@ -124,8 +124,8 @@ class BaseConsumer(Reading):
             count = sum(count for _, count in handed_out.values())
             if count:
                 log.info(
-                    "closing: the last %d records of %s were not acknowledged and will come again; "
-                    "close(acknowledge=True) or acknowledge(%r) says that they were handled",
+                    "closing: the last %d records of %s were not acknowledged and will be redelivered; "
+                    "use close(acknowledge=True) or acknowledge(%r) if they were handled",
                     count,
                     topic,
                     topic,
@@ -133,12 +133,12 @@ class BaseConsumer(Reading):
 
     @gen.coroutine
     def wind_down(self):
-        """Wake whatever waits, so that it sees that the consumer is closing."""
+        """Wake pending calls and fetch loops so that they see that the consumer is closing."""
         self._fetcher.stop()
 
     @gen.coroutine
     def determine_offsets(self, topic, start=None):
-        """Find where each partition of the topic begins. Each kind of consumer has its own way."""
+        """Find the starting offset of each of the topic's partitions. Subclasses implement this."""
         raise NotImplementedError
 
     def health(self):
@@ -153,34 +153,38 @@ class BaseConsumer(Reading):
     # -- handing out
 
     def consume(self, topic, start=None, max_records=None):
-        """A Future of the topic's next records: a list of deserialized values, in order in each partition.
+        """Return a Future of the topic's next batch: a list of deserialized values, ordered within each partition.
 
-        The list is empty when `max_wait_time` has passed without any; for the first call that time begins when it
-        is known where to read, which it waits for some seconds at most. Asking for the next batch
-        acknowledges the one before. `start` says where to begin, the first time that the topic is asked for. A Future
-        that is cancelled (asyncio) takes nothing: the records come with the next call.
+        The call acknowledges the topic's previous batch. The list is empty if no record arrives within
+        `max_wait_time`. On the first call, that time starts once the starting offsets are known, which may add a few
+        seconds.
 
-        :param max_records: at most so many; without it a batch is about `max_bytes` at most
-        :raises UsageError: not connected, or a consume() of the topic is under way
-        :raises ClosedError: the consumer was closed
-        :raises UnknownTopicError: the topic doesn't exist, or was deleted; told once, then it is waited for
-        :raises CorruptRecordError: records can't be read; ``seek`` passes over them, the next call tries
-            again
-        :raises DeserializationError: with ``on_error="raise"``
-        :raises NoOffsetsError: with ``auto_offset_reset="none"``
-        :raises BrokerError: what the broker refuses, for instance AuthorizationError
+        The Future is already running and needs no ``asyncio.create_task``. If it is cancelled, the next call
+        delivers its records.
+
+        :param start: where a SingleConsumer starts. It applies only to the first call for the topic.
+        :param max_records: the maximum number of records. A batch is also limited to about `max_bytes`.
+        :raises UsageError: the consumer is not connected, or another call for the topic is in progress
+        :raises ClosedError: the consumer is closed
+        :raises UnknownTopicError: the topic does not exist or was deleted. It is raised once; later calls wait for
+            the topic.
+        :raises CorruptRecordError: a record batch cannot be decoded. The next call retries it; use ``seek`` to skip
+            it.
+        :raises DeserializationError: the deserializer failed, with ``on_error="raise"``
+        :raises NoOffsetsError: there is no valid offset, with ``auto_offset_reset="none"``
+        :raises BrokerError: the broker rejected a request, for example with AuthorizationError
         """
         return self._hand_out(topic, start, max_records, as_values)
 
     def consume_records(self, topic, start=None, max_records=None):
-        """The same as ``consume``, with a :class:`~kiel.Record` for each record."""
+        """Like ``consume``, but return :class:`~kiel.Record` objects with keys, headers and offsets."""
         return self._hand_out(topic, start, max_records, as_records)
 
     def records(self, topic, start=None):
-        """An asynchronous iterator over the topic's Records (Python 3); it ends when the consumer is closed.
+        """Return an asynchronous iterator over the topic's Records (Python 3). It ends when the consumer closes.
 
-        A record is acknowledged when the next one is asked for, and nothing is taken ahead: after a
-        ``break``, consume() or another iterator goes on right behind the last record.
+        Requesting a record acknowledges the previous one. The iterator has no buffer of its own: after ``break``,
+        ``consume`` or another iterator resumes at the next record.
         """
         return RecordIterator(
             lambda: self._ready_record(topic), lambda: self.consume_records(topic, start, max_records=1)
@@ -225,7 +229,7 @@ class BaseConsumer(Reading):
             settings.whole("max_records", max_records, 1)
         before = self._calls.get(topic)
         if before is not None and not before.asked.done():
-            raise UsageError("a consume() of %s is under way: wait for it before asking for more" % topic)
+            raise UsageError("a consume() of %s is already in progress; await or cancel it first" % topic)
         if before is not None and before.work is None:
             # It was cancelled, and hasn't seen that yet.
             self._fetcher.bells.call_off(topic)
@@ -361,7 +365,7 @@ class BaseConsumer(Reading):
             call.delivery.rewind()
             self._fetcher.wake()
             if error is not None and not self.closing:
-                log.warning("a consume() of %s that was cancelled failed: %s", topic, error)
+                log.warning("a cancelled consume() of %s failed: %s", topic, error)
         elif error is not None and self.closing:
             asked.set_exception(error if isinstance(error, ClosedError) else self._closed())
         else:
@@ -398,23 +402,23 @@ class BaseConsumer(Reading):
             raise error
 
     def acknowledge(self, topic=None):
-        """Count the last batch of the topic (of every topic, if none is named) as handled.
+        """Mark the topic's last batch as handled. Without a topic, do so for every topic.
 
-        ``acknowledged`` is {topic: {partition: offset of the next record}}.
+        This advances ``acknowledged``, which is {topic: {partition: offset of the next record}}.
         """
         for name in [topic] if topic is not None else list(self._in_hand):
             self._count_as_handled(name, self._assignment.take_from_hand(name))
 
     def give_back(self, topic=None, handled=0):
-        """Have the last batch of the topic (of every topic, if none is named) come again with the next call.
+        """Redeliver the topic's last batch on the next call. Without a topic, do so for every topic.
 
-        That is for a handler that has failed. The first `handled` records of the batch count as handled, and don't.
+        Use it when handling a batch fails. The first `handled` records are acknowledged instead of redelivered.
         """
         self.check_usable()
         settings.whole("handled", handled)
         topics = [topic] if topic is not None else list(self._in_hand)
         if handled and len(topics) > 1:
-            raise UsageError("there are batches of %s in hand: name the topic of what was handled" % ", ".join(topics))
+            raise UsageError("topics %s have unacknowledged batches; `handled` requires a topic" % ", ".join(topics))
         for name in topics:
             self._count_as_handled(name, self._assignment.give_back(name, handled))
 

@@ -16,10 +16,10 @@ class OffsetLookup(Client):
 
     @gen.coroutine
     def offsets_for_times(self, times):
-        """For each partition the first offset of a time or later (ListOffsets API, KIP-79).
+        """Look up each partition's first offset at or after a timestamp (ListOffsets API, KIP-79).
 
         :param times: {topic: {partition: datetime or milliseconds since 1970}}
-        :returns: {topic: {partition: OffsetAndTimestamp, or None where there is no such record}}
+        :returns: {topic: {partition: OffsetAndTimestamp, or None if there is no such record}}
         """
         self.check_usable()
         wanted = {
@@ -61,7 +61,7 @@ class OffsetLookup(Client):
             pause = self._tasks.backoff(attempt)
             attempt += 1
             if self.closing or clock.now() + pause > deadline:
-                text = "offsets were not found within %d ms: %s" % (self.api_timeout_ms, failed[0])
+                text = "offset lookup timed out after %d ms (api_timeout_ms): %s" % (self.api_timeout_ms, failed[0])
                 raise DeadlineError(text, failed[0])
             yield self._tasks.sleep_unless_closing(pause)
 
@@ -75,7 +75,7 @@ class OffsetLookup(Client):
             yield self.cluster.heal()
 
     def handle_offset_response(self, response):
-        """{(topic, partition): OffsetAndTimestamp or BrokerError} of a list-offsets response."""
+        """Return {(topic, partition): OffsetAndTimestamp or BrokerError} for a ListOffsets response."""
         found = offsets.read_response(response)
         for result in found.values():
             if isinstance(result, KielError) and errors.lookup(result.code).reaction == errors.REFRESH_METADATA:

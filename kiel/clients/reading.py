@@ -15,14 +15,14 @@ class Reading(OffsetLookup):
     @property
     def allocation(self):
         # type: () -> Dict[str, List[int]]
-        """{topic: [partitions]} that this consumer reads."""
+        """The consumer's assignment, as {topic: [partitions]}."""
         fetcher = self._fetcher
         return {topic: list(held) for topic, held in fetcher.readers.items() if topic not in fetcher.gone}
 
     @property
     def offsets(self):
         # type: () -> Dict[str, Dict[int, int]]
-        """{topic: {partition: offset}}: the positions that are known."""
+        """The known positions, as {topic: {partition: offset}}."""
         return {
             topic: {number: reader.position for number, reader in held.items() if reader.position is not None}
             for topic, held in self._fetcher.readers.items()
@@ -36,38 +36,39 @@ class Reading(OffsetLookup):
         try:
             return self._fetcher.readers[topic][partition]
         except KeyError:
-            raise UsageError("%s[%r] isn't allocated to this consumer; it has %r" % (topic, partition, self.allocation))
+            raise UsageError("%s[%r] is not in this consumer's assignment, %r" % (topic, partition, self.allocation))
 
     def seek(self, topic, partition, offset):
         # type: (str, int, int) -> None
-        """Go on at `offset` in the partition; what was fetched of it is dropped."""
+        """Set the partition's position to `offset` and discard its prefetched records."""
         settings.offset("offset", offset)
         self._reader(topic, partition).seek(offset)
         self._fetcher.wake()
 
     def position(self, topic, partition):
         # type: (str, int) -> Optional[int]
-        """The offset of the partition's next record to be handed out; None while it isn't known."""
+        """Return the offset of the partition's next record to deliver, or None if it is not known yet."""
         return self._reader(topic, partition).position
 
     def pause(self, topic, partitions=None):
         # type: (str, Optional[Iterable[int]]) -> None
-        """Hand out nothing of these partitions (if none are named, of the whole topic) until ``resume``.
+        """Stop delivering from these partitions, by default all of the topic's, until ``resume``.
 
-        UsageError for what isn't allocated to this consumer (yet): see ``determine_offsets``.
+        :raises UsageError: a partition is not assigned to this consumer. ``determine_offsets`` waits for the
+            assignment.
         """
         self._set_paused(topic, partitions, True)
 
     def resume(self, topic, partitions=None):
         # type: (str, Optional[Iterable[int]]) -> None
-        """Go on with paused partitions, where they were."""
+        """Resume paused partitions, by default all of the topic's, at their current positions."""
         self._set_paused(topic, partitions, False)
 
     def _set_paused(self, topic, partitions, paused):
         # type: (str, Optional[Iterable[int]], bool) -> None
         numbers = partitions if partitions is not None else list(self._fetcher.readers.get(topic, ()))
         if not numbers:
-            raise UsageError("nothing of %s is allocated to this consumer; it has %r" % (topic, self.allocation))
+            raise UsageError("no partition of %s is in this consumer's assignment, %r" % (topic, self.allocation))
         for reader in [self._reader(topic, number) for number in numbers]:
             reader.paused = paused
         self._fetcher.wake()
@@ -75,14 +76,14 @@ class Reading(OffsetLookup):
 
     def paused(self, topic):
         # type: (str) -> List[int]
-        """The topic's paused partitions, in order."""
+        """Return the topic's paused partitions as a sorted list."""
         return [number for number, reader in self._fetcher.readers.get(topic, {}).items() if reader.paused]
 
     def lag(self, topic):
         # type: (str) -> Dict[int, Optional[int]]
-        """{partition: how many offsets its position is behind its end, or None while that isn't known}.
+        """Return the consumer lag as {partition: end offset minus position, or None if unknown}.
 
-        The end is the high watermark, or with "read_committed" the last stable offset.
+        The end offset is the high watermark, or the last stable offset with "read_committed".
         """
         self.check_usable()
         return {
@@ -92,16 +93,16 @@ class Reading(OffsetLookup):
 
     def metrics(self):
         # type: () -> Dict[str, Any]
-        """As for any client, with what was read of each partition."""
+        """Return the client's metrics, with per-partition counts under ``consumed``."""
         fetcher, lag = self._fetcher, self._fetcher.lag if self._is_on_loop() else None
         return dict(super(Reading, self).metrics(), consumed=fetcher.read_counts.told(fetcher.readers, lag))
 
     def handle_fetch_response(self, response):
         # type: (Any) -> None
-        """Take in what a fetch brought."""
+        """Buffer the records of a Fetch response and handle its errors."""
         self._fetcher.receive(response)
 
     def handle_offset_for_leader_epoch_response(self, response):
         # type: (Any) -> Dict[Tuple[str, int], Any]
-        """{(topic, partition): EpochEndOffset}"""
+        """Return {(topic, partition): EpochEndOffset} for an OffsetForLeaderEpoch response."""
         return {(topic.topic, found.partition): found for topic in response.topics for found in topic.partitions}

@@ -7,9 +7,10 @@ __all__ = ("Record", "RecordMetadata")
 
 
 class RecordMetadata(collections.namedtuple("RecordMetadata", ("topic", "partition", "offset", "timestamp"))):
-    """Where an acknowledged record is.
+    """The topic, partition, offset and timestamp of a produced record.
 
-    ``offset`` is -1 where the broker doesn't tell (``required_acks=0``); ``timestamp`` is in milliseconds since 1970.
+    ``offset`` is -1 if the broker does not report it (``required_acks=0``). ``timestamp`` is in milliseconds since
+    1970.
     """
 
     __slots__ = ()

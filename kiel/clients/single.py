@@ -27,21 +27,21 @@ LEAST_WAIT_MS = 1000
 
 
 class SingleConsumer(BaseConsumer):
-    """Reads all partitions of each topic that it is asked for, from `start` on; nothing is committed::
+    """Consumes all partitions of a topic without a consumer group, and commits no offsets::
 
         consumer = SingleConsumer(["localhost:9092"])
         await consumer.connect()
         events = await consumer.consume("events", start=SingleConsumer.BEGINNING)
 
-    `start` is ``SingleConsumer.BEGINNING``, ``SingleConsumer.END`` (the default: what is produced from now
-    on), a datetime (naive means UTC) or a timedelta back from now. It counts the first time that a topic is
-    asked for; ``seek`` moves about later. Partitions that are added to a topic later, or to a topic that didn't exist
-    yet when it was asked for, begin there too: with ``END`` at what was produced since then.
+    `start` is ``SingleConsumer.BEGINNING``, ``SingleConsumer.END`` (the default: only new records), a datetime
+    (naive means UTC) or a timedelta before now. It applies to the first call for a topic; use ``seek`` afterwards.
+    It also applies to partitions that are added later, and to a topic that is created later. With ``END``, those
+    start at the first record produced since the first call.
 
-    :param partitions: {topic: [numbers]} to read nothing but these, as with Java's ``assign``
+    :param partitions: {topic: [partitions]} to assign manually, like ``assign`` in the Java client
 
-    The other arguments are those of BaseConsumer; `auto_offset_reset` is "earliest" by default, so that a reader
-    that fell behind the broker's retention loses no more than is lost already.
+    See BaseConsumer for the other arguments. `auto_offset_reset` defaults to "earliest", so a consumer that falls
+    behind retention misses only the deleted records.
     """
 
     BEGINNING = EARLIEST
@@ -77,7 +77,7 @@ class SingleConsumer(BaseConsumer):
         first = self._starts.setdefault(topic, start)
         if start is not None and start != first and topic not in self._starts_mentioned:
             self._starts_mentioned.add(topic)
-            text = "start=%s doesn't count, for %s is being read since start=%s: seek() moves about in it"
+            text = "start=%s is ignored because topic %s was first consumed with start=%s; use seek() instead"
             log.warning(text, _name_of(start), topic, _name_of(first))
 
     def _is_prepared(self, topic, start):
@@ -88,7 +88,9 @@ class SingleConsumer(BaseConsumer):
     @gen.coroutine
     def _prepare(self, topic, start, deadline):
         if self.partitions is not None and topic not in self.partitions:
-            raise UsageError("partitions= names none of %s for this consumer, but %r" % (topic, self.partitions))
+            raise UsageError(
+                "topic %s is not in this consumer's partitions=%r; add it there" % (topic, self.partitions)
+            )
         self._mention_start(topic, start)
         if topic not in self._since:
             yield self._begin(topic, start, deadline)
@@ -119,12 +121,12 @@ class SingleConsumer(BaseConsumer):
 
     @gen.coroutine
     def determine_offsets(self, topic, start=None):
-        """Find the offset of every partition of the topic at `start` (ListOffsets API), and go on from there.
+        """Look up each partition's offset for `start` (ListOffsets API) and seek to it.
 
-        Partitions whose leader can't be reached are left for later, as long as there are others.
+        Partitions with an unreachable leader are looked up later, provided that at least one lookup succeeds.
 
-        UnknownTopicError when the topic isn't there within `max_wait_time` (and a second at least);
-        DeadlineError with the last cause when nothing is found within `api_timeout_ms`.
+        :raises UnknownTopicError: the topic does not appear within `max_wait_time` (at least one second)
+        :raises DeadlineError: no offset is found within `api_timeout_ms`; includes the last error
         """
         self.check_usable()
         _check_start(start)
@@ -164,7 +166,7 @@ class SingleConsumer(BaseConsumer):
             return list(partitions)
         missing = sorted(set(self.partitions[topic]).difference(partitions))
         if missing:
-            raise UsageError("%s has no partitions %r; it has %r" % (topic, missing, sorted(partitions)))
+            raise UsageError("topic %s has no partitions %r; choose from %r" % (topic, missing, sorted(partitions)))
         return self.partitions[topic]
 
     def _add_new_partitions(self):
@@ -202,12 +204,14 @@ class SingleConsumer(BaseConsumer):
 def _check_partitions(given):
     """{topic: [numbers]} in order."""
     if not isinstance(given, dict) or not given:
-        raise ConfigurationError("partitions has to be {topic: [numbers]}, not %r" % (given,))
+        raise ConfigurationError("partitions must be {topic: [numbers]}, not %s" % settings.describe(given))
     chosen = {}
     for topic, numbers in given.items():
         settings.check_topic(topic)
         if not isinstance(numbers, (list, tuple, set, frozenset)) or not numbers:
-            raise ConfigurationError("partitions[%r] has to be a list of numbers, not %r" % (topic, numbers))
+            raise ConfigurationError(
+                "partitions[%r] must be a list of numbers, not %s" % (topic, settings.describe(numbers))
+            )
         chosen[topic] = sorted({settings.whole("a partition of %s" % topic, number) for number in numbers})
     return chosen
 
@@ -220,8 +224,8 @@ def _check_start(start):
     if start is not None and start not in (EARLIEST, LATEST):
         if not isinstance(start, (datetime.datetime, datetime.timedelta)):
             raise ConfigurationError(
-                "start has to be SingleConsumer.BEGINNING, SingleConsumer.END, a datetime or a timedelta, not %r"
-                % (start,)
+                "start must be SingleConsumer.BEGINNING, SingleConsumer.END, a datetime or a timedelta, not %s"
+                % settings.describe(start)
             )
 
 

@@ -26,13 +26,13 @@ def milliseconds(value, what="a timestamp"):
             # Once: it may be meant so.
             _told.append(value)
             log.warning(
-                "a datetime without a time zone counts as UTC, whatever the machine's clock shows: %s; "
-                "datetime.now(timezone.utc), say, has one", value,
+                "datetime %s has no time zone and is interpreted as UTC, not local time; "
+                "use an aware datetime such as datetime.now(timezone.utc)", value,
             )
         return max(0, calendar.timegm(value.utctimetuple()) * 1000 + value.microsecond // 1000)
     if isinstance(value, numbers.Integral) and not isinstance(value, bool) and 0 <= value < 2 ** 63:
         return int(value)
-    raise ConfigurationError("%s has to be a datetime or milliseconds since 1970, not %r" % (what, value))
+    raise ConfigurationError("%s must be a datetime or milliseconds since 1970, not %r" % (what, value))
 
 
 def ago(delta):

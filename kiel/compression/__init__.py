@@ -13,7 +13,7 @@ imported when that is first used. Each codec is a module of its own with
 
 import six
 
-from kiel import exc
+from kiel import exc, settings
 from kiel.compression import gzip, lz4, snappy, zstd
 from kiel.constants import GZIP, LZ4, SNAPPY, ZSTD
 
@@ -26,7 +26,7 @@ _CODECS = {GZIP: gzip, SNAPPY: snappy, LZ4: lz4, ZSTD: zstd}
 def name(number):
     """The name of a codec: ``name(1)`` is "gzip". UnsupportedCodecError if there is no such number."""
     if not 0 <= number < len(_NAMES):
-        raise exc.UnsupportedCodecError("compression codec %d is not known" % number)
+        raise exc.UnsupportedCodecError("unknown compression codec %d" % number)
     return _NAMES[number]
 
 
@@ -37,7 +37,9 @@ def number(name):
     if type(name) is int and 0 <= name < len(_NAMES):
         return name
     if not isinstance(name, six.string_types) or name not in _NAMES:
-        raise exc.ConfigurationError("compression is one of %s, not %r" % (", ".join(_NAMES), name))
+        raise exc.ConfigurationError(
+            "compression must be one of %s, not %s" % (", ".join(_NAMES), settings.describe(name))
+        )
     return _NAMES.index(name)
 
 
@@ -49,7 +51,9 @@ def check(number, level=None):
     if number != NONE:
         _codec(number).check_level(level)
     elif level is not None:
-        raise exc.ConfigurationError("compression_level %r needs a compression that has levels" % (level,))
+        raise exc.ConfigurationError(
+            "compression_level %s requires gzip, lz4 or zstd compression" % settings.describe(level)
+        )
 
 
 def compress(number, data, level=None, magic=2):
@@ -85,7 +89,7 @@ def pieces(number, data, limit, start=0, end=None):
     if number != NONE:
         return _codec(number).pieces(data, start, end, limit)
     if end - start > limit:
-        raise exc.ProtocolError("%d bytes of records are over the limit of %d" % (end - start, limit))
+        raise exc.ProtocolError("%d bytes of records exceed the limit of %d" % (end - start, limit))
     return iter((data[start:end],))
 
 

@@ -4,7 +4,7 @@ import zlib
 
 import six
 
-from kiel import exc
+from kiel import exc, settings
 
 # zlib's way of asking for gzip's header and trailer around a deflate stream with a window of 32 KiB.
 _GZIP = 16 + zlib.MAX_WBITS
@@ -23,7 +23,9 @@ def check_level(level):
     if level is None:
         return
     if not isinstance(level, six.integer_types) or not (level == _DEFAULT_LEVEL or 1 <= level <= 9):
-        raise exc.ConfigurationError("gzip's compression_level is 1 to 9, or None, not %r" % (level,))
+        raise exc.ConfigurationError(
+            "gzip's compression_level must be 1 to 9, or None, not %s" % settings.describe(level)
+        )
 
 
 def compress_pieces(data, level=None, magic=2):
@@ -42,7 +44,7 @@ def pieces(data, start, end, limit):
     """
     stream, pending, total = None, b"", 0
     if start == end:
-        raise exc.ProtocolError("gzip: there is nothing")
+        raise exc.ProtocolError("gzip: the compressed data is empty")
     while pending or start < end:
         if not pending:
             pending = data[start : min(start + _CHUNK_BYTES, end)]
@@ -55,14 +57,14 @@ def pieces(data, start, end, limit):
             raise exc.ProtocolError("gzip: %s" % error)
         total += len(piece)
         if total > limit:
-            raise exc.ProtocolError("gzip: more than the limit of %d bytes" % limit)
+            raise exc.ProtocolError("gzip: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit)
         yield piece
         pending = stream.unconsumed_tail
         if _ended(stream):
             # What follows is another member, if anything.
             pending, stream = stream.unused_data, None
     if stream is not None:
-        raise exc.ProtocolError("gzip: cut short")
+        raise exc.ProtocolError("gzip: the compressed data is truncated")
 
 
 def _ended(stream):

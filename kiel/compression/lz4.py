@@ -8,7 +8,7 @@ import struct
 
 import six
 
-from kiel import exc, libraries
+from kiel import exc, libraries, settings
 
 _MAGIC = b"\x04\x22\x4d\x18"
 _CONTENT_SIZE_BIT, _DICTIONARY_BIT = 0x08, 0x01
@@ -26,7 +26,9 @@ _PRIMES = (0x9E3779B1, 0x85EBCA77, 0xC2B2AE3D, 0x27D4EB2F, 0x165667B1)
 def check_level(level):
     """Levels are 1 (fastest) to 17 (smallest), as in Kafka; None is the fastest."""
     if level is not None and not (isinstance(level, six.integer_types) and 1 <= level <= 17):
-        raise exc.ConfigurationError("lz4's compression_level is 1 to 17, or None, not %r" % (level,))
+        raise exc.ConfigurationError(
+            "lz4's compression_level must be 1 to 17, or None, not %s" % settings.describe(level)
+        )
     _library()
 
 
@@ -58,17 +60,17 @@ def pieces(data, start, end, limit):
             raise exc.ProtocolError("lz4: %s" % error)
         total += len(piece)
         if total > limit:
-            raise exc.ProtocolError("lz4: more than the limit of %d bytes" % limit)
+            raise exc.ProtocolError("lz4: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit)
         yield piece
         pending = b""
         if stream.needs_input and not stream.eof:
             # At the end of the input there may still be output, which the library doesn't tell.
             if start == end and not piece:
-                raise exc.ProtocolError("lz4: cut short")
+                raise exc.ProtocolError("lz4: the compressed data is truncated")
             pending = data[start:min(start + _CHUNK_BYTES, end)]
             start += len(pending)
     if stream.unused_data or start < end:
-        raise exc.ProtocolError("lz4: there is more after the frame")
+        raise exc.ProtocolError("lz4: unexpected data after the frame")
 
 
 def _library():
@@ -78,13 +80,13 @@ def _library():
 def _header(data, start, end):
     """(a frame's header as the format wants it, where its blocks start), whichever checksum it came with."""
     if data[start:min(start + len(_MAGIC), end)] != _MAGIC:
-        raise exc.ProtocolError("lz4: this isn't a frame")
+        raise exc.ProtocolError("lz4: invalid frame magic number")
     flags = six.byte2int(data[start + 4:start + 5] or b"\0")
     if flags & _DICTIONARY_BIT:
-        raise exc.ProtocolError("lz4: the frame needs a dictionary")
+        raise exc.ProtocolError("lz4: frames that require a dictionary are not supported")
     checksum = start + (14 if flags & _CONTENT_SIZE_BIT else 6)
     if checksum >= end:
-        raise exc.ProtocolError("lz4: cut short")
+        raise exc.ProtocolError("lz4: the compressed data is truncated")
     header, given = data[start:checksum], data[checksum:checksum + 1]
     right = _checksum(header[len(_MAGIC):])
     return header + (right if given == _checksum(header) else given), checksum + 1

@@ -8,7 +8,7 @@ import struct
 
 import six
 
-from kiel import exc, libraries
+from kiel import exc, libraries, settings
 
 _MAGIC = b"\x82SNAPPY\0"
 _HEADER = _MAGIC + struct.pack(">ii", 1, 1)
@@ -22,7 +22,9 @@ _MOST_PLAIN_BYTES_A_BYTE = 22
 def check_level(level):
     """snappy has no levels: None is the only one."""
     if level is not None:
-        raise exc.ConfigurationError("snappy has no levels: compression_level is None, not %r" % (level,))
+        raise exc.ConfigurationError(
+            "snappy has no levels; compression_level must be None, not %s" % settings.describe(level)
+        )
     _library()
 
 
@@ -47,14 +49,14 @@ def pieces(data, start, end, limit):
         return
     start += len(_HEADER)
     if start > end:
-        raise exc.ProtocolError("snappy: cut short")
+        raise exc.ProtocolError("snappy: the compressed data is truncated")
     while start < end:
         if end - start < _LENGTH.size:
-            raise exc.ProtocolError("snappy: cut short")
+            raise exc.ProtocolError("snappy: the compressed data is truncated")
         length, = _LENGTH.unpack_from(data, start)
         start += _LENGTH.size
         if not 0 <= length <= end - start:
-            raise exc.ProtocolError("snappy: a block of %d bytes, but %d are left" % (length, end - start))
+            raise exc.ProtocolError("snappy: block length is %d, but only %d bytes remain" % (length, end - start))
         piece = _plain(library, data[start:start + length], limit)
         start += length
         limit -= len(piece)
@@ -69,13 +71,17 @@ def _plain(library, block, limit):
     """What a raw block holds. Its length, which the library allocates, is checked first."""
     length = _plain_length(block)
     if length > limit:
-        raise exc.ProtocolError("snappy: %d bytes more, but %d are left of the limit" % (length, limit))
+        raise exc.ProtocolError(
+            "snappy: %d more bytes exceed the remaining limit of %d; raise max_decompressed_bytes" % (length, limit)
+        )
     if length > len(block) * _MOST_PLAIN_BYTES_A_BYTE:
-        raise exc.ProtocolError("snappy: %d bytes can't be in a block of %d" % (length, len(block)))
+        raise exc.ProtocolError(
+            "snappy: decompressed length %d is impossible for a block of %d bytes" % (length, len(block))
+        )
     try:
         return library.uncompress(block)
     except library.UncompressError:
-        raise exc.ProtocolError("snappy: a damaged block of %d bytes" % len(block))
+        raise exc.ProtocolError("snappy: corrupt block of %d bytes" % len(block))
 
 
 def _plain_length(block):
@@ -85,4 +91,4 @@ def _plain_length(block):
         length |= (byte & 0x7F) << 7 * place
         if byte < 0x80:
             return length
-    raise exc.ProtocolError("snappy: a block without a length")
+    raise exc.ProtocolError("snappy: the block has no valid length prefix")

@@ -9,7 +9,7 @@ import struct
 
 import six
 
-from kiel import exc, libraries
+from kiel import exc, libraries, settings
 
 _MAGIC = b"\x28\xb5\x2f\xfd"
 _DEFAULT_LEVEL = 3
@@ -40,7 +40,8 @@ def check_level(level):
         isinstance(level, six.integer_types) and _FASTEST_LEVEL <= level <= _SMALLEST_LEVEL
     ):
         raise exc.ConfigurationError(
-            "zstd's compression_level is %d to %d, or None, not %r" % (_FASTEST_LEVEL, _SMALLEST_LEVEL, level)
+            "zstd's compression_level must be %d to %d, or None, not %s"
+            % (_FASTEST_LEVEL, _SMALLEST_LEVEL, settings.describe(level))
         )
     _library()
 
@@ -68,7 +69,7 @@ def pieces(data, start, end, limit):
     """
     library = _library()
     if start == end:
-        raise exc.ProtocolError("zstd: there is nothing")
+        raise exc.ProtocolError("zstd: the compressed data is empty")
     total = 0
     while start < end:
         stream = library.ZstdDecompressor().decompressobj()
@@ -80,7 +81,9 @@ def pieces(data, start, end, limit):
             start = following
             total += len(piece)
             if total > limit:
-                raise exc.ProtocolError("zstd: more than the limit of %d bytes" % limit)
+                raise exc.ProtocolError(
+                    "zstd: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit
+                )
             yield piece
 
 
@@ -96,17 +99,17 @@ def _steps(data, start, end):
         most = 0
         while not last and most < _PIECE_BYTES and position - start < _CHUNK_BYTES:
             if end - position < _BLOCK_HEADER.size:
-                raise exc.ProtocolError("zstd: cut short")
+                raise exc.ProtocolError("zstd: the compressed data is truncated")
             low, high = _BLOCK_HEADER.unpack_from(data, position)
             last, kind, size = low & 1, low >> 1 & 3, low >> 3 | high << 13
             if kind == _RESERVED or size > _MOST_BLOCK_BYTES:
-                raise exc.ProtocolError("zstd: there is no such block")
+                raise exc.ProtocolError("zstd: invalid block type or size")
             most += _MOST_BLOCK_BYTES if kind == _COMPRESSED else size
             position += _BLOCK_HEADER.size + (1 if kind == _REPEATED else size)
         if last and descriptor & _CHECKSUM_BIT:
             position += _CHECKSUM_BYTES
         if position > end:
-            raise exc.ProtocolError("zstd: cut short")
+            raise exc.ProtocolError("zstd: the compressed data is truncated")
         yield position
         start = position
 
@@ -114,10 +117,10 @@ def _steps(data, start, end):
 def _blocks_start(data, start, end):
     """(where the blocks of the frame at ``start`` begin, the frame's descriptor)"""
     if data[start:min(start + len(_MAGIC), end)] != _MAGIC:
-        raise exc.ProtocolError("zstd: this isn't a frame")
+        raise exc.ProtocolError("zstd: invalid frame magic number")
     position = start + len(_MAGIC)
     if position == end:
-        raise exc.ProtocolError("zstd: cut short")
+        raise exc.ProtocolError("zstd: the compressed data is truncated")
     descriptor = six.indexbytes(data, position)
     size_bytes = _CONTENT_SIZE_BYTES[descriptor >> 6]
     # A window's size, or at least one byte of the content's.

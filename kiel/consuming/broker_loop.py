@@ -367,11 +367,11 @@ class BrokerLoop(object):
     def _react(self, reader, code):
         row = errors.lookup(code)
         error = errors.exception(code, about="%s[%d]" % (reader.topic, reader.partition))
-        log.debug("fetch: %s", error)
+        log.debug("fetch failed: %s", error)
         if row.reaction == errors.RESET_OFFSET:
             self._positions.out_of_range(reader)
         elif code == refusals.CORRUPT_MESSAGE:
-            cause = errors.exception(code, text="the broker can't read its log there; seek passes over it")
+            cause = errors.exception(code, text="the broker cannot read its log at this offset; use seek() to skip it")
             self._fetcher.fail(reader, CorruptRecordError(reader.topic, reader.partition, reader.fetch_offset, cause))
         elif refusals.passes(error):
             self._fetcher.put_off(reader, error)

@@ -70,7 +70,7 @@ class RunningCallback(object):
         # type: () -> Tuple[Any, Optional[Exception]]
         """Return (result, None) or (None, error) of the completed callback."""
         if self.future.cancelled():
-            return None, Retry("the callback was cancelled")
+            return None, Retry("its result was cancelled")
         error = self.future.exception()
         return (self.future.result(), None) if error is None else (None, error)
 

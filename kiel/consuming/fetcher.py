@@ -166,7 +166,7 @@ class Fetcher(object):
         if reader.failing_since is None:
             reader.failing_since = now
         elif reader.failing_since + WARN_AFTER_SECONDS < now:
-            log.warning("%s; nothing comes from there, and it is tried on", error)
+            log.warning("%s; the partition is stalled, still retrying", error)
             reader.failing_since = float("inf")
 
     def has_failed(self, topic):
@@ -269,7 +269,7 @@ class Fetcher(object):
             yield loop.run()
         except Exception as error:
             log.exception("fetching from broker %d failed", loop.broker_id)
-            told = KielError("fetching from broker %d failed, and is tried again: %r" % (loop.broker_id, error))
+            told = KielError("fetching from broker %d failed and will be retried: %r" % (loop.broker_id, error))
             for reader in loop.readers:
                 self.fail(reader, told)
             yield self._tasks.sleep_unless_closing(ERROR_PAUSE_SECONDS)
@@ -369,7 +369,7 @@ class Fetcher(object):
         self._topic_ids[topic] = topic_id
         if known is None or known == topic_id:
             return
-        log.info("topic %s was deleted and made again; it is read from its beginning", topic)
+        log.info("topic %s was deleted and recreated; consuming it from the beginning", topic)
         for reader in self.readers[topic].values():
             reader.seek_by(EARLIEST)
         self.assignment.topic_made_again(topic)

@@ -15,7 +15,7 @@ LEADER_NOT_AVAILABLE = errors.named("LEADER_NOT_AVAILABLE").code
 
 
 class OffsetAndTimestamp(collections.namedtuple("OffsetAndTimestamp", ("offset", "timestamp"))):
-    """An offset and its record's timestamp in milliseconds since 1970 (-1 where an end was asked for)."""
+    """An offset and its record's timestamp in milliseconds since 1970 (-1 for the earliest or latest offset)."""
 
     # That of the record there, or of the last one before an end, where the broker tells it
     leader_epoch = UNKNOWN

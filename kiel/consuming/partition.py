@@ -280,10 +280,10 @@ class PartitionReader(object):
             return None
         if chunk.cause is None and chunk.next_offset is None:
             return RecordTooLargeError(
-                "%s[%d] at offset %d: there are records of %s bytes, of which the broker sent but %d; raise max_bytes"
+                "%s[%d] at offset %d: the record batch has %s bytes, but the broker sent only %d; raise max_bytes"
                 % (self.topic, self.partition, self.fetch_offset, chunk.first_size or "more", chunk.bytes_sent)
             )
-        cause = chunk.cause or ProtocolError("the broker sent nothing but records before that")
+        cause = chunk.cause or ProtocolError("the broker sent only records before the requested offset")
         return CorruptRecordError(self.topic, self.partition, self.fetch_offset, cause)
 
     def peek(self):

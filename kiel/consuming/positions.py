@@ -98,7 +98,7 @@ class Positions(object):
             reader.behind_since = now
         if now < reader.behind_since + BEHIND_SECONDS:
             tp = "%s[%d]" % (reader.topic, reader.partition)
-            text = "the metadata tells of an older leader than the record before offset %d has" % reader.position
+            text = "the metadata has an older leader epoch than the record before offset %d" % reader.position
             self._fetcher.put_off(reader, errors.exception(UNKNOWN_LEADER_EPOCH, about=tp, text=text))
             self._fetcher.heal()
         else:
@@ -117,7 +117,7 @@ class Positions(object):
         code = offsets.LEADER_NOT_AVAILABLE if found is None else found.error_code
         if code:
             error = errors.exception(code, about="%s[%d]" % (reader.topic, reader.partition))
-            log.debug("whether the new leader has what was fetched: %s", error)
+            log.debug("log truncation check (OffsetForLeaderEpoch) failed: %s", error)
             if refusals.passes(error):
                 self._fetcher.put_off(reader, error)
                 self._fetcher.heal()
@@ -142,16 +142,16 @@ class Positions(object):
             reader.fetch_again()
             return
         reader.lose(end or 0)
-        lost = "%s[%d]: the new leader lacks records that were read, %s offset %d" % (
+        lost = "%s[%d]: the new leader lacks records that were read, %s offset %d (log truncation)" % (
             reader.topic, reader.partition, "up to" if end is None else "from offset %d to" % end, reader.position - 1
         )
         if policy == "none":
-            self._fetcher.fail(reader, NoOffsetsError('%s, and auto_offset_reset is "none": seek to go on' % lost))
+            self._fetcher.fail(reader, NoOffsetsError('%s, and auto_offset_reset is "none"; call seek()' % lost))
         elif end is None:
-            log.warning("%s; it goes on at the %s", lost, policy)
+            log.warning("%s; resetting to the %s offset", lost, policy)
             reader.seek_by(offsets.RESETS[policy])
         else:
-            log.warning("%s; it goes on with what is there instead", lost)
+            log.warning("%s; resuming at the truncation offset", lost)
             reader.seek(end, epoch)
             reader.in_doubt = False
             self._fetcher.assignment.started((reader.topic, reader.partition), end, None)
@@ -164,9 +164,9 @@ class Positions(object):
             # What came before is handed out first; by then the offset is asked for again.
             reader.not_before = clock.now() + OUT_OF_RANGE_PAUSE_SECONDS
         elif policy == "none":
-            self._fetcher.fail(reader, NoOffsetsError('%s, and auto_offset_reset is "none": seek to go on' % where))
+            self._fetcher.fail(reader, NoOffsetsError('%s, and auto_offset_reset is "none"; call seek()' % where))
         else:
-            log.warning("%s; it goes on at the %s", where, policy)
+            log.warning("%s; resetting to the %s offset", where, policy)
             reader.seek_by(offsets.RESETS[policy])
 
 

@@ -28,7 +28,7 @@ class AnyTopic(object):
 
     def ask(self, max_records):
         if self._under_way is not None and not self._under_way.done():
-            raise UsageError("a consume_records() without a topic is under way: wait for it before asking for more")
+            raise UsageError("a consume_records() without a topic is already in progress; await or cancel it first")
         asked = self._under_way = Handover()
         # If it was cancelled, it has to see that.
         asked.add_done_callback(lambda _: self._assignment.fetcher.bells.ring(None))

@@ -56,8 +56,8 @@ def test_start_counts_the_first_time(cluster, writer, logbook):
     assert (yield consumer.consume("events", start=BEGINNING, max_records=1)) == [2]
     for _ in range(2):
         assert (yield consumer.consume("events", start=END)) == []
-    (line,) = logbook.expect("seek() moves about in it")
-    assert "start=END doesn't count, for events is being read since start=BEGINNING" in line
+    (line,) = logbook.expect("seek()")
+    assert "start=END is ignored" in line and "events" in line and "start=BEGINNING" in line
     yield consumer.close()
 
 
@@ -294,7 +294,7 @@ def test_closing_does_not_acknowledge_unless_told(cluster, writer, acknowledge, 
     consumer = yield consumer_of(cluster)
     yield gathered(consumer, "events", 2)
     yield consumer.close(acknowledge=acknowledge)
-    lines = [record.getMessage() for record in caplog.records if "come again" in record.getMessage()]
+    lines = [record.getMessage() for record in caplog.records if "not acknowledged" in record.getMessage()]
     if acknowledge:
         assert (consumer.acknowledged, lines) == ({"events": {0: 2}}, [])
     else:
@@ -361,7 +361,7 @@ def test_moving_where_nothing_is_allocated(cluster):
         lambda: consumer.pause("events", [0, 1]),
         lambda: consumer.resume("parts", [0]),
     ):
-        with pytest.raises(UsageError, match="isn't allocated"):
+        with pytest.raises(UsageError, match="assignment"):
             call()
     for offset in (-1, 1.5, None):
         with pytest.raises(ConfigurationError, match="offset"):

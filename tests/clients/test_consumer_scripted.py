@@ -1025,7 +1025,7 @@ def test_a_close_says_what_will_come_again(caplog):
         consumer = yield impatient(broker)
         yield consume(consumer, 2)
         yield consumer.close()
-        lines = [record.getMessage() for record in caplog.records if "come again" in record.getMessage()]
+        lines = [record.getMessage() for record in caplog.records if "not acknowledged" in record.getMessage()]
         assert len(lines) == 1
         for part in ("2 records", " t ", "acknowledge"):
             assert part in lines[0]
@@ -1058,7 +1058,7 @@ def test_a_chosen_partition_that_there_is_not():
         broker.topics = {"t": {0: 1}}
         consumer = yield impatient(broker, partitions={"t": [0, 7], "later": [1]}, auto_offset_reset="earliest")
         error = yield failure(consumer.consume("t"))
-        assert isinstance(error, UsageError) and "no partitions [7]; it has [0]" in str(error)
+        assert isinstance(error, UsageError) and "no partitions [7]; choose from [0]" in str(error)
         yield failure(consumer.consume("later", start=BEGINNING))
         broker.topics["later"] = {0: 1, 1: 1}
         broker.cluster.append("later", 0, batch([b"0"]))

@@ -124,7 +124,7 @@ def test_of_several_topics_one_has_to_be_named():
         for topic in ("t", "u"):
             while not (yield consumer.consume(topic, start=BEGINNING)):
                 pass
-        with pytest.raises(UsageError, match="name the topic"):
+        with pytest.raises(UsageError, match="requires a topic"):
             consumer.give_back(handled=1)
         with pytest.raises(ConfigurationError):
             consumer.give_back("t", -1)

@@ -110,7 +110,7 @@ def test_a_log_that_knows_nothing_of_the_epoch_is_read_by_the_policy(logbook):
         unknown = OffsetForLeaderTopicResult(topic="t", partitions=[EpochEndOffset()])
         cluster.brokers[1].on("offset_for_leader_epoch", OffsetForLeaderEpochResponse(topics=[unknown]))
         assert (yield gathered(consumer, "t", 2)) == [10, 11]
-        logbook.expect("up to offset 4; it goes on at the earliest")
+        logbook.expect("up to offset 4 (log truncation); resetting to the earliest")
         yield consumer.close()
 
 

@@ -35,7 +35,7 @@ class East(datetime.tzinfo):
 )
 def test_milliseconds(value, expected, logbook):
     assert milliseconds(value) == expected
-    logbook.allow("counts as UTC")
+    logbook.allow("as UTC")
 
 
 def test_the_first_time_without_a_zone_is_warned_of(logbook, monkeypatch):
@@ -44,13 +44,13 @@ def test_the_first_time_without_a_zone_is_warned_of(logbook, monkeypatch):
     assert logbook.lines() == []
     for _ in range(2):
         milliseconds(datetime.datetime(2013, 1, 1, 7, 15))
-    (line,) = logbook.expect("counts as UTC")
+    (line,) = logbook.expect("as UTC")
     assert "2013-01-01 07:15:00" in line
 
 
 @pytest.mark.parametrize("value", [None, "2013-01-01", -1, 1.5, True, datetime.date(2013, 1, 1), datetime.timedelta(1)])
 def test_what_is_no_time(value):
-    with pytest.raises(ConfigurationError, match="since_then has to be a datetime"):
+    with pytest.raises(ConfigurationError, match="since_then must be a datetime"):
         milliseconds(value, "since_then")
 
 

@@ -304,7 +304,7 @@ def test_a_part_of_a_batch():
     reader, data = reader_at(0), batch(0, b"a" * 100)
     error = fed(reader, data[:50])
     assert isinstance(error, RecordTooLargeError)
-    for part in ("events[3]", "offset 0", "%d bytes" % len(data), "but 50", "max_bytes"):
+    for part in ("events[3]", "offset 0", "%d bytes" % len(data), "only 50", "max_bytes"):
         assert part in str(error)
     assert fed(reader, data + batch(1, b"b")[:50]) is None
     assert taken(reader) == [(0, b"a" * 100)]

@@ -171,7 +171,7 @@ def test_what_comes_while_it_waits():
 def test_one_call_at_a_time():
     consumer = Consumer(["a"])
     asked = consumer.any.ask(None)
-    with pytest.raises(UsageError, match="under way"):
+    with pytest.raises(UsageError, match="in progress"):
         consumer.any.ask(None)
     assert (yield asked) == []
     assert (yield consumer.any.ask(None)) == []

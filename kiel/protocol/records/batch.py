@@ -37,7 +37,7 @@ def next_offset(data, position, base_offset):
 
 
 def _wrong_offsets(position, first, last):
-    return exc.ProtocolError("a record batch's offsets can't be %d to %d" % (first, last), position=position)
+    return exc.ProtocolError("invalid record batch offsets %d to %d" % (first, last), position=position)
 
 
 class Batch(object):
@@ -75,7 +75,7 @@ class Batch(object):
         if self.base_offset < 0 or last_offset_delta < 0 or self.next_offset >> 63:
             raise _wrong_offsets(start, self.base_offset, self.last_offset)
         if self.count < 0:
-            raise self._error("it can't have %d records" % self.count)
+            raise self._error("invalid record count %d" % self.count)
         if self.codec == compression.NONE:
             self._check_count(size - HEADER.size)
 
@@ -90,7 +90,7 @@ class Batch(object):
         ``max_decompressed_bytes``; UnsupportedCodecError if the codec is unknown or not supported.
         """
         if step < 1:
-            raise exc.UsageError("a step is at least one record, not %r" % (step,))
+            raise exc.UsageError("step must be at least one record, not %r" % (step,))
         for _ in self._check_crc():
             yield None
         if not self.count:
@@ -120,7 +120,7 @@ class Batch(object):
             if columns is not None:
                 key = columns.keys[0]
                 if key is None or len(key) < _CONTROL_KEY.size:
-                    raise self._error("it is a control batch without a type")
+                    raise self._error("the control batch has no type")
                 return _CONTROL_TYPES.get(_CONTROL_KEY.unpack_from(key)[1])
         return None
 
@@ -135,11 +135,11 @@ class Batch(object):
             value = crc32c.crc32c(data[position:following], value)
             position = following
         if value != self.crc:
-            raise self._error("its checksum is 0x%08x, but its bytes make 0x%08x" % (self.crc, value))
+            raise self._error("checksum mismatch: stored 0x%08x, computed 0x%08x" % (self.crc, value))
 
     def _check_count(self, left):
         if self.count * pure.LEAST_RECORD_BYTES > left:
-            raise self._error("%d records can't be in %d bytes" % (self.count, left))
+            raise self._error("%d records cannot fit in %d bytes" % (self.count, left))
 
     def _error(self, reason):
         return exc.ProtocolError(

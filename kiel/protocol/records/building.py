@@ -55,7 +55,7 @@ class _Builder(object):
 
     def _prepared(self):
         if not self.count:
-            raise exc.ProtocolError("a batch of no records can't be built")
+            raise exc.ProtocolError("cannot build a record batch with no records")
         for _ in self.prepare():
             pass
         return self._payload
@@ -90,7 +90,7 @@ class BatchBuilder(chosen.Encoder, _Builder):
             length = batch.HEADER.size - batch.LENGTH_FROM + len(payload)
             before = _BEFORE_CRC.pack(0, length, _NO_LEADER_EPOCH, 2, crc)
         except struct.error as error:
-            raise exc.ProtocolError("the batch's header can't be written: %s" % error)
+            raise exc.ProtocolError("cannot encode the record batch header: %s" % error)
         return b"".join((before, covered, payload))
 
 
@@ -103,9 +103,9 @@ class MessageSetBuilder(_Builder):
 
     def __init__(self, magic, codec=compression.NONE, compression_level=None):
         if magic not in (0, 1):
-            raise exc.UsageError("a message set is of magic 0 or 1, not %r" % (magic,))
+            raise exc.UsageError("a message set must have magic 0 or 1, not %r" % (magic,))
         if codec == compression.ZSTD:
-            raise exc.UnsupportedVersionError("zstd can't be used with this broker: Kafka 2.1 brings it")
+            raise exc.UnsupportedVersionError("zstd requires Kafka 2.1 or later; use another compression type")
         self._begin(magic, codec, compression_level)
         self.count, self.size = 0, len(_message(magic, 0, 0, 0, None, None)) if codec else 0
         self._records, self._max_timestamp = [], pure.NO_TIMESTAMP
@@ -117,7 +117,7 @@ class MessageSetBuilder(_Builder):
         pure.check_bytes(value)
         if headers:
             pure.checked_headers(headers)
-            raise exc.UnsupportedVersionError("headers can't be written for this broker: Kafka 0.11 brings them")
+            raise exc.UnsupportedVersionError("record headers require Kafka 0.11 or later; produce without headers")
         record = _message(self.magic, 0, self.count, timestamp, key, value)
         self._records.append(record)
         self.count += 1
@@ -151,5 +151,5 @@ def _message(magic, attributes, offset, timestamp, key, value):
         )  # fmt: skip
         return _MESSAGE_START.pack(offset, len(body) + 4, zlib.crc32(body) & 0xFFFFFFFF) + body
     except struct.error as error:
-        raise exc.ProtocolError("a message can't be written: %s" % error)
+        raise exc.ProtocolError("cannot encode the message: %s" % error)
 

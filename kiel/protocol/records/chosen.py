@@ -23,8 +23,8 @@ if implementation == "pure":
 hint = None
 if implementation == "pure" and sys.version_info >= (3,):
     hint = (
-        "records are read and written by Python alone here, about five times as slowly as by compiled code: install "
-        "kiel again where there is a C compiler"
+        "using the pure Python record codec, which is about five times slower than the compiled one; reinstall "
+        "kiel with a C compiler available, and leave KIEL_PURE unset"
     )
 
 __all__ = ("STEP", "Blank", "Encoder", "Record", "decode", "hint", "implementation", "murmur2", "record", "record_size")

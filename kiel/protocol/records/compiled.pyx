@@ -50,7 +50,19 @@ cdef struct Row:
 
 @cython.freelist(1000)
 cdef class Record:
-    """A record as it was read: see ``pure.Record``. That is a namedtuple, and this can be used as one."""
+    """Record(topic, partition, offset, timestamp, timestamp_type, key, value, headers)
+
+    A consumed record. It can be used like a named tuple.
+
+    :ivar topic: the topic name
+    :ivar partition: the partition number
+    :ivar offset: the offset within the partition
+    :ivar timestamp: milliseconds since 1970 (UTC), or -1 if the record has no timestamp
+    :ivar timestamp_type: "create" if the producer set the timestamp, "append" if the broker did
+    :ivar key: bytes or None
+    :ivar value: the deserialized value, or None for a tombstone
+    :ivar headers: a list of (name, value) pairs; a name is a string, and a value is bytes or None
+    """
 
     cdef readonly object topic, partition, timestamp_type, key, value
     cdef int64_t _offset, _timestamp
@@ -173,7 +185,7 @@ cdef class Columns:
         cdef list made = [], keys = self.keys
         cdef Record record
         if start < 0 or start + len(values) > self.count:
-            raise IndexError("there are %d records" % self.count)
+            raise IndexError("index out of range for %d records" % self.count)
         for value in values:
             record = Record.__new__(Record)
             record.topic, record.partition, record.timestamp_type = topic, partition, timestamp_type
@@ -190,7 +202,7 @@ cdef class Columns:
 
     cdef int _check(self, Py_ssize_t index) except -1:
         if not 0 <= index < self.count:
-            raise IndexError("there are %d records" % self.count)
+            raise IndexError("index out of range for %d records" % self.count)
         return 0
 
     cdef list _bytes(self, bint are_keys):
@@ -223,7 +235,7 @@ def decode(batch, bytes data not None, Py_ssize_t position, Py_ssize_t end, Py_s
     cdef Py_ssize_t done = 0, count = batch.count
     cdef Columns columns
     if position < 0 or end > PyBytes_GET_SIZE(data):
-        raise exc.ProtocolError("a record goes on behind the end")
+        raise exc.ProtocolError("a record extends past the end of the batch")
     while done < count:
         columns = Columns.__new__(Columns)
         columns._data = data
@@ -255,7 +267,7 @@ cdef Py_ssize_t _look_through(
         row.timestamp = max_timestamp if has_append_time else <int64_t>(base_timestamp + <uint64_t>_unzigzag(raw))
         position = _read(data, position, end, INT32_BYTES, &raw)
         if raw & 1 or raw > last_raw:
-            raise exc.ProtocolError("a record's offset is outside of it")
+            raise exc.ProtocolError("a record's offset is outside the batch's offset range")
         row.offset = base_offset + <int64_t>(raw >> 1)
         position = _read(data, position, end, INT32_BYTES, &raw)
         row.key, row.key_size = position, _size(raw, end - position, "a key's length is negative")
@@ -274,7 +286,7 @@ cdef Py_ssize_t _look_through(
                     columns._data, columns._data, position, min(end, start + <Py_ssize_t>(length >> 1))
                 )
             except IndexError:
-                raise exc.ProtocolError("a record goes on behind the end")
+                raise exc.ProtocolError("a record extends past the end of the batch")
             columns.headers.append(headers)
             enough_headers -= len(headers)
         else:
@@ -282,7 +294,7 @@ cdef Py_ssize_t _look_through(
             if columns.headers is not None:
                 columns.headers.append(())
         if <uint64_t>(position - start) << 1 != length:
-            raise exc.ProtocolError("a record's length isn't that of its fields")
+            raise exc.ProtocolError("a record's length does not match its fields")
         columns.count += 1
         row += 1
         if enough_headers < 0 or position - first > STEP_BYTES:
@@ -292,7 +304,7 @@ cdef Py_ssize_t _look_through(
 
 cdef inline int _need(Py_ssize_t position, Py_ssize_t end) except -1:
     if position >= end:
-        raise exc.ProtocolError("a record goes on behind the end")
+        raise exc.ProtocolError("a record extends past the end of the batch")
     return 0
 
 
@@ -307,7 +319,7 @@ cdef inline Py_ssize_t _size(uint64_t raw, Py_ssize_t left, str negative) except
             raise exc.ProtocolError(negative)
         return -1
     if <Py_ssize_t>(raw >> 1) > left:
-        raise exc.ProtocolError("a record goes on behind the end")
+        raise exc.ProtocolError("a record extends past the end of the batch")
     return <Py_ssize_t>(raw >> 1)
 
 
@@ -335,7 +347,7 @@ cdef inline Py_ssize_t _read(
             if most == INT32_BYTES and raw[0] >> 32 or place == INT64_BYTES - 1 and octet > 1:
                 break
             return position + place + 1
-    raise exc.ProtocolError("a varint is longer than %d bytes can say" % most, position=position)
+    raise exc.ProtocolError("a varint overflows its maximum of %d bytes" % most, position=position)
 
 
 cdef class Encoder:
@@ -422,7 +434,7 @@ cdef inline int _check(content) except -1:
     """ProtocolError for what isn't bytes or None, though it may say that it is."""
     if content is not None and not isinstance(content, bytes):
         pure.check_bytes(content)
-        raise exc.ProtocolError("it only says that it is bytes: %s" % type(content).__name__)
+        raise exc.ProtocolError("expected bytes, not a proxy for bytes (%s)" % type(content).__name__)
     return 0
 
 

@@ -54,14 +54,14 @@ def first(data, position, end, most=MOST_MESSAGES):
     offset, length, kind = _HEAD.unpack_from(data, position)
     least = _LEAST_LENGTH.get(kind >> 8)
     if least is None:
-        raise exc.ProtocolError("there is no message with magic %d" % (kind >> 8), position=position)
+        raise exc.ProtocolError("unsupported message magic %d" % (kind >> 8), position=position)
     if length < least:
-        raise exc.ProtocolError("a message can't be of length %d" % length, position=position)
+        raise exc.ProtocolError("invalid message length %d" % length, position=position)
     behind = position + LENGTH_FROM + length
     if behind > end:
         return None
     if not 0 <= offset < _MOST_OFFSET:
-        raise exc.ProtocolError("a message's offset can't be %d" % offset, position=position)
+        raise exc.ProtocolError("invalid message offset %d" % offset, position=position)
     if kind & CODEC_BITS:
         return MessageSet(data, position, behind, kind, offset, offset, 1)
     last, count = offset, 1
@@ -126,7 +126,7 @@ class MessageSet(object):
     def columns(self, step=STEP, max_decompressed_bytes=MAX_DECOMPRESSED_BYTES):
         """Yields Columns and None as ``Batch.columns`` does, and raises the same errors."""
         if step < 1:
-            raise exc.UsageError("a step is at least one record, not %r" % (step,))
+            raise exc.UsageError("step must be at least one record, not %r" % (step,))
         reading = _Reading(step, max_decompressed_bytes)
         for columns in self._read(reading, 0, None, 0):
             self.decompressed_size = max_decompressed_bytes - reading.bytes_left
@@ -155,9 +155,9 @@ class MessageSet(object):
 
     def _unwrap(self, packed, reading, shift, append_time, depth):
         if packed is None:
-            raise self._error("it is compressed, but null")
+            raise self._error("the compressed message has a null value")
         if depth == _MOST_NESTED:
-            raise self._error("there are more than %d wrappers around it" % _MOST_NESTED)
+            raise self._error("compression is nested in more than %d wrappers" % _MOST_NESTED)
         plain = []
         for piece in compression.pieces(self.codec, packed, reading.bytes_left):
             plain.append(piece)
@@ -168,14 +168,14 @@ class MessageSet(object):
         base, last, count = None, -1, 0
         for inner in self._inside(plain):
             if inner.base_offset < last:
-                raise self._error("offset %d follows %d in it" % (inner.base_offset, last))
+                raise self._error("inner offsets are out of order: %d follows %d" % (inner.base_offset, last))
             base, last = inner.base_offset if base is None else base, inner.last_offset
             count += inner.count
             yield None
         if not count:
-            raise self._error("there is nothing in it")
+            raise self._error("the compressed message set is empty")
         if last > self.last_offset:
-            raise self._error("offset %d is in it" % last)
+            raise self._error("inner offset %d exceeds the wrapper's offset" % last)
         if self.magic:
             shift += self.last_offset - last
         self.base_offset, self.count = base + shift, count
@@ -188,7 +188,7 @@ class MessageSet(object):
         while position < end:
             inner = first(plain, position, end)
             if inner is None:
-                raise self._error("the last message in it is cut off")
+                raise self._error("the last inner message is truncated")
             yield inner
             position += inner.size
 
@@ -245,7 +245,7 @@ def _decode(data, position, magic, count, shift, is_checked):
         else:
             at += size
             if size < 0 or at + 4 > end:
-                raise _error(offset + shift, position, "its key can't be of length %d" % size)
+                raise _error(offset + shift, position, "invalid key length %d" % size)
             add_key(data[at - size : at])
         (size,) = unpack_length(data, at)
         at += 4
@@ -254,7 +254,7 @@ def _decode(data, position, magic, count, shift, is_checked):
         elif size == -1 and at == end:
             add_value(None)
         else:
-            raise _error(offset + shift, position, "its value can't be of length %d" % size)
+            raise _error(offset + shift, position, "invalid value length %d" % size)
         add_offset(offset + shift)
         add_timestamp(timestamp)
         position = end
@@ -264,7 +264,7 @@ def _decode(data, position, magic, count, shift, is_checked):
 
 
 def _wrong_crc(offset, position, crc, found):
-    return _error(offset, position, "its checksum is 0x%08x, but its bytes make 0x%08x" % (crc, found & 0xFFFFFFFF))
+    return _error(offset, position, "checksum mismatch: stored 0x%08x, computed 0x%08x" % (crc, found & 0xFFFFFFFF))
 
 
 def _error(offset, position, reason):

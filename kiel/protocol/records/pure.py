@@ -48,11 +48,18 @@ class Record(
         "Record", ("topic", "partition", "offset", "timestamp", "timestamp_type", "key", "value", "headers")
     )
 ):
-    """A record as it was read.
+    """Record(topic, partition, offset, timestamp, timestamp_type, key, value, headers)
 
-    ``timestamp`` is in milliseconds since 1970 (UTC) and ``timestamp_type`` says whose clock it is: "create" (the
-    producer's) or "append" (the broker's). ``key`` is bytes or None, ``value`` is deserialized, and ``headers`` is a
-    list of (text, bytes or None).
+    A consumed record. It can be used like a named tuple.
+
+    :ivar topic: the topic name
+    :ivar partition: the partition number
+    :ivar offset: the offset within the partition
+    :ivar timestamp: milliseconds since 1970 (UTC), or -1 if the record has no timestamp
+    :ivar timestamp_type: "create" if the producer set the timestamp, "append" if the broker did
+    :ivar key: bytes or None
+    :ivar value: the deserialized value, or None for a tombstone
+    :ivar headers: a list of (name, value) pairs; a name is a string, and a value is bytes or None
     """
 
     __slots__ = ()
@@ -110,9 +117,9 @@ def decode(batch, data, position, end, step):
         try:
             columns, position = _decode(batch, octets, data, position, most, step)
         except IndexError:
-            raise exc.ProtocolError("a record goes on behind the end")
+            raise exc.ProtocolError("a record extends past the end of the batch")
         if position > end:
-            raise exc.ProtocolError("a record goes on behind the end")
+            raise exc.ProtocolError("a record extends past the end of the batch")
         done += columns.count
         if batch.timestamp_type:
             columns.timestamps = [batch.max_timestamp] * columns.count
@@ -167,7 +174,7 @@ def _decode(batch, octets, data, position, count, enough_headers):
             else:
                 raw, position = decode_raw(octets, position - 1)
         if raw & 1 or raw > last_raw:
-            raise exc.ProtocolError("a record's offset is outside of it")
+            raise exc.ProtocolError("a record's offset is outside the batch's offset range")
         add_offset(base_offset + (raw >> 1))
 
         raw = octets[position]
@@ -214,7 +221,7 @@ def _decode(batch, octets, data, position, count, enough_headers):
             headers[index], position = decode_headers(octets, data, position - 1, start + (length >> 1))
             enough_headers -= len(headers[index])
         if (position - start) << 1 != length:
-            raise exc.ProtocolError("a record's length isn't that of its fields")
+            raise exc.ProtocolError("a record's length does not match its fields")
         if enough_headers < 0:
             break
     if headers is not None:
@@ -228,9 +235,9 @@ def decode_headers(octets, data, position, end):
     """(the headers of a record, beginning with their number, as ``Columns`` has them; the position behind them)"""
     count, position = varints.decode(octets, position)
     if not 0 <= count * _LEAST_HEADER_BYTES <= end - position:
-        raise exc.ProtocolError("%d headers can't be in %d bytes" % (count, end - position))
+        raise exc.ProtocolError("%d headers cannot fit in %d bytes" % (count, end - position))
     if count > _MOST_HEADERS:
-        raise exc.ProtocolError("%d headers are more than the limit of %d" % (count, _MOST_HEADERS))
+        raise exc.ProtocolError("%d headers exceed the limit of %d" % (count, _MOST_HEADERS))
     headers = []
     for _ in range(count):
         name, position = _decode_bytes(octets, data, position, end)
@@ -239,7 +246,7 @@ def decode_headers(octets, data, position, end):
         try:
             name = name.decode("utf-8")
         except UnicodeDecodeError as error:
-            raise exc.ProtocolError("a header's name isn't UTF-8: %s" % error)
+            raise exc.ProtocolError("a header's name is not valid UTF-8: %s" % error)
         value, position = _decode_bytes(octets, data, position, end)
         headers.append((name, value))
     return tuple(headers), position
@@ -250,7 +257,7 @@ def _decode_bytes(octets, data, position, end):
     if size == -1:
         return None, position
     if not 0 <= size <= end - position:
-        raise exc.ProtocolError("a header's length is %d where %d bytes are left" % (size, end - position))
+        raise exc.ProtocolError("a header's length is %d, but %d bytes remain" % (size, end - position))
     return data[position : position + size], position + size
 
 
@@ -341,11 +348,11 @@ def _encode_bytes(pieces, content):
 def checked_headers(headers):
     """[(name as UTF-8, value)] of [(name as text, value)] or None."""
     if not isinstance(headers, (list, tuple, type(None))):
-        raise exc.ProtocolError("headers are a list of (name, value), not %s" % type(headers).__name__)
+        raise exc.ProtocolError("headers must be a list of (name, value), not %s" % type(headers).__name__)
     checked = []
     for header in headers or ():
         if not isinstance(header, (list, tuple)) or len(header) != 2:
-            raise exc.ProtocolError("a header is (name, value), not %s" % type(header).__name__)
+            raise exc.ProtocolError("a header must be (name, value), not %s" % type(header).__name__)
         checked.append((_encode_name(header[0]), header[1]))
     return checked
 
@@ -358,21 +365,21 @@ def _encode_name(name):
             name.decode("utf-8")
             return name
     except UnicodeError as error:
-        raise exc.ProtocolError("a header's name can't be written as UTF-8: %s" % error)
-    raise exc.ProtocolError("a header's name is text, not %s" % type(name).__name__)
+        raise exc.ProtocolError("a header's name cannot be encoded as UTF-8: %s" % error)
+    raise exc.ProtocolError("a header's name must be a string, not %s" % type(name).__name__)
 
 
 def check_timestamp(timestamp):
     """ProtocolError unless it can be a record's timestamp."""
     if not isinstance(timestamp, six.integer_types) or not NO_TIMESTAMP <= timestamp <= _MOST_INT64:
-        raise exc.ProtocolError("a timestamp is milliseconds since 1970, or -1, not %r" % (timestamp,))
+        raise exc.ProtocolError("a timestamp must be milliseconds since 1970, or -1, not %r" % (timestamp,))
 
 
 def check_bytes(content):
     """ProtocolError unless it can be a key, a value or a header's value."""
     if content is not None and not isinstance(content, bytes):
         kind = type(content).__name__
-        raise exc.ProtocolError("keys, values and header values are bytes or None, not %s" % kind)
+        raise exc.ProtocolError("keys, values and header values must be bytes or None, not %s" % kind)
 
 
 def record_size(key, value, headers):

@@ -56,7 +56,7 @@ def _walk(span, most_messages):
         base_offset, length, magic = _START.unpack_from(data, position)
         if magic == 2:
             if length < batch.HEADER.size - batch.LENGTH_FROM:
-                raise exc.ProtocolError("a record batch can't be of length %d" % length, position=position)
+                raise exc.ProtocolError("invalid record batch length %d" % length, position=position)
             size, messages = length + batch.LENGTH_FROM, None
             if size > end - position:
                 return
@@ -66,6 +66,6 @@ def _walk(span, most_messages):
                 return
             size = messages.size
         else:
-            raise exc.ProtocolError("there is no record batch with magic %d" % magic, position=position)
+            raise exc.ProtocolError("unsupported record batch magic %d" % magic, position=position)
         yield position, size, base_offset, messages
         position += size

@@ -39,7 +39,7 @@ def decode_raw(octets, position, most=INT32_BYTES):
                 break
             return raw, place + 1
         shift += 7
-    raise exc.ProtocolError("a varint is longer than %d bytes can say" % most, position=position)
+    raise exc.ProtocolError("a varint overflows its maximum of %d bytes" % most, position=position)
 
 
 def decode(octets, position, most=INT32_BYTES):

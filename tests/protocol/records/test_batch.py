@@ -49,13 +49,13 @@ def test_a_partial_batch_at_the_end_is_left_out(codec):
         ({"length": -1}, "length -1"),
         ({"length": -(2**31)}, "length -2147483648"),
         ({"length": 48}, "length 48"),
-        ({"count": -1}, "-1 records"),
-        ({"count": 2}, "2 records can't be in 7 bytes"),
-        ({"count": 2**31 - 1}, "2147483647 records can't be in 7 bytes"),
-        ({"base_offset": -1}, "offsets can't be -1 to -1"),
-        ({"last_offset_delta": -1}, "offsets can't be 0 to -1"),
-        ({"base_offset": 2**63 - 1}, "offsets can't be"),
-        ({"base_offset": 2**63 - 10, "last_offset_delta": 10}, "offsets can't be"),
+        ({"count": -1}, "record count -1"),
+        ({"count": 2}, "2 records cannot fit in 7 bytes"),
+        ({"count": 2**31 - 1}, "2147483647 records cannot fit in 7 bytes"),
+        ({"base_offset": -1}, "batch offsets -1 to -1"),
+        ({"last_offset_delta": -1}, "batch offsets 0 to -1"),
+        ({"base_offset": 2**63 - 1}, "batch offsets"),
+        ({"base_offset": 2**63 - 10, "last_offset_delta": 10}, "batch offsets"),
     ],
 )
 def test_impossible_headers(fields, text):
@@ -158,21 +158,21 @@ def test_an_empty_compressed_batch():
         (craft.record(key=b"\xff\x01"), "key's length is negative"),
         (craft.record(key=b"\xff\xff\xff\xff\x0f"), "key's length is negative"),
         (craft.record(value=b"\x05"), "value's length is negative"),
-        (craft.record(value=b"\xfe\xff\xff\xff\x0f"), "goes on behind the end"),
+        (craft.record(value=b"\xfe\xff\xff\xff\x0f"), "past the end"),
         (craft.record(key=b"\xff" * 5), "varint"),
-        (b"\x0b" + craft.record()[1:], "length isn't that of its fields"),
-        (b"\x0a" + craft.record()[1:], "length isn't that of its fields"),
-        (b"\xfe\xff\xff\xff\x0f" + craft.record()[1:], "length isn't that of its fields"),
+        (b"\x0b" + craft.record()[1:], "length does not match"),
+        (b"\x0a" + craft.record()[1:], "length does not match"),
+        (b"\xfe\xff\xff\xff\x0f" + craft.record()[1:], "length does not match"),
         (craft.record() + b"\0", "1 bytes follow"),
         (craft.record(value=b"\x02"), "a record"),
         (craft.record(headers=b"\x01"), "-1 headers"),
-        (craft.record(headers=b"\x06\0\0"), "3 headers can't be in 2 bytes"),
+        (craft.record(headers=b"\x06\0\0"), "3 headers cannot fit in 2 bytes"),
         (craft.record(headers=b"\xfe\xff\xff\xff\x0f"), "2147483647 headers"),
         (craft.record(headers=b"\x02\x01\x01"), "name is null"),
         (craft.record(headers=b"\x02\x02\xff\x01"), "UTF-8"),
         (craft.record(headers=b"\x02\x00\x03"), "header's length is -2"),
-        (craft.record(headers=b"\x02\x00\x10"), "header's length is 8 where 0 bytes"),
-        (craft.record(headers=b"\x02\x08\x00"), "header's length is 4 where 1 bytes"),
+        (craft.record(headers=b"\x02\x00\x10"), "header's length is 8, but 0 bytes"),
+        (craft.record(headers=b"\x02\x08\x00"), "header's length is 4, but 1 bytes"),
     ],
 )
 @pytest.mark.parametrize("codec", [0, 1])
@@ -237,7 +237,7 @@ def test_headers_without_end():
     headers = varints.encode(1000001) + b"\0\0" * 1000001
     data = craft.batch(gzipped(craft.record(headers=headers)), attributes=1)
     assert len(data) < 5000
-    refused(data, "more than the limit of 1000000")
+    refused(data, "limit of 1000000")
 
 
 def test_a_step_of_nothing():
@@ -261,7 +261,7 @@ def test_decompression_is_bounded():
 
 def test_the_count_of_a_compressed_batch_is_checked():
     data = craft.batch(gzipped(craft.record()), attributes=1, count=2**31 - 1)
-    refused(data, "2147483647 records can't be in 7 bytes")
+    refused(data, "2147483647 records cannot fit in 7 bytes")
 
 
 @pytest.mark.parametrize(

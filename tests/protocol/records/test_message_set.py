@@ -142,7 +142,7 @@ def test_a_long_message_is_checked_in_short_steps():
     first, second = records.batches(craft.span(data))
     assert [columns is None for columns in first.columns()] == [True] * 6 + [False]
     assert [row[:3] + (len(row[3]),) for row in craft.rows(data)] == [(7, 1000, None, 3000000), (8, 1000, None, 1)]
-    refused(craft.message(b"v" * 3000000, 7, crc=5), "offset 7: its checksum is 0x00000005")
+    refused(craft.message(b"v" * 3000000, 7, crc=5), "offset 7: checksum mismatch: stored 0x00000005")
 
 
 def test_offsets_that_go_back_begin_a_set_of_their_own():
@@ -159,8 +159,8 @@ def test_offsets_that_go_back_begin_a_set_of_their_own():
         ({"length": 13}, "length 13"),
         ({"length": -1}, "length -1"),
         ({"length": -(2**31)}, "length -2147483648"),
-        ({"offset": -1}, "offset can't be -1"),
-        ({"offset": 2**63 - 1}, "offset can't be 9223372036854775807"),
+        ({"offset": -1}, "invalid message offset -1"),
+        ({"offset": 2**63 - 1}, "invalid message offset 9223372036854775807"),
     ],
 )
 def test_impossible_headers(magic, fields, text):
@@ -190,36 +190,36 @@ def fields_of(magic, *contents):
 @pytest.mark.parametrize(
     "contents, text",
     [
-        ((-2, -1), "key can't be of length -2"),
-        ((1, -1), "key can't be of length 1"),
-        ((2**31 - 1, -1), "key can't be of length 2147483647"),
-        ((-1, -2), "value can't be of length -2"),
-        ((-1, 1), "value can't be of length 1"),
-        ((-1, 2**31 - 1), "value can't be of length 2147483647"),
-        ((-1, -1, 0), "value can't be of length -1"),
-        ((-1, 0, 0), "value can't be of length 0"),
+        ((-2, -1), "key length -2"),
+        ((1, -1), "key length 1"),
+        ((2**31 - 1, -1), "key length 2147483647"),
+        ((-1, -2), "value length -2"),
+        ((-1, 1), "value length 1"),
+        ((-1, 2**31 - 1), "value length 2147483647"),
+        ((-1, -1, 0), "value length -1"),
+        ((-1, 0, 0), "value length 0"),
     ],
 )
 def test_impossible_messages(magic, contents, text):
     body = fields_of(magic, *[struct.pack(">i", size) for size in contents])
     bad = craft.message(magic=magic, body=body, offset=3)
-    refused(bad + numbered([4], magic), "offset 3: its " + text)
-    refused(craft.wrapper(bad, 3, magic), "offset 3: its " + text)
+    refused(bad + numbered([4], magic), "offset 3: invalid " + text)
+    refused(craft.wrapper(bad, 3, magic), "offset 3: invalid " + text)
 
 
 @pytest.mark.parametrize(
     "data, text",
     [
-        (craft.message(crc=0x1234, offset=4), "offset 4: its checksum is 0x00001234"),
-        (craft.message(attributes=1), "it is compressed, but null"),
+        (craft.message(crc=0x1234, offset=4), "offset 4: checksum mismatch: stored 0x00001234"),
+        (craft.message(attributes=1), "null value"),
         (craft.message(b"", attributes=1), "gzip"),
-        (craft.wrapper(b"", 5), "there is nothing in it"),
-        (craft.wrapper(numbered([0, 1])[:-1], 5), "the last message in it is cut off"),
-        (craft.wrapper(numbered([0]) + b"\0" * 17, 5), "the last message in it is cut off"),
-        (craft.wrapper(numbered([1, 0]), 5), "offset 0 follows 1 in it"),
-        (craft.wrapper(numbered([0, 6]), 5), "offset 6 is in it"),
-        (craft.wrapper(numbered([0, 6], 0), 5, 0), "offset 6 is in it"),
-        (craft.wrapper(craft.batch(craft.record()), 5), "there is no message with magic 2"),
+        (craft.wrapper(b"", 5), "is empty"),
+        (craft.wrapper(numbered([0, 1])[:-1], 5), "truncated"),
+        (craft.wrapper(numbered([0]) + b"\0" * 17, 5), "truncated"),
+        (craft.wrapper(numbered([1, 0]), 5), "0 follows 1"),
+        (craft.wrapper(numbered([0, 6]), 5), "inner offset 6"),
+        (craft.wrapper(numbered([0, 6], 0), 5, 0), "inner offset 6"),
+        (craft.wrapper(craft.batch(craft.record()), 5), "message magic 2"),
     ],
 )
 def test_impossible_wrappers(data, text):

@@ -1,0 +1,14 @@
+"""Repeated warnings are logged once per interval and counted."""
+import logging
+
+from kiel.consuming.topic_warnings import INTERVAL_SECONDS, TopicWarnings
+
+
+def test_suppressed_warnings_are_counted_per_topic(logbook):
+    now = [0]
+    warnings = TopicWarnings(logging.getLogger("kiel.consuming"), lambda: now[0])
+    assert [warnings.warn(topic, "invalid in %s", topic) for topic in "aaab"] == [True, False, False, True]
+    now[0] += INTERVAL_SECONDS
+    warnings.warn("a", "invalid in %s", "a")
+    first, other, summary = logbook.expect("invalid in")
+    assert (first, other) == ("invalid in a", "invalid in b") and "2 similar" in summary
