@@ -17,7 +17,7 @@ MECHANISM = "Use a mechanism that the listener enables, or add this one to the b
 PASSWORD = "Check the username, the password and the broker log."
 SCRAM = (
     "Check the password, and that the user has credentials for this SCRAM mechanism: "
-    "kafka-configs.sh --describe --entity-type users --entity-name %s"
+    "kafka-configs.sh --describe --entity-type users --entity-name USERNAME"
 )
 TOKEN = "Check that the token has not expired and that the broker accepts its issuer and audience."
 KERBEROS = "Check your Kerberos tickets with klist, or obtain one with kinit."
@@ -58,7 +58,7 @@ def _on_sasl(sasl, problem):
     if "does not support the mechanism" in problem:
         return MECHANISM
     if sasl.name.startswith("SCRAM"):
-        return SCRAM % sasl.username
+        return SCRAM
     return {"GSSAPI": KERBEROS, "OAUTHBEARER": TOKEN}.get(sasl.name, PASSWORD)
 
 

@@ -17,6 +17,7 @@ import re
 
 from six.moves import configparser
 
+from kiel import settings
 from kiel.exc import ConfigurationError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -46,7 +47,7 @@ def read(cluster, options, flags):
     parser = _parse(path, lines)
     if cluster is not None and not parser.has_section(cluster):
         known = ", ".join(parser.sections()) or "none"
-        raise ConfigurationError("%s has no section [%s]; available sections: %s" % (path, cluster, known))
+        raise ConfigurationError("%s has no section for that cluster; available sections: %s" % (path, known))
     found = {}  # type: Dict[str, Any]
     for name, value in parser.items(cluster) if cluster is not None else parser.defaults().items():
         option = name.replace("-", "_")
@@ -73,7 +74,7 @@ def _read_lines(path):
     except UnicodeError:
         reason = "it is not valid UTF-8"
     # Raised outside the handler, because a UnicodeError holds the file's contents.
-    raise ConfigurationError("cannot read the config file %s: %s" % (path, reason))
+    raise ConfigurationError("cannot read the config file %s: %s" % (settings.describe_path(path), reason))
 
 
 def _parse(path, lines):

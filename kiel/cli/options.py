@@ -64,8 +64,7 @@ def complete(options):
         options.password = os.environ[PASSWORD]
     if options.brokers is None:
         raise ConfigurationError("no brokers specified; use --brokers HOST:PORT, %s or a config file" % BROKERS)
-    if options.sasl_mechanism not in (None,) + MECHANISMS:
-        raise ConfigurationError("sasl-mechanism in the config file must be one of %s" % ", ".join(MECHANISMS))
+    settings.one_of("sasl-mechanism", options.sasl_mechanism, (None,) + MECHANISMS)
     options.timeout_ms = _milliseconds(options.timeout_ms)
 
 
@@ -117,7 +116,7 @@ def _sasl_of(options):
         return sasl.OAuthBearer(lambda: token)
     if options.username is None:
         raise ConfigurationError("--sasl-mechanism %s requires --username" % name)
-    password = _secret(options, "Password for %s: " % options.username)
+    password = _secret(options, "SASL password: ")
     return sasl.Plain(options.username, password) if name == "PLAIN" else sasl.Scram(options.username, password, name)
 
 

@@ -192,7 +192,7 @@ class EmbeddedCluster(object):
         """
         key = names.api_key(api)
         if not isinstance(errors, (list, tuple)):
-            raise ConfigurationError("errors must be a list, not %r" % (errors,))
+            raise ConfigurationError("errors must be a list, not %s" % settings.describe(errors))
         codes = [names.error_code(error) for error in errors]
         if broker_id is None:
             self._call("push_request_errors_array", key, len(codes), (ctypes.c_int * len(codes))(*codes))
@@ -287,7 +287,7 @@ class EmbeddedCluster(object):
 
 def _text(name, value):
     if not isinstance(value, six.string_types) or not value or "\0" in value:
-        raise ConfigurationError("%s must be a non-empty string without NUL characters, not %r" % (name, value))
+        raise ConfigurationError("%s must be a non-empty string without NUL characters" % name)
     return value.encode("utf-8") if isinstance(value, six.text_type) else value
 
 

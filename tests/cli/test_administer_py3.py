@@ -37,6 +37,7 @@ def test_topics(run):
     assert json.loads(run("topics describe cli-a --json")[1])["cli-a"]["partitions"]["1"]["leader"] == 1
     status, out, err = run("topics create cli-a cli-c --partitions 1 --dry-run")
     assert (status, out) == (1, "cli-c: can be created\n") and "1 of 2 failed: cli-a: TOPIC_ALREADY_EXISTS" in err
+    assert json.loads(run("topics create cli-c --dry-run --json")[1]) == {"can be made": ["cli-c"]}
     assert run("topics add-partitions cli-a 3")[0] == 0
     assert rows(run("configs describe topic cli-a")[1])[-1] == ["retention.ms", "60000", "topic"]
     assert run("configs set topic cli-a retention.ms=1000")[:2] == (0, "retention.ms: set\n")

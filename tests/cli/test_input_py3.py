@@ -110,7 +110,7 @@ def test_a_delimiter_parts_the_key_from_the_value(delimiter):
     rest = delimiter.encode("ascii")
     found = read(text, delimiter=delimiter)
     assert found[:3] == ([b"1", rest, b"4"], [b"a", b"b", b""], [1, 2, 4])
-    assert found[3] == [(3, "missing delimiter %r between key and value: 'c'" % delimiter)]
+    assert found[3] == [(3, "missing the --delimiter between key and value: 'c'")]
 
 
 # -- JSON
@@ -135,9 +135,9 @@ def test_the_key_is_a_field():
     assert found[1] == ["é".encode("utf-8"), b"7", b"1.50", b"true", None]
     assert found[0] == [row.encode("utf-8") for row in rows[:5]]
     assert found[3] == [
-        (6, "missing key field 'id': '{\"x\": 1}'"),
+        (6, "missing the --key field: '{\"x\": 1}'"),
         (7, "key field 'id' must be a string or number: '{\"id\": {}}'"),
-        (8, "missing key field 'id': '[]'"),
+        (8, "missing the --key field: '[]'"),
     ]
 
 
@@ -286,7 +286,7 @@ def test_rows_of_a_live_pipe_do_not_wait():
 
 
 def test_a_missing_column_is_named_with_those_that_there_are():
-    assert "'ID' not found; available columns: 'id', 'name'" in failure(TABLE, "people.csv", key="ID")
+    assert "not found; available columns: 'id', 'name'" in failure(TABLE, "people.csv", key="ID")
 
 
 # -- what is no such file

@@ -269,8 +269,8 @@ def test_progress_is_for_a_terminal_that_nothing_steers(cluster, request, tmpdir
     [
         (["events", "--partition", "7"], "events has no partition 7"),
         (["events", "--partition", "-1"], "--partition"),
-        (["events", "nowhere.csv"], "nowhere.csv: No such file or directory"),
-        (["events", "/"], "/: Is a directory"),
+        (["events", "nowhere.csv"], "'nowhere.csv': No such file or directory"),
+        (["events", "/"], "'/': Is a directory"),
         (["events", "--headers", "a"], "--headers must be NAME=VALUE"),
         (["events", "-K", "\\"], "incomplete escape"),
         (["", "-"], "249 characters"),

@@ -53,7 +53,7 @@ async def _describe(chosen: Any, admin: Admin) -> None:
 def _place(text: str) -> Tuple[str, int]:
     topic, colon, number = text.rpartition(":")
     if not (topic and colon and re.fullmatch("[0-9]+", number)):
-        raise ConfigurationError("invalid partition %r; use TOPIC:N, such as events:0" % text)
+        raise ConfigurationError("invalid partition; use TOPIC:N, such as events:0")
     return topic, int(number)
 
 
@@ -84,7 +84,7 @@ async def _reassign(chosen: Any, admin: Admin) -> None:
         topic, number = _place(where)
         brokers = [part for part in ids.split(",") if part]
         if not equals or not all(re.fullmatch("[0-9]+", part.strip()) for part in brokers):
-            raise ConfigurationError("invalid reassignment %r; use TOPIC:N=ID,ID, such as events:0=1,2" % each)
+            raise ConfigurationError("invalid replicas for %s; use TOPIC:N=ID,ID, such as events:0=1,2" % where)
         moves.setdefault(topic, {})[number] = [int(part) for part in brokers] or None
     running.confirm(chosen, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
     await admin.reassign_partitions(moves)

@@ -106,7 +106,7 @@ def _unescaped(text: Any) -> Any:
     try:
         return text.encode("latin-1", "backslashreplace").decode("unicode_escape")
     except UnicodeDecodeError:
-        raise ConfigurationError("--delimiter %r contains an incomplete escape sequence" % text)
+        raise ConfigurationError("--delimiter contains an incomplete escape sequence")
 
 
 class Producing:

@@ -160,7 +160,7 @@ class AccessAdmin(Routing):
         self, user: str, password: str, mechanism: str = "SCRAM-SHA-256", iterations: int = ITERATIONS
     ) -> None:
         """Set a user's SCRAM password. Only a salted hash is sent to the broker. Requires Kafka 2.7."""
-        number = _mechanism(mechanism)
+        settings.one_of("mechanism", mechanism, sorted(MECHANISMS))
         settings.whole("iterations", iterations, LEAST_ITERATIONS, MOST_ITERATIONS)
         salt, typed = os.urandom(SALT_BYTES), settings.secret("password", password).encode("utf-8")
         # (It takes milliseconds.)
@@ -168,14 +168,14 @@ class AccessAdmin(Routing):
             None, hashlib.pbkdf2_hmac, HASHES[mechanism]().name, typed, salt, iterations
         )
         made = ScramCredentialUpsertion(
-            name=settings.secret("user", user), mechanism=number, iterations=iterations, salt=salt,
+            name=settings.secret("user", user), mechanism=MECHANISMS[mechanism], iterations=iterations, salt=salt,
             salted_password=salted,
         )  # fmt: skip
         await self._alter_scram(user, AlterUserScramCredentialsRequest(upsertions=[made]))
 
     async def delete_scram_password(self, user: str, mechanism: str = "SCRAM-SHA-256") -> None:
         """Delete a user's credentials for a SCRAM mechanism. Requires Kafka 2.7."""
-        number = _mechanism(mechanism)
+        number = MECHANISMS[settings.one_of("mechanism", mechanism, sorted(MECHANISMS))]
         gone = ScramCredentialDeletion(name=settings.text("user", user), mechanism=number)
         await self._alter_scram(user, AlterUserScramCredentialsRequest(deletions=[gone]))
 
@@ -185,13 +185,6 @@ class AccessAdmin(Routing):
     def handle_alter_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
         """{user: None or the BrokerError}."""
         return {each.user: error_of(each, each.user) for each in response.results}
-
-
-def _mechanism(name: str) -> int:
-    """Return Kafka's code for a SCRAM mechanism. The error omits `name`: with swapped arguments it is the password."""
-    if not isinstance(name, str) or name not in MECHANISMS:
-        raise ConfigurationError("mechanism must be one of %s" % ", ".join(sorted(MECHANISMS)))
-    return MECHANISMS[name]
 
 
 def _number(what: str, value: Optional[str], numbers: Mapping[str, int]) -> int:

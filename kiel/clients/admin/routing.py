@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import re
 from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional, Union
 
 from kiel import clock
@@ -36,6 +37,9 @@ TIMED_OUT = errors.named("REQUEST_TIMED_OUT").code
 NO_CANDIDATES = {
     errors.named(name).code for name in ("PREFERRED_LEADER_NOT_AVAILABLE", "ELIGIBLE_LEADERS_NOT_AVAILABLE")
 }
+
+# Kafka quotes a config value that it rejects, and the value may be a misplaced password.
+_REJECTED_VALUE = re.compile(r"(Invalid value) .*( for configuration)", re.DOTALL)
 
 # {thing: id of the broker to ask about it, or the KielError that says why there is none}
 Places = Dict[Any, Union[int, KielError]]
@@ -236,7 +240,10 @@ def error_of(told: Any, about: Any) -> Optional[BrokerError]:
     """The BrokerError that an answer, or a part of one, tells; None if all went well."""
     if not told.error_code:
         return None
-    error: BrokerError = errors.exception(told.error_code, about=about, text=getattr(told, "error_message", None))
+    text = getattr(told, "error_message", None)
+    error: BrokerError = errors.exception(
+        told.error_code, about=about, text=text and _REJECTED_VALUE.sub(r"\1\2", text)
+    )
     return error
 
 

@@ -56,9 +56,7 @@ def _check_format(settings: Settings, form: Optional[str]) -> None:
     if form == JSON and delimiter is not None:
         raise ConfigurationError("--delimiter does not apply to JSON; use --key FIELD to select the key")
     if form == CSV and delimiter is not None and (len(delimiter) > 1 or delimiter in '"\r\n'):
-        raise ConfigurationError(
-            "--delimiter for CSV must be one character other than a quote or line break, not %r" % delimiter
-        )
+        raise ConfigurationError("--delimiter for CSV must be one character other than a quote or line break")
     if form not in (CSV, None) and settings.header is not None:
         raise ConfigurationError("--header-line requires CSV input")
     if form not in (PLAIN, None) and settings.encoding == BINARY:

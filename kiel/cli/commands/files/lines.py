@@ -43,7 +43,7 @@ def check_encoding(name: Optional[str]) -> None:
         "".encode(name if name and name != BINARY else "utf-8")
     except (LookupError, UnicodeError):
         raise ConfigurationError(
-            "unknown --encoding %r; use a Python codec name such as utf-8, utf-16 or cp1252" % name
+            "unknown --encoding; use a Python codec name such as utf-8, utf-16 or cp1252"
         )
 
 

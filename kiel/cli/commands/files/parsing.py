@@ -102,7 +102,7 @@ class PlainLines:
             return None, self._to_bytes(line)
         key, found, value = line.partition(self._delimiter)
         if not found:
-            raise Refused("missing delimiter %r between key and value: %s" % (self._delimiter, shown(line)))
+            raise Refused("missing the --delimiter between key and value: %s" % shown(line))
         return self._to_bytes(key), self._to_bytes(value)
 
     def _to_bytes(self, text: str) -> bytes:
@@ -141,7 +141,7 @@ class JsonLines:
 
     def _key_of(self, document: Any, line: str) -> Optional[bytes]:
         if not isinstance(document, dict) or self._key not in document:
-            raise Refused("missing key field %r: %s" % (self._key, shown(line)))
+            raise Refused("missing the --key field: %s" % shown(line))
         found = document[self._key]
         if isinstance(found, float):
             # The digits as they stand there.

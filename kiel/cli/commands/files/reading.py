@@ -8,8 +8,9 @@ import select
 import threading
 from typing import Any, BinaryIO, Optional
 
+from kiel import settings
 from kiel.cli.commands import output
-from kiel.cli.commands.files.input import Reader
+from kiel.cli.commands.files.input import ENDINGS, Reader
 from kiel.cli.commands.files.parsing import Records
 from kiel.exc import UsageError
 
@@ -31,7 +32,12 @@ def source(path: Optional[str]) -> BinaryIO:
         return open(0, "rb", buffering=0, closefd=False)
     except (OSError, ValueError) as error:
         what = getattr(error, "strerror", None) or error
-        raise UsageError("cannot read %s: %s" % (STDIN if path in (None, "-") else output.plain(str(path)), what))
+        raise UsageError("cannot read %s: %s" % (STDIN if path in (None, "-") else _describe(str(path)), what))
+
+
+def _describe(path: str) -> str:
+    """Quote an input path for an error message, unless it may be a misplaced secret."""
+    return repr(path) if path.lower().endswith((".txt", ".log", *ENDINGS)) else settings.describe_path(path)
 
 
 class Reading:

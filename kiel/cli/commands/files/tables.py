@@ -224,7 +224,7 @@ class Table:
         if self._key is not None:
             if self._key not in names:
                 there = ", ".join(map(shown, names))
-                raise UsageError("key column %s not found; available columns: %s" % (shown(self._key), there))
+                raise UsageError("--key column not found; available columns: %s" % there)
             self._key_at = names.index(self._key)
         try:
             parts = [to_bytes(_to_json(name), self._encoding).decode("utf-8") for name in names]

@@ -132,9 +132,7 @@ def _template(form: str, show: Shown) -> Rows:
             add(_unescaped(escape))
     add(form[position:].encode("utf-8"))
     if not makers:
-        raise ConfigurationError(
-            "--format must be value, json, or a template such as '{offset} {key}: {value}\\n', not %r" % form
-        )
+        raise ConfigurationError("--format must be value, json, or a template such as '{offset} {key}: {value}\\n'")
     whole = b"".join(text)
     return lambda records: b"".join([whole % tuple([make(record) for make in makers]) for record in records])
 

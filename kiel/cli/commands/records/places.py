@@ -70,7 +70,7 @@ def parse(option: str, text: str) -> Place:
     try:
         return Place(_time(text))
     except (OverflowError, ValueError):
-        raise ConfigurationError("%s must be %s, not %r" % (option, FORMS, text)) from None
+        raise ConfigurationError("%s must be %s" % (option, FORMS)) from None
 
 
 def _time(text: str) -> datetime.datetime:
