@@ -26,23 +26,21 @@ _hinted = []
 
 
 class Client(object):
-    """A client of one cluster, on the IOLoop that is current when it connects.
+    """Base class of all clients. A client uses the event loop that is current when it connects.
 
-    :param brokers: where to start from: "host:port,host:port" or a list of "host:port" (IPv6 as "[::1]:9092")
-    :param client_id: the name that brokers log and set quotas by
-    :param request_timeout_ms: how long a response may take before its connection is given up
-    :param connect_timeout_ms: how long it may take to connect, handshake included
-    :param api_timeout_ms: how long a call that needs several requests goes on trying (offsets, metadata)
-    :param reconnect_backoff_ms: the wait after a failed connect, doubled each time
-        up to `reconnect_backoff_max_ms`
-    :param retry_backoff_ms: the wait before a request is tried again, doubled each time
-        up to `retry_backoff_max_ms`
-    :param metadata_max_age_ms: how old metadata may become before it is asked for anew
-    :param ssl_options: True to use TLS with the system's certificates, a dict as Tornado takes it ("ca_certs",
-        "certfile", "keyfile", ...), or an ssl.SSLContext. Certificate and host name are checked unless told otherwise
-    :param sasl: how to authenticate: what `kiel.sasl` has, or another :class:`~kiel.sasl.Mechanism`
-    :param connections_max_idle_ms: connections that nothing used for so long are closed, and opened again when they are
-        needed: before the broker (connections.max.idle.ms there, 10 minutes by default) or a firewall does so
+    :param brokers: bootstrap servers: "host:port,host:port" or a list of "host:port" (IPv6 as "[::1]:9092")
+    :param client_id: the name that brokers use in logs and quotas
+    :param request_timeout_ms: how long to wait for a response before closing the connection
+    :param connect_timeout_ms: timeout for opening a connection, including the handshake
+    :param api_timeout_ms: total timeout, including retries, of calls that need several requests (offsets, metadata)
+    :param reconnect_backoff_ms: backoff after a failed connection attempt; doubles up to `reconnect_backoff_max_ms`
+    :param retry_backoff_ms: backoff before a request is retried; doubles up to `retry_backoff_max_ms`
+    :param metadata_max_age_ms: maximum interval between metadata refreshes
+    :param ssl_options: True for TLS with the system's CA certificates, a dict of Tornado's options ("ca_certs",
+        "certfile", "keyfile", ...), or an ssl.SSLContext. The certificate and host name are verified by default
+    :param sasl: the SASL mechanism: one from `kiel.sasl`, or a custom :class:`~kiel.sasl.Mechanism`
+    :param connections_max_idle_ms: close connections that are idle this long, and reopen them on demand. Keep it below
+        the broker's connections.max.idle.ms (10 minutes by default) and any firewall's idle timeout
     """
 
     def __init__(
@@ -90,16 +88,20 @@ class Client(object):
         self._durations, self._addresses = Durations(), {}
 
     def connect(self):
-        """Reach the cluster; a consumer in a group begins to join that, and a GroupedConsumer reaches ZooKeeper, too.
+        """Connect to the cluster. A group consumer starts joining its consumer group.
 
-        NoBrokersError lists each broker's address with the reason that it can't be reached. What no trying mends, like
-        a wrong password, is raised as it is: AuthenticationError, or a BrokerConnectionError that is ``permanent``.
-        After these, and when it was cancelled or waited for too long, it can be called again. ZooKeeperError says why
-        ZooKeeper can't be reached, after `api_timeout_ms` at most; the consumer is closed then.
+        You can call it again after a failure, timeout or cancellation. An attempt that is cancelled after it has
+        reached a broker continues in the background, so close the client when you no longer need it.
+
+        :raises NoBrokersError: no broker is reachable; lists each address with its reason
+        :raises AuthenticationError: the broker rejected the credentials
+        :raises BrokerConnectionError: another non-retriable failure; ``permanent`` is true
+        :raises ZooKeeperError: a GroupedConsumer could not connect to ZooKeeper within `api_timeout_ms`. The consumer
+            is closed and cannot be reused
         """
         asked, before = Future(), self._connecting
         if self.closing:
-            asked.set_exception(ClosedError("this %s is closed: make a new one" % type(self).__name__))
+            asked.set_exception(ClosedError("this %s is closed; create a new one" % type(self).__name__))
             return asked
         if before is None or self._has_given_up or (before.done() and before.exception() is not None):
             self._has_given_up = False
@@ -124,7 +126,7 @@ class Client(object):
             yield futures.ended([before])
         if before is None or before.exception() is not None:
             if self._has_given_up:
-                raise UsageError("nobody waits for this connect() any more")
+                raise UsageError("connect() was cancelled; call it again to connect")
             yield self._connect()
 
     @gen.coroutine
@@ -194,10 +196,10 @@ class Client(object):
         """There is a cluster that hasn't been asked for anything: say what of it is wanted from the start."""
 
     def close(self, timeout_ms=30000):
-        """Finish what is under way and give back every socket and task; a second call waits for the first one's end.
+        """Shut down gracefully and release all sockets and tasks. A second call waits for the first.
 
-        DeadlineError if that takes longer than `timeout_ms`: all is given back then too. Where the loop that it was
-        connected on has ended, only the sockets are left to give back.
+        Raises DeadlineError after `timeout_ms`, and still releases everything. If you cancel the call, the shutdown
+        continues in the background. If the client's event loop has ended, this only closes the sockets.
         """
         return self._at_home(lambda: self._close(timeout_ms))
 
@@ -259,7 +261,10 @@ class Client(object):
             if self.cluster is not None:
                 yield futures.within(timeout_ms / 1000.0, self.wind_down())
         except gen.TimeoutError:
-            raise DeadlineError("%s could not finish its work within %d ms" % (type(self).__name__, timeout_ms))
+            raise DeadlineError(
+                "%s could not shut down gracefully within %d ms; its connections were closed"
+                % (type(self).__name__, timeout_ms)
+            )
         finally:
             self._tasks.stop_sleeping()
             if self.cluster is not None:
@@ -272,10 +277,10 @@ class Client(object):
 
     @gen.coroutine
     def wind_down(self):
-        """What a client has to do before its connections close."""
+        """Hook for subclasses: ``close()`` awaits it before closing the connections."""
 
     def check_usable(self):
-        """UsageError unless the client is connected, open, and in the process that connected it."""
+        """Raise UsageError unless the client is open and was connected in this process, on this event loop."""
         if self.closing:
             self._check_process()
             raise ClosedError("this %s is closed" % type(self).__name__)
@@ -284,18 +289,18 @@ class Client(object):
     def _check_process(self):
         if self._process is not None and self._process != process.current_id():
             raise UsageError(
-                "this %s was connected before a fork: make one in each process instead" % type(self).__name__
+                "this %s was connected before a fork; create a separate client in each process" % type(self).__name__
             )
         if self._home is not None and not self._home.is_here():
             raise UsageError(
-                "this %s was connected on another event loop: make one on each loop instead, in each asyncio.run() and "
-                "in each thread" % type(self).__name__
+                "this %s was connected on another event loop; create a separate client in "
+                "each thread and each asyncio.run()" % type(self).__name__
             )
 
     def _check_connected(self):
         self._check_process()
         if not self._is_connected:
-            raise UsageError("this %s isn't connected: await (or yield) its connect() first" % type(self).__name__)
+            raise UsageError("this %s is not connected; await (or yield) its connect() first" % type(self).__name__)
         if self.cluster.stopped:
             raise ClosedError("this %s is closed" % type(self).__name__)
 
@@ -304,16 +309,17 @@ class Client(object):
         return backoff.delay(attempt, self.reconnect_backoff_ms, longest, random.random()) / 1000.0
 
     def send(self, requests, timeout_ms=None, lane=None):
-        """Send {broker_id: request} and give {broker_id: result}.
+        """Send {broker_id: request} and return a Future of {broker_id: result}.
 
-        Each response goes to this client's ``handle_<api>_response(response)`` as it comes in, with
-        ``response.request`` and ``response.broker_id`` set; the result is what that returns. Where there is no
-        response, the result is the KielError that says why; where Kafka sends none (produce with acks=0), it is None.
-        After the last one, the cluster is healed if a handler set ``heal_cluster`` or a broker couldn't be reached.
+        Each response is passed to ``handle_<api>_response(response)`` on arrival, with ``response.request`` and
+        ``response.broker_id`` set. The result is the handler's return value, awaited if it is awaitable. It is a
+        KielError if the request failed, and None if Kafka sends no response (produce with acks=0). After the last
+        response, the client refreshes metadata if a handler set ``heal_cluster`` or a broker was unreachable.
 
-        What has a `lane` (kiel.cluster) goes by a connection of its own, and doesn't wait for the healing.
-        `timeout_ms` stands in for ``request_timeout_ms``. UnhandledResponseError if there is no such handler,
-        UsageError before connect(), after close() and in a forked child.
+        :param timeout_ms: overrides ``request_timeout_ms``
+        :param lane: the name of a dedicated connection to use; such a call does not wait for the metadata refresh
+        :raises UnhandledResponseError: the client has no handler for the request
+        :raises UsageError: called before connect(), after close() or in a forked child
         """
         sending = Sending(self, requests, lane)
         try:
@@ -344,9 +350,9 @@ class Client(object):
         return self._home is not None and self._home.is_running_here()
 
     def metrics(self):
-        """What this client has counted since it was made, as a dict: see :doc:`metrics`. Counts only grow.
+        """Return this client's metrics as a dict; see :doc:`metrics`. Counters are cumulative.
 
-        To be called on the client's loop. After that has ended there are no lag and no ``loop_delay``.
+        Call it on the client's event loop. After the loop has ended, lag and ``loop_delay`` are omitted.
         """
         requests = {}
         for (broker_id, api), times in self._durations.told(REQUEST).items():
@@ -360,5 +366,7 @@ class Client(object):
         name = "handle_%s_response" % request.api
         handler = getattr(self, name, None)
         if handler is None:
-            raise UnhandledResponseError("%s has no method %s" % (type(self).__name__, name))
+            raise UnhandledResponseError(
+                "%s has no method %s; define it before sending this request" % (type(self).__name__, name)
+            )
         return handler

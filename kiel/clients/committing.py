@@ -23,33 +23,32 @@ class Committing(BaseConsumer):
     def _check_not_processing(self):
         # type: () -> None
         if self._processing is not None:
-            raise UsageError("process() is at work: it gets all records, and commits what is done")
+            raise UsageError("cannot consume records or commit offsets while process() is running")
 
     @property
     def topics_to_commit(self):
         # type: () -> Set[str]
-        """The set of topics of which something is acknowledged, and not committed yet."""
+        """The set of topics with acknowledged but uncommitted offsets."""
         offsets = self._group.offsets
         return offsets.commits.topics if offsets is not None else set()
 
     @futures.public_coroutine
     def commit_offsets(self, offsets=None, metadata=None):
         # type: (Union[Dict[str, Dict[int, int]], str, None], Optional[str]) -> Any
-        """Commit {topic: {partition: offset of the next record}} (default: what is acknowledged).
+        """Commit {topic: {partition: offset of the next record}}; by default, the acknowledged offsets.
 
-        `metadata` is a text to be kept along with them: "committed by NAME" unless given; one that is too large for
-        the broker is left out. Tried again until `api_timeout_ms` have passed: DeadlineError then. An offset that was
-        handed out is committed with the epoch of its leader, so that whoever starts from it sees if records were lost.
+        `metadata` is the commit metadata, by default "committed by NAME". It is omitted if it is too large for the
+        broker. A string as the only argument is taken as `metadata`. The offset of a delivered record is committed with
+        its leader epoch, so that the next consumer can detect log truncation.
 
-        A string as the only argument is taken as `metadata`.
+        ``pre_rebalance_callback`` may commit the partitions being revoked. A cancelled call may still commit.
 
-        ``pre_rebalance_callback`` may commit what is about to be given up.
-
-        :raises UsageError: a partition isn't allocated to this consumer
-        :raises ConfigurationError: offsets or metadata can't be right
-        :raises CommitFailedError: a partition was given up or lost before it was committed
-        :raises UnknownTopicError: the topic was deleted meanwhile
-        :raises BrokerError: what the broker refuses for good; partitions that it doesn't refuse are committed
+        :raises DeadlineError: retries did not succeed within `api_timeout_ms`
+        :raises UsageError: a partition is not assigned to this consumer
+        :raises ConfigurationError: the offsets or metadata are invalid
+        :raises CommitFailedError: a partition was revoked or lost before the commit
+        :raises UnknownTopicError: the topic was deleted
+        :raises BrokerError: a non-retriable error; the partitions that the broker accepted are committed
         """
         self.check_usable()
         self._check_not_processing()
@@ -69,15 +68,15 @@ class Committing(BaseConsumer):
         self.check_usable()
         self._check_not_processing()
         if self._group.offsets.are_in_zookeeper:
-            raise UsageError("offsets in ZooKeeper can't be committed by a transaction: keep them in Kafka")
+            raise UsageError('a transaction cannot commit offsets in ZooKeeper; use offset_storage="kafka"')
         return TransactionInput(self._group)
 
     @futures.public_coroutine
     def committed(self, topic, partitions=None):
         # type: (str, Optional[Iterable[int]]) -> Any
-        """{partition: offset that the group has committed, or None}, of some partitions or (default) of all.
+        """Return {partition: the group's committed offset, or None} for `partitions`, by default all of the topic.
 
-        UsageError if the topic has no such partition.
+        Raises UsageError if a partition does not exist.
         """
         self.check_usable()
         settings.check_topic(topic)
@@ -100,14 +99,14 @@ class Committing(BaseConsumer):
         known = self.cluster.topics.get(topic, partitions)
         if not partitions.issubset(known):
             unknown = sorted(partitions.difference(known))
-            raise UsageError("%s has no partitions %r; it has %r" % (topic, unknown, sorted(known)))
+            raise UsageError("topic %s has no partitions %r; its partitions are %r" % (topic, unknown, sorted(known)))
 
     def handle_offset_fetch_response(self, response):
         # type: (Any) -> Any
-        """{(topic, partition): committed offset, None or BrokerError}, or a BrokerError for all."""
+        """Return {(topic, partition): committed offset, None or BrokerError}, or a BrokerError for the group."""
         return self._group.offsets.read_fetch(response)
 
     def handle_offset_commit_response(self, response):
         # type: (Any) -> Any
-        """{(topic, partition): None, or the BrokerError}."""
+        """Return {(topic, partition): None or BrokerError}."""
         return self._group.offsets.read_commit(response)

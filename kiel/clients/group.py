@@ -89,34 +89,33 @@ class GroupConsumer(Committing):
 
     @property
     def subscribed(self):
-        """The topics that this consumer shares with its group, sorted; of a regular expression those that are there."""
+        """The subscribed topics, sorted. For a pattern subscription, the existing topics that match."""
         return self._subscription.topics
 
     @property
     def coordinator_id(self):
-        """The id of the broker that coordinates the group; None while that isn't known."""
+        """The broker id of the group coordinator, or None while it is unknown."""
         member = self._group.member
         return member.coordinator_id if member is not None else None
 
     @futures.public_coroutine
     def determine_coordinator(self):
-        """Wait until the group's coordinator is known, and give its broker's id; it is looked up by itself.
+        """Wait until the group coordinator is known and return its broker id. The lookup starts automatically.
 
-        DeadlineError after `api_timeout_ms`.
+        Raises DeadlineError after `api_timeout_ms`.
         """
         yield self._until(lambda: self.coordinator_id is not None, "the coordinator of group %s" % self.group_name)
         raise gen.Return(self.coordinator_id)
 
     @futures.public_coroutine
     def determine_offsets(self, topic, start=None):
-        """Wait until this consumer has partitions of the topic, and it is known where each of them begins.
+        """Wait until partitions of the topic are assigned and their starting offsets are known.
 
-        Where the group has committed, they begin there (OffsetFetch API). They do so by themselves; this is for
-        whoever wants to ``seek``, say, before the first batch. What the group has to tell is raised; DeadlineError
-        after `api_timeout_ms`, as where other members have all the partitions.
+        The consumer fetches committed offsets automatically; use this to ``seek`` before the first batch. Raises any
+        pending group error, or DeadlineError after `api_timeout_ms`, for example if other members own every partition.
         """
         self._check_call(topic, start)
-        yield self._until(lambda: self._knows_offsets(topic), "where this consumer begins with %s" % topic)
+        yield self._until(lambda: self._knows_offsets(topic), "the starting offsets for topic %s" % topic)
 
     def _knows_offsets(self, topic):
         self._group.raise_told()
@@ -132,7 +131,9 @@ class GroupConsumer(Committing):
         deadline = clock.now() + self.api_timeout_ms / 1000.0
         while not is_known():
             if clock.now() >= deadline:
-                raise DeadlineError("%s wasn't known within %d ms" % (what, self.api_timeout_ms))
+                raise DeadlineError(
+                    "could not determine %s within %d ms (api_timeout_ms)" % (what, self.api_timeout_ms)
+                )
             yield self._tasks.sleep_unless_closed(LOOK_AGAIN_SECONDS)
             self.check_usable()
 
@@ -151,7 +152,7 @@ class GroupConsumer(Committing):
         self._group.ownership.begin_anew([(topic, partition) for partition in self._fetcher.readers[topic]])
 
     def seek(self, topic, partition, offset):
-        """Go on at `offset` in the partition; it counts as acknowledged up to there, whatever is in hand."""
+        """Resume the partition at `offset`, which also replaces its acknowledged offset."""
         super(GroupConsumer, self).seek(topic, partition, offset)
         self._in_hand.get(topic, {}).pop(partition, None)
         self._assignment.uncommitted.come_again((topic, partition), offset)
@@ -171,7 +172,7 @@ class GroupConsumer(Committing):
     @gen.coroutine
     def _close(self, timeout_ms, acknowledge=False):
         if self._group.ownership is not None and self._group.ownership.is_in_callback:
-            raise UsageError("close() waits for callbacks, so none may wait for it: leave it to IOLoop.add_callback")
+            raise UsageError("cannot call close() from a rebalance callback; schedule it with IOLoop.add_callback")
         settings.number("timeout_ms", timeout_ms)
         if self._group.ownership is not None and not self.closing:
             seconds = timeout_ms / 1000.0
@@ -181,7 +182,7 @@ class GroupConsumer(Committing):
     # -- handing out
 
     def check_topic(self, topic):
-        """UsageError unless the topic is among those that this consumer shares with its group."""
+        """Raise UsageError unless this consumer is subscribed to the topic."""
         self._subscription.check(topic)
 
     def consume(self, topic, start=None, max_records=None):
@@ -191,11 +192,10 @@ class GroupConsumer(Committing):
     consume.__doc__ = BaseConsumer.consume.__doc__
 
     def consume_records(self, topic=None, start=None, max_records=None):
-        """The same as ``consume``, with a :class:`~kiel.Record` for each record.
+        """Like ``consume``, but return a list of :class:`~kiel.Record`.
 
-        Without a topic it gives the next records of any topic, a topic at a time; that acknowledges what the last
-        such call gave. It leaves out topics of which a batch is in hand that a call with their name gave, until
-        ``acknowledge`` or the next such call.
+        Without a topic, it returns the next batch from any one subscribed topic, and acknowledges the batch of the
+        previous such call. It skips topics with an unacknowledged batch from a call that named the topic.
         """
         self._check_call(topic, start)
         return self._any.ask(max_records) if topic is None else self._consume_one(topic, max_records)
@@ -221,52 +221,60 @@ class GroupConsumer(Committing):
         transactional_id=None,
         serializer=None,
     ):
-        """Call `handler` with each Record, many side by side, and commit only what is done (Python 3.8 and later).
+        """Call `handler` for each Record, concurrently, and commit only finished records (Python 3.8 and later).
 
-        It connects the consumer if need be, and ends when that is closed: ``close()`` waits for the handlers that are
-        at work. What ends it otherwise is raised. A Future that is cancelled stops them at once.
+        Connects the consumer if necessary. The Future completes when the consumer is closed, or raises the error that
+        stopped processing. ``close()`` waits for running handlers; cancelling the Future cancels them immediately.
 
-        :param handler: a function of a Record, which may be a coroutine. Where it raises, the record is tried again:
-            ``kiel.Retry(after_ms=...)`` says when at the earliest, and ``kiel.Reject(why)`` that it is no use
-        :param concurrency: the most handlers at work
-        :param ordering: "key": records of a key and partition come one after the other, in order, those without a
-            key side by side; "partition": all of a partition do; "unordered": none
-        :param timeout_ms: a handler that takes longer is cancelled, and has failed
-        :param max_attempts: after so many a record is given up
-        :param backoff_ms: the pause after the first failure, doubled each time up to `backoff_max_ms`. Only records
-            with its key wait
-        :param dont_retry: classes of exceptions that no trying mends
-        :param on_failure: what becomes of records that are given up: "dead-letter" (they go to the topic
-            ``dlq.GROUP.TOPIC``), "skip", "raise" (process() ends with the error, and the record comes again), or a
-            function (record, error), which may be a coroutine
-        :param retry_later_ms: before that it is put off, so long each time, the shortest first, by way of the topics
-            ``retry.GROUP.TOPIC.60s``; after each it has `max_attempts` again
-        :param batch_size: the handler gets lists of up to so many Records, of different keys where `ordering` is "key",
-            of one partition where it is "partition". Where it raises, each is tried alone
-        :param batch_wait_ms: how long a list that isn't full waits for more
-        :param on_event: a function of a :class:`~kiel.ProcessingEvent`, called for each record that is done, and for
-            each attempt that has failed
-        :param transactional_id: what a handler returns, a :class:`~kiel.Message` or a list of them, is sent in one
-            transaction with the commit of its record, as are retries and dead letters. Each member needs an id of its
-            own, and the same one when it starts again (ManagedConsumer, Kafka 2.5 and later)
-        :param serializer: for these messages, as for a Producer
+        :param handler: callback (record). An awaitable result, including an executor's Future, is awaited; a generator
+            raises ConfigurationError. If the handler raises, the record is retried: ``kiel.Retry(after_ms=...)`` sets
+            the minimum delay, and ``kiel.Reject(why)`` fails the record permanently
+        :param concurrency: maximum number of running handlers
+        :param ordering: "key" handles records with the same key and partition in order, and records without a key
+            concurrently. "partition" handles each partition in order. "unordered" guarantees no order
+        :param timeout_ms: a handler that runs longer is cancelled, and the attempt fails
+        :param max_attempts: number of attempts before a record's retries are exhausted
+        :param backoff_ms: backoff after the first failure; doubles up to `backoff_max_ms`. Only records that are
+            ordered after the failed one wait
+        :param dont_retry: non-retriable exception classes
+        :param on_failure: what to do with a permanently failed record: "dead-letter" sends it to the dead-letter topic
+            ``dlq.GROUP.TOPIC``; "skip" skips it; "raise" stops process() with the error, and the record is redelivered.
+            Or a callback (record, error), which may be a coroutine
+        :param retry_later_ms: ascending delays of retry topics, such as ``retry.GROUP.TOPIC.60s``, that a record passes
+            through before `on_failure` applies. It gets `max_attempts` again after each delay
+        :param batch_size: pass the handler lists of up to this many Records: with distinct keys if `ordering` is "key",
+            or from one partition if it is "partition". The records of a failed batch are retried individually
+        :param batch_wait_ms: how long to wait for a batch to fill
+        :param on_event: callback that receives a :class:`~kiel.ProcessingEvent` for each finished record and each
+            failed attempt. It may be a coroutine
+        :param transactional_id: enables exactly-once processing (ManagedConsumer, Kafka 2.5 and later). The
+            :class:`~kiel.Message` or list of them that a handler returns is committed in one transaction with the
+            record's offset, as are retry and dead-letter records. Input is read with ``read_committed``. Each member
+            needs a unique id that is stable across restarts
+        :param serializer: synchronous serializer for those messages, as for a Producer
         """
         if six.PY2:
-            raise UsageError("process() needs Python 3.8 or later")
+            raise UsageError("process() requires Python 3.8 or later")
         from kiel.clients import processing
 
         if self._processing is not None:
-            raise UsageError("process() is at work already")
+            raise UsageError("process() is already running on this consumer")
         if self._assignment.are_calls():
-            raise UsageError("a consume() is under way: wait for it, or cancel it, before process()")
+            raise UsageError("cannot start process() while a consume() is in progress; await or cancel it first")
         chosen = processing.options(
             self, concurrency, ordering, timeout_ms, max_attempts, backoff_ms, backoff_max_ms, dont_retry, on_failure,
             retry_later_ms, batch_size, batch_wait_ms, on_event,
         )  # fmt: skip
         if transactional_id is not None and not self._has_generations:
-            raise UsageError("process() with a transactional_id takes a ManagedConsumer: Kafka doesn't know others")
+            raise UsageError(
+                "process() with a transactional_id requires a ManagedConsumer; Kafka cannot "
+                "fence members of a ZooKeeper group"
+            )
         if transactional_id is not None and self.auto_commit_interval_ms > MOST_COMMIT_INTERVAL_MS:
-            text = "with a transactional_id auto_commit_interval_ms may be %d at most: longer transactions are aborted"
+            text = (
+                "auto_commit_interval_ms must be at most %d with a transactional_id; the "
+                "broker aborts longer transactions"
+            )
             raise ConfigurationError(text % MOST_COMMIT_INTERVAL_MS)
         self._processing = processing.Processing(
             self, self._group, self._any.ask, processing.check_handler(handler), chosen, transactional_id,
@@ -285,10 +293,10 @@ class GroupConsumer(Committing):
         if not ended.cancelled() and ended.exception() is not None:
             self._processing_failed = ended.exception(), clock.now()
             # (Who has started it beside something else may look at it late.)
-            log.error("group %s: process() has ended: %r", self.group_name, ended.exception())
+            log.error("group %s: process() stopped with an error: %r", self.group_name, ended.exception())
 
     def metrics(self):
-        """As for any consumer, with what concerns the group, and ``process()`` if there was any."""
+        """Return the consumer's metrics, including those of its group and of ``process()``."""
         found, group = super(GroupConsumer, self).metrics(), self._group
         found["group"] = {
             "name": self.group_name,
@@ -306,18 +314,22 @@ class GroupConsumer(Committing):
         return found
 
     def health(self):
-        """A dict that says how this member is doing, for a web handler or a log.
+        """Return this member's status as a dict, for health checks and logs.
 
-        ``state`` (that of the membership), ``is_member`` (whether it has its share of the partitions), ``member_id``,
-        ``coordinator_id``, ``assigned`` ({topic: [partitions]}), and ``partitions``: {topic: {partition: {"position",
-        "lag", "moved_ms"}}}, with the milliseconds since the position moved last, or None if it hasn't since the
-        partition came. Where a broker coordinates the group there are ``generation`` (-1 while no member) and
-        ``heartbeat_age_ms`` (since the coordinator answered last; None before), and while ``process()`` is at work
-        ``processing``.
+        - ``state``, ``member_id``, ``coordinator_id``: its group membership
+        - ``is_member``: whether it has received its assignment
+        - ``assigned``: {topic: [partitions]}
+        - ``held``: the partitions that wait for the deserializer; see ``BaseConsumer.health``
+        - ``partitions``: {topic: {partition: {"position", "lag", "moved_ms"}}}. ``moved_ms`` is the time since the
+          position last changed, or None if it has not changed since the partition was assigned
+        - ``generation`` (ManagedConsumer): -1 while it is not a member
+        - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
+        - ``processing``: present while ``process()`` is running
         """
         found, member = super(GroupConsumer, self).health(), self._group.member
         if self._processing is not None:
             found["processing"] = self._processing.health()
+            found["held"] = found["processing"].get("held", {})
         elif member is None:
             self.check_usable()
         now = clock.now()
@@ -348,7 +360,7 @@ class GroupConsumer(Committing):
         self._check_not_processing()
         if start is not None:
             raise ConfigurationError(
-                "a group goes on where it has committed; `auto_offset_reset` says where it begins, not `start`"
+                "a consumer group resumes at its committed offsets; use `auto_offset_reset` or seek(), not `start`"
             )
         if topic is not None:
             self.check_topic(topic)
@@ -420,7 +432,7 @@ class GroupConsumer(Committing):
         self._group.member.acknowledged()
 
     def handle_group_coordinator_response(self, response):
-        """The Coordinator, or the BrokerError."""
+        """Return the Coordinator, or the BrokerError."""
         return coordinator.read(response)
 
 

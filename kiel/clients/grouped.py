@@ -18,7 +18,7 @@ ALL = re.compile("")
 
 
 class GroupedConsumer(GroupConsumer):
-    """Shares partitions with the other members of its group by way of ZooKeeper, by a function of yours::
+    """A member of a consumer group that is coordinated through ZooKeeper, with a pluggable allocator::
 
         consumer = GroupedConsumer(["localhost:9092"], "billing", ["localhost:2181"])
         await consumer.connect()
@@ -26,27 +26,28 @@ class GroupedConsumer(GroupConsumer):
             for order in await consumer.consume("orders"):
                 handle(order)
 
-    A partition is consumed by the one member that has its node in ZooKeeper. It begins at the offset that the group has
-    committed, or where `auto_offset_reset` says if there is none.
+    Only the member that owns a partition's ZooKeeper node consumes it. It starts at the committed offset, or at
+    `auto_offset_reset` if there is none.
 
-    :param group: the group's name; its members in ZooKeeper are those of GroupedConsumers alone
-    :param zk_hosts: "host:port,host:port" or a list of "host:port"; a chroot may follow the last one
-    :param partition_allocator: function (sorted members, sorted partitions as "topic:number") that gives
-        {member: {topic: [numbers]}}. All members have to use the same one, and to get the same from it: it may depend
-        on nothing else. ``naive_allocator``, the default, deals partitions out in turn.
+    :param group: the group id. All members must be GroupedConsumers
+    :param zk_hosts: "host:port,host:port" or a list of "host:port"; a chroot may follow the last address
+    :param partition_allocator: synchronous function (sorted members, sorted partitions as "topic:number") that returns
+        {member: {topic: [numbers]}}. All members must use the same function, and its result must depend only on its
+        arguments. The default, ``naive_allocator``, assigns round-robin
     :param allocator_fn: another name for `partition_allocator`; passing both raises ConfigurationError
-    :param topics: a list of topics, or a compiled regular expression that their names have to match from the first
-        character on; all topics of the cluster by default
-    :param rebalance_drain_ms: how long partitions that are another's by now wait until the application is done with its
-        batch; what it has in hand then comes again elsewhere
-    :param zk_session_timeout_ms: for so long ZooKeeper may hear nothing of this member before its partitions go to
-        others; it grants from 4,000 to 40,000 by default
-    :param zk_options: a dict of what kazoo's KazooClient takes besides: ``auth_data``, ``default_acl``, ...
-    :param offset_storage: where offsets are committed to: "kafka", or "zookeeper" (version 0 of the OffsetCommit API,
-        up to Kafka 3 where that has a ZooKeeper)
+    :param topics: a list of topics, or a compiled regular expression that is matched at the start of topic names; by
+        default, all topics
+    :param rebalance_drain_ms: how long a rebalance waits for the application to finish its batch. Records that are
+        still unacknowledged are redelivered to the new owner
+    :param zk_session_timeout_ms: ZooKeeper session timeout, after which an unresponsive member's partitions are
+        reassigned. Servers allow 4,000 to 40,000 by default
+    :param zk_options: a dict of additional KazooClient arguments: ``auth_data``, ``default_acl``, ...
+    :param offset_storage: where offsets are committed: "kafka", or "zookeeper" (OffsetCommit version 0; requires Kafka
+        3 or earlier in ZooKeeper mode)
 
-    `autocommit`, `auto_commit_interval_ms`, `pre_rebalance_callback` and `post_rebalance_callback` are as for
-    ManagedConsumer, and so is `offset_refresh_ms`, but with every Kafka; the other arguments are those of BaseConsumer.
+    `autocommit`, `auto_commit_interval_ms`, `pre_rebalance_callback`, `post_rebalance_callback` and `offset_refresh_ms`
+    are as for ManagedConsumer, except that offsets are refreshed on every Kafka version. The other arguments are those
+    of BaseConsumer.
     """
 
     def __init__(
@@ -182,7 +183,9 @@ class GroupedConsumer(GroupConsumer):
             self.cluster.heal()
             raise gen.Return({broker_id: error})
         if request.api == "offset_commit" and self._group.member.commit_generation is None:
-            raise gen.Return({broker_id: DeadlineError("ZooKeeper fell silent while this waited for a connection")})
+            raise gen.Return(
+                {broker_id: DeadlineError("offset commit was not sent because ZooKeeper stopped responding")}
+            )
         results = yield super(GroupedConsumer, self).send(requests, timeout_ms, lane)
         raise gen.Return(results)
 

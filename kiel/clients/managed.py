@@ -11,7 +11,7 @@ from kiel.groups import RangeProtocol
 
 
 class ManagedConsumer(GroupConsumer):
-    """Shares the partitions of its topics with the other members of its group::
+    """A member of a consumer group that a Kafka broker coordinates::
 
         consumer = ManagedConsumer(["localhost:9092"], "billing", ["orders"])
         await consumer.connect()
@@ -19,39 +19,36 @@ class ManagedConsumer(GroupConsumer):
             for order in await consumer.consume("orders"):
                 handle(order)
 
-    Each partition has one member that consumes it. It begins at the offset that the group has committed, or where
-    `auto_offset_reset` says if there is none. Whoever joins, leaves or dies starts a rebalance, which this
-    consumer takes part in when the application asks for its next batch.
+    Each partition is assigned to one member, which starts at the committed offset, or at `auto_offset_reset` if there
+    is none. A member that joins, leaves or dies triggers a rebalance. This consumer takes part when the application
+    requests its next batch.
 
-    :param group: the group's name; members in Java share it, with the same protocol
-    :param topics: a list of topics, or a compiled regular expression that their names have to match from the
-        first character on; new topics that it matches are found when metadata is refreshed
-        (`metadata_max_age_ms`)
-    :param membership_protocol: how the group shares partitions out: a class or instance of
-        GroupMembershipProtocol, or a list of them in order of preference
-    :param autocommit: commit acknowledged offsets without being asked: the first at once, then at most every
-        `auto_commit_interval_ms`, and always before partitions are given up and on close
-    :param heartbeat_interval_ms: how often, at least, the coordinator hears of this member
-    :param session_timeout_ms: how long it may hear nothing before the partitions go to others
-    :param rebalance_check_ms: how often this member asks whether another rebalance has begun, for a minute after the
-        last one: changes follow one another, as in a deploy. Kafka tells it in answers to heartbeats and in no other
-        way, and until the last member knows, the partitions that move stand still.
-    :param max_poll_interval_ms: how long the application may stay away from ``consume`` before the partitions go
-        to others
-    :param rebalance_max_retries: after so many failures in a row to join, a call raises RebalanceError
-    :param rebalance_backoff_ms: the wait between them, and (a second at least) before a call after an error tries anew
-    :param rebalance_drain_ms: when several topics are consumed at once, how long a rebalance waits until no batch
-        is in the application's hands
-    :param pre_rebalance_callback: function (consumer, revoked) that is called before partitions, a set of
-        (topic, partition), are given up in order; what is acknowledged then is committed after it. It may be a
-        coroutine.
-    :param post_rebalance_callback: function (consumer, old, new) that is called with the partitions before and
-        after a rebalance, before anything of the new ones is handed out, and when partitions were lost. It may be
-        a coroutine, and may give {(topic, partition): offset} to start from.
-    :param group_instance_id: makes this a static member (KIP-345): it doesn't leave when it is closed, and gets
-        its old share when it is back within `session_timeout_ms`
-    :param offset_refresh_ms: no committed offset of this member's partitions gets older than this (an hour) where Kafka
-        would forget it after a time: before Kafka 2.1
+    :param group: the group id. Java consumers with the same assignor can join the same group
+    :param topics: a list of topics, or a compiled regular expression that is matched at the start of topic names. New
+        matching topics are discovered at the next metadata refresh (`metadata_max_age_ms`)
+    :param membership_protocol: the assignor: a GroupMembershipProtocol class or instance, or a list of them in order of
+        preference
+    :param autocommit: commit acknowledged offsets automatically: the first immediately, then at most every
+        `auto_commit_interval_ms`, and always before partitions are revoked and on close
+    :param heartbeat_interval_ms: maximum interval between heartbeats
+    :param session_timeout_ms: the coordinator reassigns this member's partitions after this long without a heartbeat
+    :param rebalance_check_ms: heartbeat interval for one minute after a rebalance, since more often follow, as in a
+        rolling deploy. Members learn of a rebalance only from heartbeat responses, and moving partitions are stalled
+        until all members know
+    :param max_poll_interval_ms: maximum time between ``consume`` calls before this member leaves the group
+    :param rebalance_max_retries: a call raises RebalanceError after this many consecutive failures to join
+    :param rebalance_backoff_ms: backoff between those attempts, and (at least one second) after an error was raised
+    :param rebalance_drain_ms: when several topics are consumed concurrently, how long a rebalance waits for all
+        delivered batches to be acknowledged
+    :param pre_rebalance_callback: callback (consumer, revoked), called with a set of (topic, partition) before they are
+        revoked gracefully. With `autocommit`, offsets that it acknowledges are committed. It may be a coroutine
+    :param post_rebalance_callback: callback (consumer, old, new), called with the previous and the current assignment
+        before records of new partitions are delivered, and after partitions are lost. It may be a coroutine, and may
+        return {(topic, partition): starting offset}
+    :param group_instance_id: enables static membership (KIP-345). The member does not leave the group on close, and
+        keeps its assignment if it returns within `session_timeout_ms`
+    :param offset_refresh_ms: before Kafka 2.1, recommit offsets before they reach this age (one hour by default), so
+        that they do not expire
 
     The other arguments are those of BaseConsumer.
     """
@@ -100,7 +97,7 @@ class ManagedConsumer(GroupConsumer):
         self.session_timeout_ms = settings.whole("session_timeout_ms", session_timeout_ms, 1, MOST_MS)
         self.heartbeat_interval_ms = settings.number("heartbeat_interval_ms", heartbeat_interval_ms, 1)
         if heartbeat_interval_ms >= session_timeout_ms:
-            raise ConfigurationError("heartbeat_interval_ms has to be less than session_timeout_ms")
+            raise ConfigurationError("heartbeat_interval_ms must be less than session_timeout_ms")
         self.max_poll_interval_ms = settings.whole("max_poll_interval_ms", max_poll_interval_ms, 1, MOST_MS)
         self.rebalance_max_retries = settings.whole("rebalance_max_retries", rebalance_max_retries, 1)
         self.rebalance_backoff_ms = settings.number("rebalance_backoff_ms", rebalance_backoff_ms, 0)
@@ -159,19 +156,19 @@ class ManagedConsumer(GroupConsumer):
     # -- answers
 
     def handle_join_group_response(self, response):
-        """Take in that the group has a new generation."""
+        """Apply the group's new generation."""
         self._group.member.read(response)
 
     def handle_sync_group_response(self, response):
-        """Take in this member's share."""
+        """Apply this member's assignment."""
         self._group.member.read(response)
 
     def handle_heartbeat_response(self, response):
-        """Take in that the coordinator has heard of this member."""
+        """Renew the session, or react to the coordinator's error."""
         return self._group.member.read(response)
 
     def handle_leave_group_response(self, response):
-        """Take in that the group was left."""
+        """Record that this member has left the group."""
         self._group.member.read(response)
 
 
@@ -180,20 +177,23 @@ def _check_protocols(given):
     listed = given if isinstance(given, (list, tuple)) else [given]
     protocols = [_check_protocol(each) for each in listed]
     if not protocols or len({protocol.name for protocol in protocols}) != len(protocols):
-        raise ConfigurationError("membership_protocol has to be one or several, of different names: %r" % (given,))
+        raise ConfigurationError(
+            "membership_protocol must list one or more assignors with distinct names, not %r"
+            % [each.name for each in protocols]
+        )
     return protocols
 
 
 def _check_protocol(given):
-    what = "membership_protocol: %r" % (given,)
+    what = "membership_protocol (%s)" % (given.__name__ if isinstance(given, type) else settings.describe(given))
     try:
         protocol = given() if isinstance(given, type) else given
     except Exception as error:
-        raise ConfigurationError("%s can't be made: %r; give an instance" % (what, error))
+        raise ConfigurationError("%s could not be instantiated: %r; pass an instance" % (what, error))
     if not all(callable(getattr(protocol, method, None)) for method in CheckedAssignor.METHODS):
-        raise ConfigurationError("%s is no GroupMembershipProtocol, as RangeProtocol is one" % what)
+        raise ConfigurationError("%s must be a GroupMembershipProtocol, such as RangeProtocol" % what)
     if not getattr(protocol, "name", None):
-        raise ConfigurationError("%s has no name" % what)
+        raise ConfigurationError("%s has no name; set its `name` attribute" % what)
     settings.text("the name of %s" % what, protocol.name)
     settings.flag("is_cooperative of %s" % what, getattr(protocol, "is_cooperative", None))
     return protocol

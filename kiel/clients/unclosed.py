@@ -57,7 +57,7 @@ def warn(client):
     # type: (Any) -> None
     """The client isn't used any more, and was never closed. (Python shows this with ``-X dev`` alone.)"""
     name = type(client).__name__
-    warnings.warn("a %s was dropped without close()" % name, ResourceWarning, source=client)  # noqa: F821
+    warnings.warn("a %s was garbage-collected without close()" % name, ResourceWarning, source=client)  # noqa: F821
 
 
 @atexit.register

@@ -21,7 +21,7 @@ def partitions(topic, given):
     try:
         found = set(given)
     except TypeError:
-        raise ConfigurationError("partitions has to be a list of their ids, not %r" % (given,))
+        raise ConfigurationError("partitions must be a list of partition numbers, not %r" % (given,))
     for partition in found:
         _check_partition(topic, partition)
     return found
@@ -35,7 +35,7 @@ def metadata(given):
 
 def _pairs(name, given):
     if not isinstance(given, dict):
-        raise ConfigurationError("%s has to be a dict ({topic: {partition: offset}}), not %r" % (name, given))
+        raise ConfigurationError("%s must be a dict ({topic: {partition: offset}}), not %r" % (name, given))
     return given.items()
 
 

@@ -64,10 +64,10 @@ class CheckedAssignor(object):
             raise self._wrong(method, given, error)
 
     def _failed(self, method, error):
-        return AllocationError("protocol %s: %s failed: %r" % (self.name, method, error))
+        return AllocationError("assignor %s: %s failed: %r" % (self.name, method, error))
 
     def _wrong(self, method, given, error):
-        return AllocationError("protocol %s: %s gave %.200r: %s" % (self.name, method, given, error))
+        return AllocationError("assignor %s: %s returned %.200r: %s" % (self.name, method, given, error))
 
 
 def _assigns_in_steps(protocol):
@@ -78,15 +78,15 @@ def _assigns_in_steps(protocol):
 
 def _bytes(given):
     if not isinstance(given, six.binary_type):
-        raise TypeError("not bytes")
+        raise TypeError("expected bytes")
     return given
 
 
 def _subscription(given):
     if not isinstance(given, Subscription):
-        raise TypeError("not a Subscription")
+        raise TypeError("expected a Subscription")
     if isinstance(given.topics, six.string_types):
-        raise TypeError("its topics are no list")
+        raise TypeError("Subscription.topics must be a list")
     topics = [_topic(topic) for topic in given.topics]
     return given._replace(topics=topics, owned=[(_topic(topic), _number(each)) for topic, each in given.owned])
 
@@ -99,11 +99,11 @@ def _share(given):
 
 def _topic(given):
     if not isinstance(given, six.string_types):
-        raise TypeError("%r is no topic" % (given,))
+        raise TypeError("%r is not a topic name" % (given,))
     return given
 
 
 def _number(given):
     if type(given) is not int and not isinstance(given, numbers.Integral):  # which takes ten times as long
-        raise TypeError("%r is no partition" % (given,))
+        raise TypeError("%r is not a partition number" % (given,))
     return given

@@ -299,7 +299,7 @@ class ClassicMember(Member):
         is_away = isinstance(error, KielError) and verdict.reaction(error) == errors.FIND_COORDINATOR
         if self.machine.coordinator is None and not is_away:
             # A commit has found out meanwhile that it isn't the coordinator any more.
-            error, is_away = BrokerConnectionError("the coordinator", "resolve", "it isn't known any more"), True
+            error, is_away = BrokerConnectionError("the coordinator", "resolve", "the group coordinator changed"), True
         if is_away or verdict.is_loading(error):
             self.post(events.Failed(action.attempt, error))
         elif action in self.machine.outstanding:
@@ -405,7 +405,12 @@ class ClassicMember(Member):
         if response.error_code:
             return events.Failed(action.attempt, self._error(response.error_code), response.member_id)
         if response.protocol_name not in self._protocols:
-            return events.Failed(action.attempt, ProtocolError("protocol %r was chosen" % response.protocol_name))
+            return events.Failed(
+                action.attempt,
+                ProtocolError(
+                    "the group coordinator chose assignor %r, which this member did not offer" % response.protocol_name
+                ),
+            )
         if response.skip_assignment:
             try:
                 self._leader.follow(response.protocol_name, response.members)

@@ -113,7 +113,7 @@ class GroupOffsets(object):
             try:
                 yield futures.within(CHECK_SECONDS, cluster.learn_of(known))
             except gen.TimeoutError:
-                log.debug("group %s: it isn't known whether its topics are still the same", self._group.name)
+                log.debug("group %s: timed out checking whether its topics were recreated", self._group.name)
 
     def wake(self):
         """Commit what is pending beside everything else, when it is due; with ``autocommit`` alone."""
@@ -154,7 +154,7 @@ class GroupOffsets(object):
                 # No offset will be committed, whatever the partition.
                 self._group.tell(error)
             log.error(
-                "group %s: offset %d of %s[%d] was not committed, and will be tried again with the next commit: %s",
+                "group %s: offset %d of %s[%d] was not committed; retrying with the next commit: %s",
                 self._group.name, sent[tp], tp[0], tp[1], error,
             )
 
@@ -210,7 +210,9 @@ class GroupOffsets(object):
             pause = self._tasks.backoff(attempt)
             attempt += 1
             if self._client.cluster.stopped or clock.now() + pause > deadline:
-                raise DeadlineError("offsets were not committed in time: %s" % failed[0][1], failed[0][1])
+                raise DeadlineError(
+                    "offset commit for group %s timed out: %s" % (self._group.name, failed[0][1]), failed[0][1]
+                )
             yield self._tasks.sleep_unless_closed(pause)
 
     def confirm(self, offsets, number):
@@ -286,7 +288,7 @@ class GroupOffsets(object):
     def _commit_once(self, told):
         commit_generation = self._member.commit_generation
         if commit_generation is None:
-            error = DeadlineError("it isn't certain whether this member still owns its partitions")
+            error = DeadlineError("cannot commit until ZooKeeper confirms that this member still owns its partitions")
             raise gen.Return(dict.fromkeys(told, error))
         request = OffsetCommitRequest(
             group_id=self._group.name,
@@ -302,7 +304,9 @@ class GroupOffsets(object):
         asked, result = yield self._ask(request)
         if isinstance(result, KielError):
             result = dict.fromkeys(told, result)
-        missing = BrokerError(_UNKNOWN, "UNKNOWN_TOPIC_OR_PARTITION", True, text="the broker's answer leaves it out")
+        missing = BrokerError(
+            _UNKNOWN, "UNKNOWN_TOPIC_OR_PARTITION", True, text="missing from the OffsetCommit response"
+        )
         results = {tp: result.get(tp, missing) for tp in told}
         failure = next((each for each in results.values() if each is not None), None)
         self._client._durations.add(COMMIT, self._group.name, clock.now() - began, failure)
@@ -356,7 +360,10 @@ class GroupOffsets(object):
             pause = self._tasks.backoff(attempt)
             attempt += 1
             if client.cluster.stopped or clock.now() + pause > deadline:
-                raise DeadlineError("committed offsets were not told in time: %s" % failed[0], failed[0])
+                raise DeadlineError(
+                    "fetching the committed offsets of group %s timed out: %s" % (self._group.name, failed[0]),
+                    failed[0],
+                )
             yield self._tasks.sleep_unless_closed(pause)
 
     @gen.coroutine
@@ -414,7 +421,7 @@ class GroupOffsets(object):
         broker_id = self._member.coordinator_id
         if broker_id is None:
             error = BrokerConnectionError(
-                "the coordinator of group %s" % self._group.name, "resolve", "it isn't known at the moment"
+                "the coordinator of group %s" % self._group.name, "resolve", "it has not been discovered yet"
             )
             raise gen.Return((broker_id, error))
         try:

@@ -58,7 +58,7 @@ def heartbeat(group, instance, action):
 def leave(group, instance, action):
     # type: (str, Optional[str], SendLeave) -> LeaveGroupRequest
     member = MemberIdentity(
-        member_id=action.member_id, group_instance_id=instance, reason=u"the consumer leaves"
+        member_id=action.member_id, group_instance_id=instance, reason=u"the consumer is leaving the group"
     )
     return LeaveGroupRequest(group_id=group, members=[member])
 

@@ -78,7 +78,7 @@ class Ownership(object):
             try:
                 yield job(self, *details)
             except Exception as error:
-                log.exception("group %s: a rebalance failed in part", self._group.name)
+                log.exception("group %s: assigning or revoking partitions failed during a rebalance", self._group.name)
                 self._group.tell(error)
         self._is_working = False
         self._idle.ring()
@@ -125,7 +125,7 @@ class Ownership(object):
                 left = yield self._commit(tps, deadline)
             if left:
                 log.warning(
-                    "group %s: given up without a commit of what was acknowledged last, which will come again: %r",
+                    "group %s: offset commit failed before partitions were revoked; records will be redelivered: %r",
                     self._group.name, left,
                 )
         finally:
@@ -148,8 +148,12 @@ class Ownership(object):
             for (topic, partition), count in sorted(self._assignment.drop(some).items()):
                 if count and not self._consumer.closing:
                     log.info(
-                        "group %s: %s[%d] is given up; the last %d records of it were not acknowledged and will come"
-                        " again", self._group.name, topic, partition, count,
+                        "group %s: %s[%d] was revoked; its last %d records were not "
+                        "acknowledged and will be redelivered",
+                        self._group.name,
+                        topic,
+                        partition,
+                        count,
                     )
             yield
 
@@ -202,10 +206,12 @@ class Ownership(object):
         """Call post_rebalance_callback, and give the offsets that it gave."""
         old, self._announced = self._announced, self.tps
         self.rebalances += 1
-        log.info("group %s: this member has %s now", self._group.name, _in_words(self.tps))
+        log.info("group %s: this member is now assigned %s", self._group.name, _in_words(self.tps))
         given = None
         if self._consumer.post_rebalance_callback is not None:
-            given = yield self._call_back(self._consumer.post_rebalance_callback, _run_generator, set(old), set(self.tps))
+            given = yield self._call_back(
+                self._consumer.post_rebalance_callback, _run_generator, set(old), set(self.tps)
+            )
         raise gen.Return(given)
 
     def _check_offsets(self, given):
@@ -216,7 +222,7 @@ class Ownership(object):
                 settings.offset("the offset for %s[%d]" % (topic, partition), offset)
             return offsets
         except (TypeError, ValueError, KielError) as error:
-            text = "post_rebalance_callback has to give {(topic, partition): offset} or nothing, not %r: %s"
+            text = "post_rebalance_callback must return {(topic, partition): offset} or None, not %r: %s"
             self._group.tell(ConfigurationError(text % (given, error)))
             return {}
 
@@ -292,7 +298,7 @@ class Ownership(object):
     def _tell_to_seek(self, tps):
         """The group has no offset for these, and nothing says where else to begin: one error for each topic."""
         for topic, partitions in by_topic(sorted(tps)).items():
-            text = '%s%r: group %s has committed no offset, and auto_offset_reset is "none": seek to begin'
+            text = '%s%r: group %s has no committed offset and auto_offset_reset is "none"; call seek()'
             error = NoOffsetsError(text % (topic, partitions, self._group.name))
             for partition in partitions:
                 self._assignment.fail((topic, partition), error)
@@ -371,7 +377,7 @@ class Ownership(object):
                 answer = yield self._answered(name, callbacks.as_future(answer))
             answer = check(answer)
         except Exception as error:
-            log.exception("group %s: %s failed", self._group.name, name)
+            log.exception("group %s: rebalance callback %s failed", self._group.name, name)
             self._group.tell(error)
             answer = None
         finally:
@@ -395,16 +401,21 @@ class Ownership(object):
             yield over.wait(CALLBACK_CHECK_SECONDS)
         if not answer.done():
             why = "the consumer was closed" if consumer.cluster.stopped else "%g s" % self.callback_seconds
-            log.warning("group %s: %s hadn't ended after %s, and isn't waited for", self._group.name, name, why)
+            log.warning(
+                "group %s: rebalance callback %s is still running after %s; continuing without it",
+                self._group.name,
+                name,
+                why,
+            )
             consumer.loop.add_future(answer, lambda ended: self._came_late(name, ended))
             return
         if answer.cancelled():
-            raise UsageError("%s was cancelled" % name)
+            raise UsageError("rebalance callback %s was cancelled" % name)
         raise gen.Return(answer.result())
 
     def _came_late(self, name, ended):
         if not ended.cancelled() and ended.exception() is not None:
-            log.error("group %s: %s failed: %r", self._group.name, name, ended.exception())
+            log.error("group %s: rebalance callback %s failed: %r", self._group.name, name, ended.exception())
 
 
 def _check_finished(result):

@@ -152,7 +152,7 @@ class Refresh(object):
         texts = {str(error) for error in failures if verdict.word(error) == "refused"}
         for text in sorted(texts - self._told):
             log.warning(
-                "group %s: an offset can't be committed again, and the broker will forget it after a time: %s",
+                "group %s: cannot refresh a committed offset, so it may expire (offsets.retention.minutes): %s",
                 self._client.group_name, text,
             )
         self._told = texts

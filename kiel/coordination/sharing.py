@@ -58,9 +58,9 @@ def check(protocol, members, partitions, given):
         for topic, ids in shares.items():
             for partition in ids:
                 if topic not in topics or partition not in there[topic]:
-                    faults.append(("to the wrong member, or not there at all", (topic, partition)))
+                    faults.append(("nonexistent, or assigned to an unsubscribed member", (topic, partition)))
                 elif partition not in left[topic]:
-                    faults.append(("given out twice", (topic, partition)))
+                    faults.append(("assigned twice", (topic, partition)))
                 left.get(topic, set()).discard(partition)
             yield None
     if protocol.is_cooperative:
@@ -69,7 +69,7 @@ def check(protocol, members, partitions, given):
             for topic, partition in subscription.owned:
                 left.get(topic, set()).discard(partition)
             yield None
-    faults.extend(("left out", (topic, partition)) for topic in left for partition in left[topic])
+    faults.extend(("unassigned", (topic, partition)) for topic in left for partition in left[topic])
     if faults:
         named = ", ".join("%s[%d] (%s)" % (tp + (what,)) for what, tp in sorted(faults)[:MOST_NAMED])
-        raise AllocationError("protocol %s can't share partitions out so: %s" % (protocol.name, named))
+        raise AllocationError("assignor %s returned an invalid assignment: %s" % (protocol.name, named))

@@ -34,7 +34,7 @@ class Subscription(object):
         """UsageError unless the topic belongs to the subscription."""
         settings.check_topic(topic)
         if not (self._matches(topic) if self._pattern is not None else topic in self.topics):
-            raise UsageError("this consumer's topics don't include %s: %r" % (topic, self.topics))
+            raise UsageError("this consumer is not subscribed to topic %s; its topics are %r" % (topic, self.topics))
 
     @property
     def is_open(self):
@@ -103,19 +103,24 @@ class Subscription(object):
             warned &= missing
             for topic in sorted(missing - warned - set(cluster.topics)):
                 if isinstance(cluster.topic_errors.get(topic), UnknownTopicError):
-                    log.warning("group %s: topic %s doesn't exist; it is waited for", consumer.group_name, topic)
+                    log.warning(
+                        "group %s: topic %s does not exist; waiting for it to be created", consumer.group_name, topic
+                    )
                     warned.add(topic)
 
 
 def _check_pattern(pattern):
     if not isinstance(getattr(pattern, "pattern", None), six.string_types):
-        raise ConfigurationError("topics has to be a regular expression for text, not for bytes: %r" % (pattern,))
+        raise ConfigurationError("topics must be a string pattern, not a bytes pattern")
     return pattern
 
 
 def _check_topics(topics):
     if not isinstance(topics, (list, tuple, set, frozenset)) or not topics:
-        raise ConfigurationError("topics has to be a list of them or a compiled regular expression, not %r" % (topics,))
+        raise ConfigurationError(
+            "topics must be a non-empty list of names or a compiled regular expression, not %s"
+            % settings.describe(topics)
+        )
     for topic in topics:
         settings.check_topic(topic)
     return sorted(set(topics))

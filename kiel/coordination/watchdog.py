@@ -41,7 +41,7 @@ class Watchdog(object):
         self._loop = loop
         self._limit = max(LEAST_SECONDS, min(heartbeat_seconds, session_seconds / 3.0))
         self._beat = max(LEAST_BEAT, self._limit / BEATS)
-        self._late = "heartbeats of group %s are late; after %.1f s without one it throws this member out" % (
+        self._late = "heartbeats of group %s are late; after %.1f s without one the coordinator removes this member" % (
             group, session_seconds,
         )
         self._turn = self._timer = self._thread_id = self._process = None
@@ -77,11 +77,11 @@ class Watchdog(object):
         self._begin_turn()
         held = self._turn.began - turn.began - self._beat
         if not turn.claim():
-            log.info("the IOLoop goes on; it was held for %.1f s in all", held)
+            log.info("the event loop resumed after being blocked for %.1f s", held)
         elif held > self._limit:
-            what = "the IOLoop was held"
+            what = "the event loop was blocked"
             if six.PY3 and turn.watched < held / 2:
-                what = "this process stood still (it was stopped, or C code let no other thread run)"
+                what = "this process was stalled (it was suspended, or C code held the GIL)"
             log.warning("%s for %.1f s: %s", what, held, self._late)
 
     # -- on the thread
@@ -97,8 +97,17 @@ class Watchdog(object):
 
     def _warn(self, held):
         frame = sys._current_frames().get(self._thread_id)
-        where = "".join(traceback.format_stack(frame, FRAMES)) if frame is not None else "a thread that has ended"
-        log.warning("the IOLoop is held, for %.1f s so far: %s. It is here:\n%s", held, self._late, where)
+        where = (
+            "".join(traceback.format_stack(frame, FRAMES))
+            if frame is not None
+            else "(the event loop's thread has exited)"
+        )
+        log.warning(
+            "the event loop is blocked, for %.1f s so far: %s. Move this code to an executor:\n%s",
+            held,
+            self._late,
+            where,
+        )
 
 
 class _Turn(object):

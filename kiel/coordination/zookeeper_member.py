@@ -150,7 +150,7 @@ class ZookeeperMember(Member):
         self._refused = NONE
         self._losses += 1
         if lost:
-            log.warning("group %s: the session with ZooKeeper is over, and the partitions with it", self._group.name)
+            log.warning("group %s: the ZooKeeper session expired; this member lost its partitions", self._group.name)
             self._group.ownership.lose(lost)
 
     @gen.coroutine
@@ -173,7 +173,7 @@ class ZookeeperMember(Member):
         self._held = (self._held - gone) | taken
         self._stray = (self._stray - tps) | (unanswered - self._held)
         if gone:
-            text = "group %s: others have taken over while ZooKeeper was silent: %r"
+            text = "group %s: other members took over these partitions while ZooKeeper was unreachable: %r"
             log.warning(text, self._group.name, sorted(gone))
             self._group.ownership.lose(gone)
         if new and not self._is_closing:
@@ -249,7 +249,12 @@ class ZookeeperMember(Member):
         if verdict.reaction(error) == errors.FIND_COORDINATOR:
             self.find_coordinator()
         elif isinstance(error, BrokerError) and verdict.word(error) != "retry":
-            log.error("group %s: are there members that Kafka coordinates? %s", self._group.name, error)
+            log.error(
+                "group %s: the coordinator rejected an offset request; check that no "
+                "broker-coordinated consumer uses this group name: %s",
+                self._group.name,
+                error,
+            )
             self._group.tell(error)
 
     def find_coordinator(self):

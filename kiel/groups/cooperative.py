@@ -8,10 +8,9 @@ _generation = struct.Struct(">i")
 
 
 class CooperativeStickyProtocol(StickySharing):
-    """Java's CooperativeStickyAssignor: the shares of the sticky one, in two steps.
+    """Java's CooperativeStickyAssignor: sticky assignment with incremental cooperative rebalancing.
 
-    What has to move from one member to another is given to nobody at first; once its owner has given it up
-    and the members join again, the other gets it.
+    A partition that moves stays unassigned until its owner has revoked it. A second rebalance then assigns it.
     """
 
     name = "cooperative-sticky"

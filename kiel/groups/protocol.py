@@ -21,11 +21,14 @@ _SUBSCRIPTION = ("topics", "owned", "generation", "user_data", "group_instance_i
 
 
 class Subscription(collections.namedtuple("Subscription", _SUBSCRIPTION)):
-    """What a member has told the leader.
+    """The subscription that a member sends to the group leader.
 
-    `topics` is a list of names, `owned` a list of (topic, partition) that it had in `generation` (-1: it says
-    none), `user_data` its protocol's own bytes or None, `group_instance_id` a static member's name (KIP-345) or
-    None, `rack` where it is (KIP-881) or None.
+    :param topics: a list of topic names
+    :param owned: a list of the (topic, partition) pairs that the member owned in `generation`
+    :param generation: the generation of `owned`, or -1 if unknown
+    :param user_data: assignor-specific bytes, or None
+    :param group_instance_id: the id of a static member (KIP-345), or None
+    :param rack: the member's rack (KIP-881), or None
     """
 
     __slots__ = ()
@@ -39,31 +42,30 @@ class Subscription(collections.namedtuple("Subscription", _SUBSCRIPTION)):
 
 
 class GroupMembershipProtocol(object):
-    """How a group shares out the partitions: the leader calls :meth:`assign`, and all members use one `name`.
+    """Base class of assignors (partition assignment strategies). The group leader calls :meth:`assign`.
 
-    To plug in another, subclass it with `name` and :meth:`assign`, and with :meth:`metadata` where members
-    have more to tell than their topics. It is called on the IOLoop, so it mustn't wait or take long, and it
-    keeps nothing between calls: an instance may serve several consumers.
+    A custom assignor sets `name` and implements :meth:`assign`. Override :meth:`metadata` if members send more than
+    their topics. The methods run on the event loop, so they must be fast and synchronous; an awaitable result causes an
+    AllocationError. Keep no state between calls: several consumers may share an instance.
     """
 
-    #: what the members of a group agree on; Java members know their assignor by it
+    #: the assignor's name, which all members of a group must share, including Java consumers
     name = None
-    #: whether members keep what they have while they join (KIP-429): a partition that moves to another member
-    #: must then be left out of an assignment for as long as a member has it
+    #: whether members keep their partitions while rejoining (KIP-429): a partition that moves to another member
+    #: must then stay unassigned until its owner has revoked it
     is_cooperative = False
 
     def metadata(self, topics):
-        """What a member tells the leader, in bytes: here Java's form of a subscription to `topics` (names)."""
+        """Return the bytes sent to the leader; by default, a subscription to `topics` in the Java client's format."""
         return subscription_bytes(topics)
 
     def assign(self, members, partitions):
-        """Who gets what: {member id: {topic: [partition ids]}}, with an entry for each member.
+        """Return the assignment, {member id: {topic: [partition ids]}}, with an entry for each member.
 
-        `members` is {member id: :class:`Subscription`}, `partitions` {topic: number of partitions, or a list of
-        their ids} for the topics that exist. Every partition of a topic goes to one member that is subscribed
-        to it.
+        `members` is {member id: :class:`Subscription`}. `partitions` is {topic: partition count or list of ids} for the
+        existing topics. Assign each partition to exactly one member that subscribes to its topic.
         """
-        raise NotImplementedError("%s has no assign" % type(self).__name__)
+        raise NotImplementedError("%s must implement assign()" % type(self).__name__)
 
     def join_metadata(self, topics, owned, generation, previous):
         """What kiel asks for as it joins: :meth:`metadata`, with the member's state where that is wanted."""
@@ -110,7 +112,7 @@ class JavaProtocol(GroupMembershipProtocol):
 
     def assign_in_steps(self, members, partitions):
         """A generator of None after each short step, and last of what :meth:`assign` gives."""
-        raise NotImplementedError("%s has no assign_in_steps" % type(self).__name__)
+        raise NotImplementedError("%s must implement assign_in_steps()" % type(self).__name__)
 
     def metadata(self, topics, owned=(), generation=NO_GENERATION, previous=None):
         """What a member tells the leader, in bytes: Java's form of a subscription to `topics` (names).

@@ -5,10 +5,9 @@ from kiel.groups.protocol import JavaProtocol, in_turn, survey
 
 
 class RangeProtocol(JavaProtocol):
-    """Java's RangeAssignor: topic by topic, runs of neighbouring partitions, of one length or one more.
+    """Java's RangeAssignor: splits each topic into contiguous ranges whose sizes differ by at most one.
 
-    Topics with the same partitions and subscribers are cut alike (co-partitioned): who gets partition 3 of one
-    gets it of the other.
+    Topics with the same partitions and subscribers are co-partitioned: one member gets partition 3 of each.
     """
 
     name = "range"

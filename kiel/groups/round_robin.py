@@ -6,9 +6,9 @@ from kiel.groups.protocol import ITEMS_A_STEP, JavaProtocol, in_turn, survey
 
 
 class RoundRobinProtocol(JavaProtocol):
-    """Java's RoundRobinAssignor: all partitions of all topics, dealt out in turn to those who are subscribed.
+    """Java's RoundRobinAssignor: assigns the partitions of all topics round-robin to their subscribers.
 
-    With the same topics for all no member has two partitions more than another.
+    With identical subscriptions, the members' partition counts differ by at most one.
     """
 
     name = "roundrobin"

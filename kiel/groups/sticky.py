@@ -33,7 +33,7 @@ class StickySharing(JavaProtocol):
 
     def had(self, subscription):
         """What a member claims to have: a list of (topic, partition), and since which generation."""
-        raise NotImplementedError("%s has no had" % type(self).__name__)
+        raise NotImplementedError("%s must implement had()" % type(self).__name__)
 
     def share(self, members, partitions):
         """Steps to {member id: [(topic, partition)]}, and {(topic, partition): new member} of what moves, if known.
@@ -102,9 +102,9 @@ def earlier(claims):
 
 
 class StickyProtocol(StickySharing):
-    """Java's StickyAssignor: shares as even as the subscriptions allow, and as little moved as that allows.
+    """Java's StickyAssignor: balances the assignment as subscriptions allow, then moves as few partitions as it can.
 
-    Members give up all they have before they join, and tell what it was.
+    Rebalances are eager: members revoke all partitions before rejoining, and report their previous assignment.
     """
 
     name = "sticky"

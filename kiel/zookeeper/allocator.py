@@ -2,6 +2,7 @@
 import logging
 import sys
 
+import six
 from kazoo.exceptions import (
     AuthFailedError,
     ConnectionClosedError,
@@ -14,9 +15,9 @@ from kazoo.exceptions import (
 from tornado import gen
 
 from kiel import callbacks, clock, futures, settings
-from kiel.exc import ClosedError, ConfigurationError, KielError, UsageError, ZooKeeperError
+from kiel.exc import ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shares
-from kiel.zookeeper.checks import check_hosts, check_name
+from kiel.zookeeper.checks import check_hosts, check_name, invalid_options
 from kiel.zookeeper.link import Link
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
@@ -41,28 +42,28 @@ AGAIN_SECONDS = 1.0
 PASSING = (ConnectionClosedError, ConnectionLoss, OperationTimeoutError, SessionExpiredError)
 
 HINTS = {
-    AuthFailedError: "ZooKeeper refuses the auth_data in zk_options",
-    NoAuthError: "the ACLs below /kiel don't allow it: see auth_data and default_acl in zk_options",
+    AuthFailedError: "authentication failed; check auth_data in zk_options",
+    NoAuthError: "access denied by the ACLs under /kiel; check auth_data and default_acl in zk_options",
 }
 
 
 class PartitionAllocator(object):
-    """One member of a group: ZooKeeper tells who the others are, and each computes by itself who gets what.
+    """One member of a ZooKeeper-coordinated group. Every member computes the same assignment from the member list.
 
-    :param zk_hosts: "host:port,host:port" or a list of "host:port"; a chroot may follow the last one
-    :param group_name: the group's name; what ZooKeeper keeps of it is below /kiel/groups/GROUP
-    :param consumer_name: this member's name, which no other may have
-    :param allocator_fn: function (sorted members, sorted partitions as "topic:number") that gives
-        {member: {topic: [numbers]}}. Every member has to get the same from it: it may depend on nothing else.
-    :param on_rebalance: called, with nothing, when ``allocation`` may have changed, or one of the partitions is free
-    :param topics: the topics that this member wants; None stands for all
-    :param session_timeout_ms: for so long ZooKeeper may hear nothing of this member before its partitions go to others;
-        it grants from 4,000 to 40,000 by default
-    :param zk_options: a dict of what KazooClient takes besides: ``auth_data``, ``default_acl``, ``use_ssl``, ...
-    :param on_error: called with a KielError when partitions can't be shared out
+    :param zk_hosts: "host:port,host:port" or a list of "host:port"; a chroot may follow the last address
+    :param group_name: the group id; its nodes are under /kiel/groups/GROUP
+    :param consumer_name: this member's name, unique within the group
+    :param allocator_fn: synchronous function (sorted members, sorted partitions as "topic:number") that returns
+        {member: {topic: [numbers]}}. Its result must depend only on its arguments
+    :param on_rebalance: called without arguments when ``allocation`` may have changed, or a partition was released
+    :param topics: the topics that this member subscribes to; None for all
+    :param session_timeout_ms: ZooKeeper session timeout, after which an unresponsive member's partitions are
+        reassigned. Servers allow 4,000 to 40,000 by default
+    :param zk_options: a dict of additional KazooClient arguments: ``auth_data``, ``default_acl``, ``use_ssl``, ...
+    :param on_error: called with a KielError when partitions cannot be assigned
 
-    It works on one IOLoop, where the callbacks are called too. ``members`` and ``partitions`` are sets as ZooKeeper has
-    them.
+    The allocator and its callbacks run on one event loop. `on_rebalance` and `on_error` may be coroutines, which run in
+    the background; their errors are logged. ``members`` and ``partitions`` are the sets stored in ZooKeeper.
     """
 
     def __init__(
@@ -79,7 +80,7 @@ class PartitionAllocator(object):
     ):
         self.hosts, chroot = check_hosts(zk_hosts)
         self.group_name = check_name("group", group_name)
-        self.consumer_name = check_name("the consumer's name", consumer_name)
+        self.consumer_name = check_name("the consumer name (consumer_name or client_id)", consumer_name)
         self.allocator_fn = settings.function("allocator_fn", allocator_fn)
         self.members = self.partitions = self.places = frozenset()
         self._on_rebalance = self._guarded("on_rebalance", on_rebalance)
@@ -90,7 +91,7 @@ class PartitionAllocator(object):
         try:
             self.link = Link(self.hosts, seconds, dict(zk_options or {}), self._session_changed)
         except Exception as error:
-            raise ConfigurationError("zk_options: kazoo doesn't take %r: %s" % (zk_options, error))
+            six.raise_from(invalid_options(error), None)
         root = "%s/kiel/groups/%s" % (chroot, self.group_name)
         self._party = Party(self.link, root + "/members", self.consumer_name, self._look_again)
         self._shared_set = SharedSet(self.link, root + "/partitions", self._look_again)
@@ -107,12 +108,13 @@ class PartitionAllocator(object):
 
     @futures.public_coroutine
     def start(self, seed_partitions, timeout_ms=60000):
-        """Become a member; {topic: [numbers]} are shared out from now on, beside what is shared out already.
+        """Join the group, and add `seed_partitions` ({topic: [numbers]}) to the partitions that it assigns.
 
-        ZooKeeperError if that can't be done within `timeout_ms`, or at once if nothing listens at any of its addresses.
+        Raises ZooKeeperError after `timeout_ms`, or immediately if every address refuses the connection. A cancelled
+        call keeps joining in the background until you call ``stop``.
         """
         if self._running is not None or self._is_stopping:
-            raise UsageError("this allocator was started or stopped before: make a new one")
+            raise UsageError("this allocator was already started or stopped; create a new one")
         self._seeds = shares.join(seed_partitions)
         self.link.start()
         self._running = futures.keep_quiet(self._run())
@@ -120,20 +122,20 @@ class PartitionAllocator(object):
         while not (self._is_ready or isinstance(self._failure, KielError)) and clock.now() < deadline:
             yield self._news.wait(min(LOOK_AGAIN_SECONDS, deadline - clock.now()))
             if self._is_stopping:
-                raise ClosedError("stopped while it connected to ZooKeeper at %s" % self.hosts)
+                raise ClosedError("the allocator was stopped while connecting to ZooKeeper at %s" % self.hosts)
             if self.link.is_nobody_there:
-                self._failure = "connection refused: nothing listens there"
+                self._failure = "connection refused; check zk_hosts and that ZooKeeper is running"
                 break
         if not self._is_ready:
             yield self.stop()
-            why = self._failure or "no answer within %d ms" % timeout_ms
+            why = self._failure or "no response within %d ms" % timeout_ms
             # (kazoo's errors often have no text.)
             text = "ZooKeeper at %s: %s" % (self.hosts, str(why) or repr(why))
             raise why if isinstance(why, KielError) else ZooKeeperError(text)
 
     @gen.coroutine
     def stop(self):
-        """End the session: others take over at once what this member had."""
+        """Close the ZooKeeper session. Other members take over this member's partitions immediately."""
         if self._is_stopping:
             return
         self._is_stopping = True
@@ -154,10 +156,10 @@ class PartitionAllocator(object):
 
     @property
     def allocation(self):
-        """{topic: [numbers]}: the partitions that this member should have.
+        """The partitions assigned to this member, as {topic: [numbers]}.
 
-        None once ZooKeeper was silent for the session's time-out, for others may have them then; if the session has
-        survived, they are there again. ``places`` keeps them meanwhile.
+        Empty while ZooKeeper has not responded for the session timeout, since other members may own them. ``places``
+        keeps the assignment, which is restored if the session has survived.
         """
         found = {}
         for topic, number in sorted(self.places if self.link.session.state != "silent" else ()):
@@ -166,9 +168,9 @@ class PartitionAllocator(object):
 
     @gen.coroutine
     def take(self, places):
-        """(those of the (topic, partition) that are this member's alone from now on, those of which that isn't known).
+        """Claim exclusive ownership of (topic, partition) pairs. Return two sets: (claimed, outcome unknown).
 
-        When one that is another's becomes free, `on_rebalance` is called.
+        `on_rebalance` is called when another member releases one of the requested partitions.
         """
         session_id, taken, unanswered = self.link.session_id, set(), set()
         for asked in _portions(places):
@@ -196,7 +198,7 @@ class PartitionAllocator(object):
 
     @gen.coroutine
     def release(self, places):
-        """Let others have these (topic, partition); it ends when they can, or when the session is over."""
+        """Release (topic, partition) pairs. Completes when other members can claim them, or the session ends."""
         session_id = self.link.session_id
         for asked in _portions(places):
             while not self._is_stopping and session_id is not None and session_id == self.link.session_id:
@@ -205,7 +207,7 @@ class PartitionAllocator(object):
                 yield self._news.wait(AGAIN_SECONDS)
 
     def want(self, topics):
-        """Have a share of these topics from now on (None: of all)."""
+        """Replace this member's subscription with `topics`; None subscribes to all."""
         if topics != self._topics:
             self._topics = topics
             self._look_again()
@@ -242,15 +244,15 @@ class PartitionAllocator(object):
         return self._shared_set.numbers
 
     def add_partitions(self, partitions):
-        """Have {topic: [numbers]} shared out as well; the Future ends when that is known to all."""
+        """Add {topic: [numbers]} to the group's partitions. Completes when ZooKeeper has stored the change."""
         return self._change(shares.join(partitions), frozenset())
 
     def remove_partitions(self, partitions):
-        """Have {topic: [numbers]} shared out no more; the Future ends when that is known to all."""
+        """Remove {topic: [numbers]} from the group's partitions. Completes when ZooKeeper has stored the change."""
         return self._change(frozenset(), shares.join(partitions))
 
     def remove_topic(self, topic):
-        """Have none of the topic's partitions shared out any more."""
+        """Remove all of the topic's partitions from the group's partitions."""
         return self._change(frozenset(), {each for each in self.partitions if shares.split(each)[0] == topic})
 
     @futures.public_coroutine
@@ -261,7 +263,9 @@ class PartitionAllocator(object):
                 yield self._shared_set.change(added, removed)
                 return
             except KazooException as error:
-                log.debug("group %s: its partitions could not be changed: %r", self.group_name, error)
+                log.debug(
+                    "group %s: could not update the partition list in ZooKeeper; retrying: %r", self.group_name, error
+                )
                 yield self._news.wait(AGAIN_SECONDS)
 
     # -- looking at what ZooKeeper has
@@ -307,7 +311,7 @@ class PartitionAllocator(object):
                 yield self._read()
             elif was_stale:
                 # (Perhaps its session is about to end.)
-                self._is_stale, self._failure = True, "there is another member of the name %s" % self.consumer_name
+                self._is_stale, self._failure = True, "another member is already named %s" % self.consumer_name
             elif not is_member:
                 self._is_stale = True
             if self._has_missed:
@@ -344,8 +348,8 @@ class PartitionAllocator(object):
     def _take_share(self, tps):
         if tps != self.places:
             self.places = tps
-            log.info("group %s: %s is to have %d partitions", self.group_name, self.consumer_name, len(tps))
-            log.debug("group %s: these are %s", self.group_name, self.allocation)
+            log.info("group %s: %s is allocated %d partitions", self.group_name, self.consumer_name, len(tps))
+            log.debug("group %s: allocated partitions: %s", self.group_name, self.allocation)
             self._on_rebalance()
 
 

@@ -165,13 +165,13 @@ class Bridge(object):
     def _over(self, ended, error):
         self.leave_nobody_waiting()
         if error is not None:
-            log.warning("the session with ZooKeeper ends by its time-out, for kazoo has failed: %r", error)
+            log.warning("kazoo failed, so the ZooKeeper session remains until it times out: %r", error)
         futures.resolve(ended, None)
 
     def leave_nobody_waiting(self):
         """What comes in while kazoo ends may be told to nobody."""
         for future in list(self._asked):
-            futures.reject(future, ConnectionClosedError("the session was ended"))
+            futures.reject(future, ConnectionClosedError("the ZooKeeper session was closed"))
 
     def _tell(self, callback, *arguments):
         """Have it called on the loop, which is woken once for all that comes meanwhile."""

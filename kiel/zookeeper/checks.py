@@ -1,4 +1,6 @@
 """Checks of what an application says of ZooKeeper: its addresses, and names for nodes."""
+import re
+
 from kazoo.hosts import collect_hosts
 
 from kiel import settings
@@ -16,17 +18,33 @@ def check_hosts(given):
         found, _ = collect_hosts(settings.text("zk_hosts", hosts))
         if isinstance(given, (list, tuple)) and any("/" in host for host in given[:-1]):
             raise ValueError("only the last one may have a chroot")
-    except (TypeError, ValueError) as error:
-        raise ConfigurationError("zk_hosts: %r can't be right: %s" % (given, error))
+    except (TypeError, ValueError):
+        found = None
+    if found is None:
+        # Raised outside the except block: the original error quotes the value, which may be a misplaced secret.
+        raise ConfigurationError(
+            'zk_hosts must be "host:port,host:port" or a list of "host:port"; only the last address may have a chroot'
+        )
     if not found or not all(host for host, _ in found):
-        raise ConfigurationError("zk_hosts names no host: %r" % (given,))
+        raise ConfigurationError('zk_hosts contains an empty host name; use "host:port,host:port"')
     hosts, slash, chroot = hosts.partition("/")
     return hosts, slash + chroot.strip("/") if chroot.strip("/") else ""
+
+
+def invalid_options(error):
+    # type: (Exception) -> ConfigurationError
+    """Return the error for zk_options that kazoo rejects. It quotes no values, which include passwords."""
+    unknown = re.search(r"keyword argument '\w+'", str(error))
+    reason = "unexpected " + unknown.group() if unknown else type(error).__name__
+    return ConfigurationError("zk_options must be a dict of valid KazooClient arguments (%s)" % reason)
 
 
 def check_name(what, name):
     # type: (str, str) -> str
     """`name` if a node can have it."""
     if not settings.text(what, name) or "/" in name or name in (".", "..") or min(name) < u" ":
-        raise ConfigurationError("%s can't be the name of a node in ZooKeeper: %r" % (what, name))
+        raise ConfigurationError(
+            '%s must be a valid ZooKeeper node name: not empty, "." or "..", and without "/" or control characters'
+            % what
+        )
     return name

@@ -64,7 +64,7 @@ class Link(object):
         self.session.tick(clock.now())
         self._set_timer()
         if (before, self.session.state) == ("silent", "connected"):
-            log.info("ZooKeeper at %s answers, and the session has survived: all goes on where it was", self._hosts)
+            log.info("ZooKeeper at %s is responding again and the session has survived; resuming", self._hosts)
         if self.session.state != before:
             self._tell()
 
@@ -97,7 +97,7 @@ class Link(object):
         try:
             yield futures.within(STOP_SECONDS if is_heard else 0, ended)
         except gen.TimeoutError:
-            log.info("ZooKeeper at %s doesn't answer: the session ends by its time-out", self._hosts)
+            log.info("ZooKeeper at %s is not responding; the session remains until it times out", self._hosts)
             self._bridge.leave_nobody_waiting()
         raise gen.Return(ended.done())
 
@@ -142,7 +142,8 @@ class Link(object):
     def _mention_silence(self, before):
         if self.session.state == "silent" and before != "silent":
             log.warning(
-                "ZooKeeper at %s has been silent for the session's time-out of %g s: what this member has is kept, and "
-                "nothing is done with it until ZooKeeper says whether the session has survived",
-                self._hosts, self.session.timeout,
+                "ZooKeeper at %s has not responded for the session timeout of %g s; this member keeps its partitions, "
+                "but pauses delivery and commits until ZooKeeper confirms the session",
+                self._hosts,
+                self.session.timeout,
             )

@@ -1,5 +1,6 @@
 """Looks at groups that ZooKeeper keeps, without being a member of any."""
 
+import six
 from kazoo.client import KazooState
 from kazoo.exceptions import KazooException, NoNodeError
 from tornado import gen
@@ -7,7 +8,7 @@ from tornado import gen
 from kiel import clock, futures
 from kiel.exc import ConfigurationError, ZooKeeperError
 from kiel.zookeeper.bridge import Bridge
-from kiel.zookeeper.checks import check_hosts, check_name
+from kiel.zookeeper.checks import check_hosts, check_name, invalid_options
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, List, Optional  # noqa: F401
@@ -33,21 +34,21 @@ class Observer(object):
         try:
             self._bridge = Bridge(self._hosts, SESSION_SECONDS, dict(zk_options or {}), self._state_changed)
         except Exception as error:
-            raise ConfigurationError("zk_options: kazoo doesn't take %r: %s" % (zk_options, error))
+            six.raise_from(invalid_options(error), None)
 
     def _state_changed(self, state, *_):
         # type: (Any, *Any) -> None
         self._is_connected = state == KazooState.CONNECTED
         self._news.ring()
 
-    @gen.coroutine
+    @futures.public_coroutine
     def groups(self):
         # type: () -> Any
         """The names of all groups, in order."""
         names = yield self._children(self._root)
         raise gen.Return(sorted(names))
 
-    @gen.coroutine
+    @futures.public_coroutine
     def members(self, group):
         # type: (str) -> Any
         """{member's name: {topic: [numbers that it has]}}; nothing of a group that there isn't."""
@@ -95,7 +96,7 @@ class Observer(object):
         except NoNodeError:
             raise
         except (KazooException, gen.TimeoutError) as error:
-            raise ZooKeeperError("ZooKeeper at %s: %s couldn't be read: %r" % (self._hosts, path, error))
+            raise ZooKeeperError("ZooKeeper at %s: could not read %s: %r" % (self._hosts, path, error))
         raise gen.Return(answer)
 
     @gen.coroutine
@@ -108,11 +109,11 @@ class Observer(object):
         while not self._is_connected:
             why = None
             if self._bridge.is_nobody_there:
-                why = "connection refused: nothing listens there"
+                why = "connection refused; check zk_hosts and that ZooKeeper is running"
             elif self._bridge.was_refused:
-                why = "it refuses the auth_data in zk_options"
+                why = "authentication failed; check auth_data in zk_options"
             elif clock.now() >= deadline:
-                why = "no answer within %d ms" % (1000 * self._seconds)
+                why = "no response within %d ms" % (1000 * self._seconds)
             if why is not None:
                 raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, why))
             yield self._news.wait(LOOK_AGAIN_SECONDS)

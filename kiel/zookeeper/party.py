@@ -27,7 +27,7 @@ class Party(object):
         self.name, self.id = name, uuid.uuid4().hex
         self.node = "%s/%s" % (path, name)
         self._link, self._path, self._on_change = link, path, on_change
-        self._writer = Writer(link, self.node, "the topics that this member wants")
+        self._writer = Writer(link, self.node, "this member's subscribed topics")
         self._wanted = {}  # as `members` gave it last
         self._current = set()  # those of whom it is still so
 

@@ -81,7 +81,7 @@ class SharedSet(object):
                 raise ValueError("no list")
             tps = yield futures.in_slices(self._split(found))
         except (AttributeError, TypeError, ValueError) as error:
-            text = "%s has no JSON list of what kiel shares out in it: %s; remove the node to begin anew"
+            text = "ZooKeeper node %s does not hold a JSON list of partitions: %s; remove the node to reset it"
             raise ZooKeeperError(text % (self._path, error))
         raise gen.Return((tps, stat.version))
 

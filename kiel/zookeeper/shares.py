@@ -10,11 +10,11 @@ MOST_NAMED = 20
 
 
 def naive_allocator(members, partitions):
-    """The default `allocator_fn`: partitions are dealt out in turn.
+    """The default `allocator_fn`: assigns partitions round-robin.
 
     :param members: the names of the members, sorted
     :param partitions: "topic:number" of each partition, sorted
-    :returns: {member: {topic: [numbers of partitions]}}
+    :returns: {member: {topic: [partition numbers]}}
     """
     shares = {member: {} for member in members}
     for member, partition in zip(itertools.cycle(members), partitions):
@@ -84,7 +84,9 @@ def _call(allocator_fn, members, partitions):
         ]
     except Exception as error:
         named = ", ".join(partitions[:MOST_NAMED])
-        raise AllocationError("%s failed: %r, for members %r and %s" % (_name(allocator_fn), error, members, named))
+        raise AllocationError(
+            "allocator %s failed: %r (members %r, partitions %s)" % (_name(allocator_fn), error, members, named)
+        )
 
 
 def _check(allocator_fn, members, wanted, given):
@@ -94,15 +96,15 @@ def _check(allocator_fn, members, wanted, given):
     seen, faults = set(), []
     for member, tp in given:
         if member not in members:
-            faults.append((tp, "to %r, who is no member" % (member,)))
+            faults.append((tp, "assigned to unknown member %r" % (member,)))
         elif tp not in wanted:
-            faults.append((tp, "not there"))
+            faults.append((tp, "unknown partition"))
         elif tp in seen:
-            faults.append((tp, "given out twice"))
+            faults.append((tp, "assigned twice"))
         seen.add(tp)
-    faults += [(tp, "left out") for tp in wanted - seen]
+    faults += [(tp, "unassigned") for tp in wanted - seen]
     named = ", ".join("%s[%d] (%s)" % (tp + (what,)) for tp, what in sorted(faults, key=repr)[:MOST_NAMED])
-    raise AllocationError("%s can't share partitions out so: %s" % (_name(allocator_fn), named))
+    raise AllocationError("allocator %s returned an invalid assignment: %s" % (_name(allocator_fn), named))
 
 
 def _name(function):

@@ -41,7 +41,7 @@ class Writer(object):
             raise self._too_large(size)
         if size > NEARLY * MOST_BYTES and not self._has_warned:
             self._has_warned = True
-            log.warning("%s; %s", self._too_large(size), "it goes on as long as ZooKeeper takes it")
+            log.warning("%s; %s", self._too_large(size), "attempting the write anyway")
         try:
             result = yield self._link.call(method, self._path, data, *arguments, **options)
         except (ConnectionClosedError, ConnectionLoss):
@@ -53,5 +53,5 @@ class Writer(object):
 
     def _too_large(self, size):
         # type: (int) -> ZooKeeperError
-        text = "%s: %s take %d bytes, and ZooKeeper takes %d unless its servers' jute.maxbuffer is set higher"
+        text = "ZooKeeper node %s: %s take %d bytes; the limit is %d unless you raise jute.maxbuffer on the servers"
         return ZooKeeperError(text % (self._path, self._what, size, MOST_BYTES))

@@ -14,13 +14,13 @@ MASK, SCATTERING = 0xFFFFFFFF, 0x9E3779B1
 
 def steady_allocator(members, partitions):
     # type: (List[Text], List[Text]) -> Dict[Text, Dict[Text, List[int]]]
-    """An `allocator_fn` that moves few partitions when members or partitions come and go.
+    """An `allocator_fn` that moves few partitions when members or partitions are added or removed.
 
-    Each member gets the same number of partitions, or one more.
+    The members' partition counts differ by at most one.
 
     :param members: the names of the members, sorted
     :param partitions: "topic:number" of each partition, sorted
-    :returns: {member: {topic: [numbers of partitions]}}
+    :returns: {member: {topic: [partition numbers]}}
     """
     # Each partition has a place on a ring, and goes to the next member from there. If that one has its share already,
     # it has another place, and so on. Whoever is in the ring makes no difference to the places of all others.

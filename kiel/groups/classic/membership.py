@@ -266,7 +266,10 @@ class Membership(object):
     def _tick(self, event):
         self._looked_at = self.now
         if self._presence_counts() and self.now >= self._back_by:
-            text = "group %s: left, since the application hasn't come back for %g s (max_poll_interval_ms)"
+            text = (
+                "group %s: left the group because consume() was not called for %g s; consume "
+                "smaller batches or raise max_poll_interval_ms"
+            )
             self._actions.append(Warn(text % (self.settings.group, self.settings.max_poll_interval)))
             self._departure = "stayed away"
 
@@ -274,13 +277,13 @@ class Membership(object):
         was_in_doubt = self.is_in_doubt
         self.is_in_doubt = bool(self.owned) and self.now >= self._renewed_until
         if self.is_in_doubt and not was_in_doubt:
-            text = "group %s: nothing was heard of the coordinator for %g s: nothing is handed out until it is"
+            text = "group %s: no response from the coordinator for %g s; delivery is paused until it responds"
             self._actions.append(Warn(text % (self.settings.group, self.settings.session_timeout)))
             if isinstance(self._request, (SendJoin, SendSync)):
                 # The answer may have been lost, and the group have gone on without this member.
                 self._move("retry")
         elif was_in_doubt and self.owned and not self.is_in_doubt:
-            text = "group %s: the coordinator still knows this member, which goes on"
+            text = "group %s: the coordinator confirmed this member; resuming delivery"
             self._actions.append(Note(text % self.settings.group))
 
     # The application
@@ -487,14 +490,14 @@ class Membership(object):
         if self.state == "leaving" or not self._has_joined:
             return not verdict.is_loading(error)
         if self._tries == self.settings.max_retries and verdict.word(error) == "retry" and not self.owned:
-            text = "group %s: it couldn't be joined again so far, and is tried on: %s"
+            text = "group %s: could not rejoin yet; retrying: %s"
             self._actions.append(Warn(text % (self.settings.group, text_of(error))))
         return verdict.word(error) != "retry"
 
     def _lose(self, why):
         """Own nothing any more, without having given it up."""
         if self.generation >= 0:
-            text = "group %s: no member of generation %d any more: %s" % (self.settings.group, self.generation, why)
+            text = "group %s: lost membership of generation %d: %s" % (self.settings.group, self.generation, why)
             self._actions.append(Warn(text))
         self._drop()
 
