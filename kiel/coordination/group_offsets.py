@@ -15,6 +15,7 @@ from kiel.exc import (
     CommitFailedError,
     DeadlineError,
     KielError,
+    text_of,
 )
 from kiel.groups import verdict
 from kiel.groups.protocol import by_topic, committed_by_topic
@@ -210,9 +211,7 @@ class GroupOffsets(object):
             pause = self._tasks.backoff(attempt)
             attempt += 1
             if self._client.cluster.stopped or clock.now() + pause > deadline:
-                raise DeadlineError(
-                    "offset commit for group %s timed out: %s" % (self._group.name, failed[0][1]), failed[0][1]
-                )
+                raise self._timed_out("offset commit", failed[0][1])
             yield self._tasks.sleep_unless_closed(pause)
 
     def confirm(self, offsets, number):
@@ -360,10 +359,7 @@ class GroupOffsets(object):
             pause = self._tasks.backoff(attempt)
             attempt += 1
             if client.cluster.stopped or clock.now() + pause > deadline:
-                raise DeadlineError(
-                    "fetching the committed offsets of group %s timed out: %s" % (self._group.name, failed[0]),
-                    failed[0],
-                )
+                raise self._timed_out("offset fetch", failed[0])
             yield self._tasks.sleep_unless_closed(pause)
 
     @gen.coroutine
@@ -411,6 +407,9 @@ class GroupOffsets(object):
         if errors.lookup(code).reaction == errors.REFRESH_METADATA:
             self._client.heal_cluster = True
         return errors.exception(code, about="group %s, %s[%d]" % (self._group.name, topic, partition))
+
+    def _timed_out(self, request, cause):
+        return DeadlineError("%s for group %s timed out: %s" % (request, self._group.name, text_of(cause)), cause)
 
     def _topic_id(self, topic):
         return self._client.cluster.current_ids.get(topic, NO_UUID)

@@ -97,11 +97,7 @@ class Watchdog(object):
 
     def _warn(self, held):
         frame = sys._current_frames().get(self._thread_id)
-        where = (
-            "".join(traceback.format_stack(frame, FRAMES))
-            if frame is not None
-            else "(the event loop's thread has exited)"
-        )
+        where = "".join(traceback.format_stack(frame, FRAMES)) if frame is not None else "(its thread has exited)"
         log.warning(
             "the event loop is blocked, for %.1f s so far: %s. Move this code to an executor:\n%s",
             held,

@@ -124,8 +124,8 @@ def test_what_a_function_does_wrong_is_told_until_it_does_right(zookeeper, group
         other = Bearing((yield grouped_member_of(cluster, zookeeper, group, partition_allocator=mine)))
         yield until(lambda: are_shared(app, other) and owned(app) and owned(other))
         for number, (fault, text) in enumerate((
-            (lambda member: {member: {"t": [0]}}, "t[1] (left out)"),
-            (lambda member: {member: {"t": [0, 1, 1]}}, "t[1] (given out twice)"),
+            (lambda member: {member: {"t": [0]}}, "t[1] (unassigned)"),
+            (lambda member: {member: {"t": [0, 1, 1]}}, "t[1] (assigned twice)"),
             (lambda member: 1 // 0, "ZeroDivisionError"),
         )):
             del app.told[:]
@@ -271,7 +271,7 @@ def test_what_comes_up_while_it_connects_to_zookeeper_is_read_at_once(zookeeper,
 
 # Sessions
 
-OVER = "the session with ZooKeeper is over"
+OVER = "ZooKeeper session expired"
 
 
 @gen.coroutine

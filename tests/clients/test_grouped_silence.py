@@ -114,7 +114,7 @@ def test_a_topic_that_is_back_before_zookeeper_has_heard_that_it_was_gone(zookee
         yield until(lambda: len(app.values) == 15, 5)
         assert [type(error) for error in app.told] == [UnknownTopicError]
         yield app.stop()
-        logbook.allow("topic t doesn't exist")
+        logbook.allow("topic t does not exist")
 
 
 @gen.coroutine
@@ -211,7 +211,7 @@ def test_who_closes_in_a_silence_waits_for_its_end_for_a_while(zookeeper, group,
         if comes_back:
             assert committed(cluster, group) == {0: 3, 1: 2}
         else:
-            (line,) = logbook.expect("given up without a commit of what was acknowledged last")
+            (line,) = logbook.expect("commit failed before partitions were revoked")
             assert "('t', 0)" in line or "('t', 1)" in line
 
 
@@ -256,6 +256,6 @@ def test_commits_that_are_asked_for_end_in_time_if_the_silence_does_not(zookeepe
     with scripted_group(brokers=1) as cluster:
         app = yield an_app_in_silence(cluster, zookeeper, group, logbook, api_timeout_ms=2000)
         error = yield failure(app.consumer.commit_offsets({"t": {0: 2}}))
-        assert isinstance(error, DeadlineError) and "isn't certain" in str(error)
+        assert isinstance(error, DeadlineError) and "ZooKeeper" in str(error)
         assert committed(cluster, group) == {0: 3, 1: 2}
         yield app.stop()

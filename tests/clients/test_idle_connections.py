@@ -29,4 +29,4 @@ def test_a_member_and_a_producer_whose_connections_are_always_idle_too_long(logb
         assert len(cluster.brokers[0].connections) > 4
         yield [app.stop(), producer.close()]
         # The machine may be busy; any other line fails the test.
-        logbook.allow("stood still")
+        logbook.allow("this process was stalled")

@@ -207,7 +207,7 @@ def test_what_makes_it_join_again(cluster, writer, logbook, api, error):
         yield until(lambda: app.consumer.health()["state"] == "stable" and len(app.share) == 2, 5)
     writer.write("events", [3])
     yield until(lambda: 3 in app.values, 5)
-    logbook.allow("no member of generation")
+    logbook.allow("lost membership of generation")
     yield app.stop()
     assert (yield committed_by_another(cluster))[0] == app.handled[-1].offset + 1
 
@@ -291,10 +291,10 @@ class Careless(GroupMembershipProtocol):
 @pytest.mark.parametrize(
     "give, text",
     [
-        (lambda member: {member: {"events": [0]}}, r"events\[1\] \(left out\)"),
-        (lambda member: {member: {"events": [0, 1, 1]}}, r"events\[1\] \(given out twice\)"),
-        (lambda member: {member: {"events": [0, 1, 2]}}, r"events\[2\] \(to the wrong member"),
-        (lambda member: {"nobody": {"events": [0, 1]}}, r"events\[0\] \(to the wrong member"),
+        (lambda member: {member: {"events": [0]}}, r"events\[1\] \(unassigned\)"),
+        (lambda member: {member: {"events": [0, 1, 1]}}, r"events\[1\] \(assigned twice\)"),
+        (lambda member: {member: {"events": [0, 1, 2]}}, r"events\[2\] \(nonexistent"),
+        (lambda member: {"nobody": {"events": [0, 1]}}, r"events\[0\] \(nonexistent"),
         (lambda member: 1 // 0, "ZeroDivisionError"),
     ],
 )
@@ -360,7 +360,7 @@ def test_any_topic(cluster, writer):
     yield until(lambda: sorted(app.values) == [1, 2, 3], 5)
     assert all(len({record.topic for record in batch}) <= 1 for _, batch in app.batches)
     asked = consumer.consume_records("others")
-    with pytest.raises(UsageError, match="under way"):
+    with pytest.raises(UsageError, match="in progress"):
         consumer.consume_records()
     assert (yield asked) == []
     yield app.stop()
@@ -443,11 +443,11 @@ class Named(RangeProtocol):
 @pytest.mark.parametrize(
     "protocol, text",
     [
-        (Named, "can't be made: TypeError.*give an instance"),
+        (Named, "TypeError.*pass an instance"),
         (Named(None), "no name"),
         (Named(5), "the name of .* text"),
         (Named("mine", None), "is_cooperative"),
-        (object(), "no GroupMembershipProtocol"),
+        (object(), "must be a GroupMembershipProtocol"),
     ],
 )
 def test_protocols_that_can_not_be_right(protocol, text):

@@ -115,7 +115,7 @@ def test_connections_that_always_close_beside_a_member(logbook):
         # It goes on as long as its session lasts, and then waits until it knows more, with all that it has.
         yield until(lambda: 6 in app.values, 0.5)
         yield until(lambda: logbook.records, 2)
-        logbook.expect("nothing was heard of the coordinator for 1 s")
+        logbook.expect("no response from the coordinator for 1 s")
         append(cluster, 0, 7)
         yield gen.sleep(0.5)
         assert 7 not in app.values and app.consumer.allocation == {"t": [0, 1]}
@@ -141,7 +141,7 @@ def test_a_commit_that_fails_while_a_member_in_doubt_asks_what_the_coordinator_k
         coordinator.on("offset_fetch", Late(0.1))
         append(cluster, 0, 6)
         yield until(lambda: logbook.records, 3)
-        logbook.expect("nothing was heard of the coordinator for 1 s")
+        logbook.expect("no response from the coordinator for 1 s")
         yield gen.sleep(1)
         coordinator.on("heartbeat", None)
         coordinator.on("offset_commit", None)
@@ -162,14 +162,14 @@ def test_an_application_that_stays_away_while_its_member_is_in_doubt_gets_nothin
         for api in APIS:
             coordinator.on(api, Never())
         yield until(lambda: logbook.records, 3)
-        logbook.expect("nothing was heard of the coordinator for 1 s")
+        logbook.expect("no response from the coordinator for 1 s")
         consumer.acknowledge()
         yield gen.sleep(3)
         for api in APIS:
             coordinator.on(api, None)
         coordinator.disconnect()
         yield until(lambda: consumer.health()["state"] == "away", 5)
-        logbook.expect("the application hasn't come back for 1.5 s")
+        logbook.expect("not called for 1.5 s")
         assert committed(cluster) == {0: 3, 1: 2}
         append(cluster, 0, 6)
         app = Bearing(consumer, "t")
@@ -217,7 +217,7 @@ def test_a_new_coordinator_hears_of_its_member_before_its_session_is_over(logboo
     """It counts from when it took over. That may be at any time of what the member tries with the one before."""
     monkeypatch.setattr("kiel.cluster.coordinator.PATIENCE", 0.3)
     waited = yield [heard_after(3 + number / 2.0, 3) for number in range(12)]
-    logbook.expect("nothing was heard of the coordinator for 3 s")
+    logbook.expect("no response from the coordinator for 3 s")
     assert max(waited) < 1.5
 
 
@@ -256,7 +256,7 @@ def test_who_waits_for_a_coordinator_that_is_gone_keeps_what_it_has_and_hands_ou
         cluster.brokers[0].on("heartbeat", Never())
         cluster.brokers[0].on("group_coordinator", Error(code("COORDINATOR_NOT_AVAILABLE")))
         yield until(lambda: logbook.records, 3)
-        logbook.expect("nothing was heard of the coordinator")
+        logbook.expect("no response from the coordinator")
         append(cluster, 0, 6)
         yield gen.sleep(0.5)
         assert 6 not in app.values and app.consumer.allocation == {"t": [0, 1]}
@@ -286,7 +286,7 @@ def test_who_never_hears_that_the_group_has_gone_on_joins_again_within_the_sessi
         # The join was taken in, but its answer is lost: from now on the coordinator counts the session.
         group.generation, group.state = group.generation + 1, "completing"
         yield until(lambda: logbook.records, 2.5)
-        logbook.expect("nothing was heard of the coordinator")
+        logbook.expect("no response from the coordinator")
         append(cluster, 0, 6)
         yield until(lambda: app.is_member and 6 in app.values, 3)
         yield app.stop()
@@ -317,7 +317,7 @@ def test_garbage_in_an_assignment(logbook, data):
         assert set(app.names) == {"AllocationError"}
         yield app.stop()
         check_rates(cluster)
-    logbook.allow("no member of generation")
+    logbook.allow("lost membership of generation")
 
 
 @on_loop()
@@ -354,7 +354,7 @@ def test_garbage_in_the_metadata_of_a_member(logbook, data):
         yield until(lambda: len(app.values) == 5, 3)
         yield app.stop()
         check_rates(cluster)
-    logbook.allow("no member of generation")
+    logbook.allow("lost membership of generation")
 
 
 @pytest.mark.parametrize(
@@ -377,7 +377,7 @@ def test_a_join_that_makes_no_sense(logbook, chosen, text):
         yield until(lambda: len(app.values) == 5, 3)
         yield app.stop()
         check_rates(cluster)
-    logbook.allow("no member of generation")
+    logbook.allow("lost membership of generation")
 
 
 @on_loop(timeout=20)
@@ -392,4 +392,4 @@ def test_closing_without_a_coordinator_ends_in_time_and_says_what_comes_again(lo
         began = clock.now()
         yield app.stop(timeout_ms=6000)
         assert clock.now() - began < 6
-    logbook.expect("given up without a commit")
+    logbook.expect("commit failed before partitions were revoked")

@@ -28,10 +28,10 @@ def refusal(consumer, call):
 
 
 COMMITS = [
-    (5, "offsets has to be a dict"),
-    ([("t", 0, 5)], "offsets has to be a dict"),
-    ({"t": 5}, "offsets.*t.* has to be a dict"),
-    ({"t": [(0, 5)]}, "offsets.*t.* has to be a dict"),
+    (5, "offsets must be a dict"),
+    ([("t", 0, 5)], "offsets must be a dict"),
+    ({"t": 5}, "offsets.*t.* must be a dict"),
+    ({"t": [(0, 5)]}, "offsets.*t.* must be a dict"),
     ({5: {0: 5}}, "topic must be a string"),
     ({UNWRITABLE: {0: 5}}, "topic cannot be encoded as UTF-8"),
     ({"t": {"0": 5}}, "a partition of t has to be a number"),
@@ -60,7 +60,7 @@ def test_commits_of_what_can_not_be_an_offset():
             assert isinstance(error, ConfigurationError) and "metadata" in str(error)
         for topic, partition in (("t", 2), ("u", 0)):
             error = yield refusal(consumer, consumer.commit_offsets({topic: {partition: 1}}))
-            assert isinstance(error, UsageError) and "isn't allocated" in str(error)
+            assert isinstance(error, UsageError) and "assignment" in str(error)
         assert cluster.seen("offset_commit") == []
         yield consumer.commit_offsets({})
         yield consumer.commit_offsets({"t": {0: 2 ** 63 - 1}}, u"")
@@ -86,10 +86,10 @@ def test_committed_offsets_of_what_is_not_there():
         consumer = yield member_of(cluster, autocommit=False)
         yield until(lambda: consumer.allocation == {"t": [0, 1]})
         for topic, partitions, text in (
-            ("t", 5, "partitions has to be a list"),
+            ("t", 5, "partitions must be a list"),
             ("t", ["0"], "a partition of t has to be"),
             ("t", [-1], "a partition of t has to be"),
-            ("t", [[0]], "partitions has to be a list"),
+            ("t", [[0]], "partitions must be a list"),
             (5, [0], "topic must be a string"),
             (UNWRITABLE, None, "topic cannot be encoded as UTF-8"),
         ):

@@ -99,7 +99,7 @@ def test_a_deleted_topic_is_told_once_by_calls_for_any(logbook):
         yield until(lambda: 6 in app.values)
         yield gen.sleep(0.5)
         assert len(app.told) == 1
-        logbook.expect("topic other doesn't exist; it is waited for")
+        logbook.expect("topic other does not exist")
         yield app.stop()
 
 
@@ -166,7 +166,7 @@ def test_a_group_without_offsets_is_told_until_a_seek_where_there_is_no_reset():
         times = []
         for _ in range(3):
             error = yield told(consumer, "t")
-            assert isinstance(error, NoOffsetsError) and str(error).startswith("t[0, 1]: group g has committed no")
+            assert isinstance(error, NoOffsetsError) and str(error).startswith("t[0, 1]: group g has no committed")
             times.append(consumer.loop.time())
         assert all(later - time > 0.8 for time, later in zip(times, times[1:]))
         consumer.seek("t", 0, 1)

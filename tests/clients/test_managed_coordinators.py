@@ -170,7 +170,7 @@ def test_a_new_coordinator_that_answers_no_connection_is_left_in_time(logbook):
         cluster.brokers[1].on("api_versions", None)
         yield app.stop()
         assert app.told == []
-    logbook.allow("nothing was heard of the coordinator")
+    logbook.allow("no response from the coordinator")
 
 
 @on_loop()
@@ -231,7 +231,7 @@ def test_after_a_hold_nothing_is_handed_out_before_the_coordinator_has_said_whos
             values += yield consumer.consume("t")
         assert values.count(6) == values.count(7) == 1
         # (A commit may have been refused before it was in doubt.)
-        logbook.allow("nothing was heard of the coordinator")
+        logbook.allow("no response from the coordinator")
         if is_lost:
-            logbook.expect("no member of generation 1")
+            logbook.expect("lost membership of generation 1")
         yield consumer.close()

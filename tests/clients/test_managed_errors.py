@@ -146,7 +146,7 @@ def test_ways_back(logbook, error, api):
         check_rates(cluster)
         check_commits(cluster)
     if is_lost:
-        (text,) = logbook.expect("no member of generation 1")
+        (text,) = logbook.expect("lost membership of generation 1")
         assert error in text
 
 
@@ -227,7 +227,7 @@ def test_so_many_failures_in_a_row_are_told(logbook, api, error, requests):
         yield until(lambda: len(app.values) == 5, 3)
         yield app.stop()
         check_rates(cluster)
-    logbook.allow("no member of generation")
+    logbook.allow("lost membership of generation")
 
 
 @pytest.mark.parametrize("api", ["join_group", "sync_group"])

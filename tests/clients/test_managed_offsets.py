@@ -108,7 +108,7 @@ def test_what_is_lost_with_a_commit_is_not_committed_any_more(logbook, error):
         yield until(lambda: once.call)
         yield gen.sleep(0.7)
         assert after(cluster, once.call, "offset_commit") == [] and committed(cluster) == {}
-        logbook.allow("no member of generation")
+        logbook.allow("lost membership of generation")
         yield consumer.close()
         assert after(cluster, once.call, "offset_commit") == []
 
@@ -127,7 +127,7 @@ def test_what_is_lost_while_a_commit_is_on_its_way_is_not_committed_any_more(log
         yield until(lambda: once.call)
         coordinator.on("heartbeat", [Error(code("UNKNOWN_MEMBER_ID"))])
         yield until(lambda: consumer.allocation == {"t": []})
-        logbook.expect("no member of generation")
+        logbook.expect("lost membership of generation")
         yield gen.sleep(1.2)
         assert after(cluster, once.call, "offset_commit") == [] and committed(cluster) == {}
         yield consumer.close()
@@ -144,7 +144,7 @@ def test_a_commit_that_is_asked_for_ends_when_the_partitions_are_lost(logbook):
         once = Once(coordinator, "offset_commit", Error(code("UNKNOWN_MEMBER_ID")))
         error = yield failure(consumer.commit_offsets())
         assert isinstance(error, CommitFailedError) and error.partitions == {("t", 0), ("t", 1)}
-        logbook.expect("no member of generation")
+        logbook.expect("lost membership of generation")
         assert after(cluster, once.call, "offset_commit") == [] and committed(cluster) == {}
         yield consumer.close()
 

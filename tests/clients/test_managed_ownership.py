@@ -134,7 +134,7 @@ def test_a_callback_that_does_not_end_holds_up_nothing_for_ever(cluster, writer,
         cluster, "group", ["events"], post_rebalance_callback=after, max_poll_interval_ms=1000, **SHORT
     )
     assert (yield handled(consumer, "events", 3)) == [1, 2, 3]
-    logbook.expect("after hadn't ended after 1 s, and isn't waited for")
+    logbook.expect("after is still running after 1 s")
     yield consumer.close()
 
 
@@ -194,10 +194,10 @@ def test_nothing_is_passed_over_when_the_loop_was_held_for_a_session(cluster, wr
     while not found:
         found = yield consumer.consume("events", max_records=10)
     # The coordinator looks only now and then whose session is over: it may have thrown the member out, or not.
-    was_lost = any("no member of generation" in line for line in logbook.lines())
+    was_lost = any("lost membership of generation" in line for line in logbook.lines())
     assert found == (list(range(10)) if was_lost else list(range(10, 20)))
-    logbook.allow("no member of generation")
-    logbook.allow("nothing was heard of the coordinator")
+    logbook.allow("lost membership of generation")
+    logbook.allow("no response from the coordinator")
     yield consumer.close()
 
 
@@ -233,8 +233,8 @@ def test_latest_is_kept_while_the_loop_is_held_for_a_session(cluster, writer, lo
     time.sleep(2.5)
     writer.write("events", [4, 5])
     assert (yield handled(consumer, "events", 5)) == [1, 2, 3, 4, 5]
-    logbook.allow("no member of generation")
-    logbook.allow("nothing was heard of the coordinator")
+    logbook.allow("lost membership of generation")
+    logbook.allow("no response from the coordinator")
     yield consumer.close()
 
 
@@ -256,7 +256,7 @@ def test_what_came_up_later_is_not_lost_when_its_first_member_dies(cluster, writ
     """To the next member it isn't new any more."""
     options = dict(SHORT, auto_offset_reset="latest")
     first = yield member_of(cluster, "group", ["events", "late"], **options)
-    logbook.allow("topic late doesn't exist")
+    logbook.allow("topic late does not exist")
     cluster.create_topic("late", 1)
     writer.write("late", [1, 2, 3])
     assert (yield handled(first, "late", 3)) == [1, 2, 3]
@@ -265,7 +265,7 @@ def test_what_came_up_later_is_not_lost_when_its_first_member_dies(cluster, writ
     yield die(first)
     second = yield member_of(cluster, "group", ["events", "late"], **options)
     assert (yield handled(second, "late", 3)) == [1, 2, 3]
-    logbook.allow("topic late doesn't exist")
+    logbook.allow("topic late does not exist")
     yield second.close()
 
 
@@ -276,13 +276,13 @@ def test_what_comes_up_later_begins_with_its_first_record(cluster, writer, logbo
     consumer = yield member_of(cluster, "group", topics, auto_offset_reset="latest", **SHORT)
     app = App(consumer, None)
     yield until(lambda: len(consumer.offsets.get("events", {})) == 2)
-    logbook.allow("topic late doesn't exist")
+    logbook.allow("topic late does not exist")
     cluster.create_topic("late", 1)
     writer.write("late", list(range(10)))
     yield consumer.cluster.heal()
     yield until(lambda: len(app.values) == 10, 10)
     assert app.values == list(range(10))
-    logbook.allow("topic late doesn't exist")
+    logbook.allow("topic late does not exist")
     yield app.stop()
 
 
@@ -379,7 +379,7 @@ def test_a_topic_that_was_out_of_sight_goes_on(cluster, writer, logbook):
         writer.write("events", [partition + 10], partition)
     # The embedded cluster tells no topic ids, so what comes back counts as another topic of the same name.
     yield until(lambda: set(leader.values + follower.values) >= {10, 11}, 5)
-    logbook.allow("topic events doesn't exist")
+    logbook.allow("topic events does not exist")
     yield [leader.stop(), follower.stop()]
 
 

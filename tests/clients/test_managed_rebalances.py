@@ -73,7 +73,7 @@ def test_callbacks_tell_what_is_lost_from_what_is_given_up(logbook):
         yield until(lambda: calls == [(nothing, both)])
         cluster.brokers[0].on("heartbeat", [Error(code("UNKNOWN_MEMBER_ID"))])
         yield until(lambda: calls[1:] == [(both, nothing), (nothing, both)])
-        logbook.expect("no member of generation")
+        logbook.expect("lost membership of generation")
         cluster.group("g").rebalance()
         yield until(lambda: calls[3:] == [("given up", both), (both, both)])
         yield app.stop()

@@ -84,7 +84,7 @@ def test_a_topic_is_deleted_while_others_flow_and_then_made_again(logbook):
         append(cluster, 0, *range(10, 20), topic="u")
         yield until(lambda: len(gone.values) == 12, 5)
         assert gone.values == [8, 9] + list(range(10, 20))
-        logbook.allow("topic u doesn't exist")
+        logbook.allow("topic u does not exist")
         kept._running = False
         yield kept.ended
         yield gone.stop()

@@ -107,8 +107,8 @@ def test_a_deleted_topic_does_not_hold_up_the_end(logbook):
         began = clock.now()
         yield consumer.close(acknowledge=True)
         assert clock.now() - began < 4 and committed(cluster) == {0: 3, 1: 2}
-    logbook.allow("topic u doesn't exist")
-    logbook.allow("given up without a commit")
+    logbook.allow("topic u does not exist")
+    logbook.allow("commit failed before partitions were revoked")
 
 
 @on_loop()
@@ -121,5 +121,5 @@ def test_a_commit_by_hand_says_that_the_topic_is_deleted(logbook):
         assert isinstance(error, UnknownTopicError) and "topic u" in str(error) and clock.now() - began < 4
         assert committed(cluster) == {0: 3, 1: 2}
         yield consumer.close()
-    logbook.allow("topic u doesn't exist")
-    logbook.allow("given up without a commit")
+    logbook.allow("topic u does not exist")
+    logbook.allow("commit failed before partitions were revoked")

@@ -97,7 +97,7 @@ def test_one_that_is_refused_is_said_once_and_tried_again(logbook):
         cluster.brokers[0].on("offset_commit", Error(code("TOPIC_AUTHORIZATION_FAILED"), [T0]))
         app = Bearing((yield member_of(cluster, offset_refresh_ms=1000)))
         yield until(lambda: len(cluster.seen("offset_commit")) >= 4, 4)
-        (text,) = logbook.expect("can't be committed again")
+        (text,) = logbook.expect("cannot refresh a committed offset")
         assert "group g" in text and "t[0]" in text and app.told == []
         cluster.brokers[0].on("offset_commit", None)
         yield until(lambda: any(T0 in each for each in cluster.group("g").commits))

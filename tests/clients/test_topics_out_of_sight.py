@@ -108,7 +108,7 @@ def test_a_member_goes_on_where_it_was(logbook, reset, topics):
         yield consumer.determine_offsets("t")
         put(cluster, 0, 1, 2, 3)
         yield goes_on(cluster, consumer, GROUP)
-        logbook.allow("topic t doesn't exist")
+        logbook.allow("topic t does not exist")
 
 
 @on_loop()
@@ -134,7 +134,7 @@ def test_a_member_of_a_group_in_zookeeper_goes_on_where_it_was(zookeeper, logboo
         put(cluster, 0, 1, 2, 3)
         consumer = yield grouped_member_of(cluster, zookeeper, group, topics)
         yield goes_on(cluster, consumer, group)
-        logbook.allow("topic t doesn't exist")
+        logbook.allow("topic t does not exist")
 
 
 # "latest", of a topic that is seen late
@@ -156,7 +156,7 @@ def test_latest_takes_in_nothing_old_of_a_topic_that_is_seen_late(logbook, times
         put(cluster, 1, 5)
         yield until(lambda: 5 in app.values)
         assert app.values == [4, 5]
-        logbook.allow("topic t doesn't exist")
+        logbook.allow("topic t does not exist")
         yield app.stop()
 
 
@@ -170,7 +170,7 @@ def test_latest_takes_in_nothing_old_in_zookeepers_groups(zookeeper, logbook):
         put(cluster, 0, 4)
         yield until(lambda: app.values, 8)
         assert app.values == [4]
-        logbook.allow("topic t doesn't exist")
+        logbook.allow("topic t does not exist")
         yield app.stop()
 
 
@@ -201,7 +201,7 @@ def test_before_kafka_0_10_1_nothing_of_a_new_topic_is_lost(logbook):
         cluster.put_messages("t", 0, [b"1", b"2"])
         app = Bearing(consumer, "t")
         yield until(lambda: len(app.values) == 2, 5)
-        logbook.allow("topic t doesn't exist")
+        logbook.allow("topic t does not exist")
         yield app.stop()
 
 

@@ -100,7 +100,7 @@ def test_a_member_keeps_nothing_of_topics_that_are_gone(logbook, members, by_nam
         cluster.topics = {"kept": {0: 1}}
         consumers = yield [member_of(cluster, topics=TOPICS, deserializer=int) for _ in range(members)]
         assert (yield grown(cluster, consumers, by_name)) == {}
-        logbook.allow("doesn't exist")
+        logbook.allow("does not exist")
 
 
 @on_loop(timeout=60)
@@ -109,4 +109,4 @@ def test_a_member_of_a_group_in_zookeeper_keeps_nothing_of_topics_that_are_gone(
         cluster.topics = {"kept": {0: 1}}
         consumer = yield grouped_member_of(cluster, zookeeper, next(test_grouped.groups), None, deserializer=int)
         assert (yield grown(cluster, [consumer], False)) == {}
-        logbook.allow("doesn't exist")
+        logbook.allow("does not exist")

@@ -61,26 +61,26 @@ def test_a_topic_that_does_not_exist_breaks_none_of_the_others():
 @pytest.mark.parametrize(
     "given, fault",
     [
-        ({"a": {"t": [0], "u": [0]}, "b": {"t": [1]}}, "t[2] (left out)"),
-        ({"a": {"t": [0, 1], "u": [0]}, "b": {"t": [1, 2]}}, "t[1] (given out twice)"),
-        ({"a": {"t": [0, 0], "u": [0]}, "b": {"t": [1, 2]}}, "t[0] (given out twice)"),
-        ({"a": {"t": [0]}, "b": {"t": [1, 2], "u": [0]}}, "u[0] (to the wrong member, or not there at all)"),
-        ({"a": WHOLE["a"], "c": WHOLE["b"]}, "t[1] (to the wrong member, or not there at all), t[2] (to the"),
-        ({"a": WHOLE["a"], "b": {"t": [1, 2, 3]}}, "t[3] (to the wrong member, or not there at all)"),
-        ({"a": dict(WHOLE["a"], v=[0]), "b": WHOLE["b"]}, "v[0] (to the wrong member, or not there at all)"),
+        ({"a": {"t": [0], "u": [0]}, "b": {"t": [1]}}, "t[2] (unassigned)"),
+        ({"a": {"t": [0, 1], "u": [0]}, "b": {"t": [1, 2]}}, "t[1] (assigned twice)"),
+        ({"a": {"t": [0, 0], "u": [0]}, "b": {"t": [1, 2]}}, "t[0] (assigned twice)"),
+        ({"a": {"t": [0]}, "b": {"t": [1, 2], "u": [0]}}, "u[0] (nonexistent"),
+        ({"a": WHOLE["a"], "c": WHOLE["b"]}, "t[1] (nonexistent, or assigned to an unsubscribed member), t[2]"),
+        ({"a": WHOLE["a"], "b": {"t": [1, 2, 3]}}, "t[3] (nonexistent"),
+        ({"a": dict(WHOLE["a"], v=[0]), "b": WHOLE["b"]}, "v[0] (nonexistent"),
     ],
 )
 def test_shares_that_are_not_whole_and_disjoint(given, fault):
     with pytest.raises(AllocationError) as caught:
         share(Given(given), MEMBERS, PARTITIONS)
-    assert "protocol given can't share partitions out so: %s" % fault in str(caught.value)
+    assert "given returned an invalid assignment: %s" % fault in str(caught.value)
 
 
 def test_an_error_names_some_of_the_faults_in_order():
     members = {"a": Subscription(["t"])}
     with pytest.raises(AllocationError) as caught:
         share(Given({"a": {"t": []}}), members, {"t": range(100)})
-    named = ", ".join("t[%d] (left out)" % number for number in range(sharing.MOST_NAMED))
+    named = ", ".join("t[%d] (unassigned)" % number for number in range(sharing.MOST_NAMED))
     assert str(caught.value).endswith(": " + named)
 
 
@@ -88,9 +88,9 @@ def test_a_cooperative_protocol_leaves_out_what_moves_and_nothing_else():
     members = {"a": Subscription(["t", "u"], owned=[("t", 2)]), "b": Subscription(["t"])}
     moving = {"a": {"t": [0], "u": [0]}, "b": {"t": [1]}}
     assert read(share(Given(moving, is_cooperative=True), members, PARTITIONS)) == moving
-    with pytest.raises(AllocationError, match=r"so: t\[2\] \(left out\)$"):
+    with pytest.raises(AllocationError, match=r"so: t\[2\] \(unassigned\)$"):
         share(Given(moving), members, PARTITIONS)
-    with pytest.raises(AllocationError, match=r"so: t\[1\] \(left out\)$"):
+    with pytest.raises(AllocationError, match=r"so: t\[1\] \(unassigned\)$"):
         share(Given({"a": WHOLE["a"]}, is_cooperative=True), members, PARTITIONS)
 
 

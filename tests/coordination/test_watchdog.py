@@ -55,8 +55,8 @@ def watchers():
 def test_it_tells_while_the_loop_is_held_and_where(logbook):
     watchdog = yield watching()
     assert hold_until(lambda: logbook.records) < 1
-    (text,) = logbook.expect("the IOLoop is held")
-    assert "heartbeats of group group are late; after 6.0 s without one it throws this member out" in text
+    (text,) = logbook.expect("the event loop is blocked")
+    assert "heartbeats of group group are late; after 6.0 s" in text
     assert "in hold_until\n" in text and "time.sleep(0.005)" in text
     watchdog.stop()
 
@@ -70,7 +70,7 @@ def test_it_tells_once_a_hold_and_then_how_long_it_was_in_all(logbook, caplog):
         hold_the_loop(0.6)
         yield gen.sleep(0.15)
         levels = [(record.levelname, record.args[0] if six.PY3 else record.args[1]) for record in caplog.records]
-        assert len(logbook.expect("the IOLoop")) == 1
+        assert len(logbook.expect("the event loop")) == 1
         if six.PY3:
             (_, so_far), (level, in_all) = levels
             assert level == "INFO" and LIMIT < so_far < in_all
@@ -85,7 +85,7 @@ def test_it_tells_well_before_the_session_is_over(logbook):
     watchdog = yield watching(heartbeat_seconds=0.95, session_seconds=1.0)
     hold_the_loop(0.6)
     yield gen.sleep(0.15)
-    assert len(logbook.expect("the IOLoop")) == 1
+    assert len(logbook.expect("the event loop")) == 1
     watchdog.stop()
 
 
@@ -127,7 +127,7 @@ def test_a_consumer_has_it_from_connect_to_close(logbook):
         yield gen.sleep(0.2)
         hold_the_loop(0.5)
         yield gen.sleep(0.2)
-        (text,) = logbook.expect("the IOLoop")
+        (text,) = logbook.expect("the event loop")
         assert "heartbeats of group group are late; after 2.0 s" in text
         yield consumer.close()
         yield until(lambda: not watchers(), 0.5)
@@ -194,8 +194,8 @@ def test_a_process_that_was_stopped_is_not_a_loop_that_was_held():
             process.kill()
     (line,) = [line for line in lines if "WARNING" in line]
     if six.PY3:
-        assert "this process stood still" in line and "heartbeats of group group are late" in line
-    assert not any("is held" in line for line in lines)
+        assert "this process was stalled" in line and "heartbeats of group group are late" in line
+    assert not any("is blocked" in line for line in lines)
 
 
 @python3

@@ -10,7 +10,7 @@ from kiel.zookeeper import session
 from tests.support.loop import on_loop
 
 P0, P1 = ("t", 0), ("t", 1)
-OVER = "the session with ZooKeeper is over"
+OVER = "ZooKeeper session expired"
 
 
 class Session(session.Session):
@@ -242,7 +242,7 @@ def test_what_others_have_taken_over_in_a_silence_is_lost_and_nothing_else(logbo
     change(allocator, member, "connected")
     yield settled(client)
     assert client.has == {P0} and client.lost == [{P1}] and member.commit_generation is not None
-    logbook.expect("others have taken over while ZooKeeper was silent: [('t', 1)]")
+    logbook.expect("took over these partitions while ZooKeeper was unreachable: [('t', 1)]")
     allocator.others.clear()
     member.news()
     yield settled(client)

@@ -190,12 +190,12 @@ def prove(trial, record_property):
 @on_loop(timeout=120)
 def test_a_member_that_is_cut_off_from_its_coordinator(servers, protocol, logbook, record_property):
     yield prove(FromCoordinator(servers, protocol), record_property)
-    logbook.expect("nothing is handed out until it is")
-    logbook.expect("no member of generation")
+    logbook.expect("delivery is paused")
+    logbook.expect("lost membership of generation")
 
 
 @on_loop(timeout=120)
 def test_a_member_that_is_cut_off_from_zookeeper(servers, zookeeper, logbook, record_property):
     yield prove(FromZooKeeper(servers, zookeeper), record_property)
-    logbook.expect("has been silent for the session's time-out")
-    logbook.expect("the session with ZooKeeper is over")
+    logbook.expect("has not responded for the session timeout")
+    logbook.expect("ZooKeeper session expired")

@@ -179,14 +179,14 @@ def check_log(logged, held_at):
     """One warning that says that the loop is held, in time and with the place; and what came of it."""
     warnings = [event for event in logged if event.values[0] not in ("DEBUG", "INFO")]
     # (It may have been in doubt for a moment before the coordinator told.)
-    warning, thrown_out = [event for event in warnings if "nothing was heard" not in event.values[1]]
-    assert "no member of generation" in thrown_out.values[1]
+    warning, thrown_out = [event for event in warnings if "no response from the coordinator" not in event.values[1]]
+    assert "lost membership of generation" in thrown_out.values[1]
     assert "heartbeats of group g-held are late; after 6.0 s" in warning.values[1]
     if six.PY3:
         assert 2 < warning.time - held_at < SESSION_MS / 1000.0 - 2
-        assert "the IOLoop is held" in warning.values[1] and "in handle\n" in warning.values[1]
-        (text,) = [event.values[1] for event in logged if "the IOLoop goes on" in event.values[1]]
-        assert HELD_SECONDS - 1 < float(re.search(r"held for (\S+) s in all", text).group(1)) < HELD_SECONDS + 1
+        assert "the event loop is blocked" in warning.values[1] and "in handle\n" in warning.values[1]
+        (text,) = [event.values[1] for event in logged if "the event loop resumed" in event.values[1]]
+        assert HELD_SECONDS - 1 < float(re.search(r"blocked for (\S+) s", text).group(1)) < HELD_SECONDS + 1
 
 
 def check_repeats(events, other, stream, committed, held_at):

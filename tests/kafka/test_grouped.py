@@ -19,8 +19,8 @@ from tests.support.waiting import failure, until
 
 MOST_SECONDS = 0.05
 
-SILENT = "has been silent for the session's time-out"
-OVER = "the session with ZooKeeper is over"
+SILENT = "has not responded for the session timeout"
+OVER = "ZooKeeper session expired"
 
 
 def link_of(app):

@@ -303,7 +303,7 @@ def test_a_topic_that_is_made_later(kafka, logbook):
     kafka.create_topic("m-later")
     yield produce(kafka, "m-later", [2])
     assert (yield next_values(consumer, "m-later", 1)) == [2]
-    logbook.allow("doesn't exist")
+    logbook.allow("does not exist")
     yield consumer.close()
 
 
@@ -336,7 +336,7 @@ def test_a_loop_that_is_held(kafka, logbook):
     generation = consumer.health()["generation"]
     time.sleep(2)
     yield gen.sleep(0.5)
-    (text,) = logbook.expect("the IOLoop")
+    (text,) = logbook.expect("the event loop")
     assert "heartbeats of group g-held are late" in text
     assert (yield consumer.consume("m-held")) == []
     assert consumer.health()["generation"] == generation

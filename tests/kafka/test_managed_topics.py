@@ -52,7 +52,7 @@ def test_a_leader_that_is_not_subscribed_to_the_topics_of_others(kafka, logbook,
     yield until(are_shared, 5)
     assert {topic for topic, _ in apps[0].share} <= {two}
     yield [app.stop() for app in apps]
-    logbook.allow("topic %s doesn't exist" % missing)
+    logbook.allow("topic %s does not exist" % missing)
 
 
 @pytest.mark.parametrize("reset", ["earliest", "latest"])
@@ -106,4 +106,4 @@ def test_a_topic_is_deleted_and_made_again(kafka, logbook, reset):
     kept._running = gone._running = False
     yield [kept.ended, gone.ended]
     yield consumer.close(acknowledge=True)
-    logbook.allow("topic %s doesn't exist" % gone_topic)
+    logbook.allow("topic %s does not exist" % gone_topic)

@@ -249,9 +249,9 @@ def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_pr
     try:
         yield prove(kind, role, name, kafka, ensemble, record_property)
     finally:
-        logbook.allow("others have taken over while ZooKeeper was silent")
-        logbook.expect("has been silent for the session's time-out")
-        logbook.expect("the session with ZooKeeper is over")
+        logbook.allow("took over these partitions while ZooKeeper was unreachable")
+        logbook.expect("has not responded for the session timeout")
+        logbook.expect("ZooKeeper session expired")
 
 
 @on_loop(timeout=80)

@@ -260,7 +260,7 @@ def test_a_name_that_a_live_member_has_is_refused_in_time(zookeeper, group):
     namesake, began = Member(zookeeper.address, group), time.time()
     error = yield failure(namesake.allocator.start({"t": [9]}, 1000))
     assert 0.9 < time.time() - began < 1 + SOON
-    assert isinstance(error, ZooKeeperError) and "another member of the name a" in str(error)
+    assert isinstance(error, ZooKeeperError) and "already named a" in str(error)
     assert one.state == "connected" and one.numbers == [0, 1, 2, 3] and "t:9" not in one.allocator.partitions
     yield stop(one)
     # Whoever comes while it is still going gets the name when it is free.
@@ -581,7 +581,7 @@ def test_a_member_whose_session_has_expired_is_back_under_its_own_name(zookeeper
     yield stop(one, other)
 
 
-SILENT = "has been silent for the session's time-out"
+SILENT = "has not responded for the session timeout"
 
 
 @on_loop(60)

@@ -35,7 +35,7 @@ def test_a_server_that_has_lost_its_leader_vouches_for_no_session(logbook, group
         yield until(lambda: member.state == "silent", 5)
         # (It is there still, and believes in its leader.)
         assert follower.mode == "follower"
-        logbook.expect("has been silent")
+        logbook.expect("has not responded for the session timeout")
         leader.resume()
         yield until(lambda: member.state == "connected" and member.numbers == [0, 1, 2, 3], SOON)
         assert member.allocator.link.session_id == before

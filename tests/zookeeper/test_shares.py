@@ -205,12 +205,12 @@ def refused(given, partitions=("t:0", "t:1")):
 @pytest.mark.parametrize(
     "given, fault",
     [
-        ({"a": {"t": [0]}}, "t[1] (left out)"),
-        ({"a": {"t": [0, 1]}, "b": {"t": [1]}}, "t[1] (given out twice)"),
-        ({"a": {"t": [0, 1, 1]}}, "t[1] (given out twice)"),
-        ({"a": {"t": [0]}, "z": {"t": [1]}}, "t[1] (to 'z', who is no member)"),
-        ({"a": {"t": [0, 1, 2]}}, "t[2] (not there)"),
-        ({"a": {"t": [0, 1], "u": [0]}}, "u[0] (not there)"),
+        ({"a": {"t": [0]}}, "t[1] (unassigned)"),
+        ({"a": {"t": [0, 1]}, "b": {"t": [1]}}, "t[1] (assigned twice)"),
+        ({"a": {"t": [0, 1, 1]}}, "t[1] (assigned twice)"),
+        ({"a": {"t": [0]}, "z": {"t": [1]}}, "t[1] (assigned to unknown member 'z')"),
+        ({"a": {"t": [0, 1, 2]}}, "t[2] (unknown partition)"),
+        ({"a": {"t": [0, 1], "u": [0]}}, "u[0] (unknown partition)"),
     ],
 )
 def test_what_is_not_whole_and_disjoint_is_refused_with_the_partition(given, fault):
@@ -251,4 +251,4 @@ def test_names_that_are_no_text_are_refused_like_any_stranger(given):
 
 def test_an_error_names_only_so_many_partitions():
     message = refused({}, ["t:%d" % number for number in range(1000)])
-    assert message.count("left out") == MOST_NAMED
+    assert message.count("unassigned") == MOST_NAMED
