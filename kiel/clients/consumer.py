@@ -2,6 +2,7 @@
 import collections
 import functools
 import logging
+import time
 
 from tornado import gen
 
@@ -57,6 +58,9 @@ class BaseConsumer(Reading):
     :param rack: this consumer's rack, matching ``broker.rack``. Enables fetching from a follower in that rack if the
         brokers set ``replica.selector.class`` (KIP-392, Kafka 2.4).
     """
+
+    # Times a delivery's slices. It is read after every record, and is cheaper than clock.now.
+    _slice_clock = staticmethod(getattr(time, "monotonic", time.time))
 
     def __init__(
         self,
@@ -219,8 +223,9 @@ class BaseConsumer(Reading):
 
     def _delivery(self, form, max_records):
         return Delivery(
-            self.deserializer, self.on_error, form, max_records, self.max_bytes, self.skipped, clock.now, self._fetcher
-        )
+            self.deserializer, self.on_error, form, max_records, self.max_bytes, self.skipped, self._slice_clock,
+            self._fetcher,
+        )  # fmt: skip
 
     def _hand_out(self, topic, start, max_records, form):
         self.check_usable()

@@ -24,7 +24,7 @@ class Returnable(Future):
     """
 
     give_back = on_cancel = _waiting_task = None
-    is_returned = False
+    is_returned = is_awaited = False
 
     def withdraw(self):
         """Cancel the Future, or return its result if it has completed."""
@@ -58,7 +58,8 @@ class Returnable(Future):
         def get_loop(self):
             # gather calls this on each of its arguments, from the task that is about to await it.
             loop = Future.get_loop(self)
-            self._waiting_task = asyncio.current_task(loop)
+            if not self.is_awaited:
+                self._waiting_task = asyncio.current_task(loop)
             return loop
 
         def result(self):
@@ -82,15 +83,13 @@ def _is_asyncio(frame, function):
 class Handover(Returnable):
     """A Returnable that also returns its result if the awaiting task is cancelled before it resumes."""
 
-    is_awaited = False
-
     def _cancelled_late(self):
         # The caller may acknowledge or close before the cancelled task resumes, so this cannot wait until then.
         if self.is_awaited:
             self.return_result()
 
     def __await__(self):
-        return _Awaiting(self, super(Handover, self).__await__())
+        return _Awaiting(self, Future.__await__(self))
 
 
 class _Awaiting(object):
