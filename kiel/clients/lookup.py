@@ -1,7 +1,7 @@
 """Looking offsets up: what every client that asks brokers for offsets shares."""
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, futures
 from kiel.clients.client import Client
 from kiel.clients.times import milliseconds
 from kiel.consuming import offsets, refusals
@@ -14,7 +14,7 @@ class OffsetLookup(Client):
 
     read_committed = False
 
-    @gen.coroutine
+    @futures.public_coroutine
     def offsets_for_times(self, times):
         """Look up each partition's first offset at or after a timestamp (ListOffsets API, KIP-79).
 
@@ -33,7 +33,7 @@ class OffsetLookup(Client):
             answer[topic][partition] = result if result.offset >= 0 else None
         raise gen.Return(answer)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def _find_offsets(self, wanted, in_part=False):
         """{(topic, partition): OffsetAndTimestamp} for {(topic, partition): ms, or LATEST or EARLIEST}.
 

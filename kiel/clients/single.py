@@ -4,7 +4,7 @@ import logging
 
 from tornado import gen
 
-from kiel import clock, settings
+from kiel import clock, futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.times import ago, milliseconds
 from kiel.consuming import newcomers
@@ -119,7 +119,7 @@ class SingleConsumer(BaseConsumer):
             raise
         self._refused.pop(topic, None)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def determine_offsets(self, topic, start=None):
         """Look up each partition's offset for `start` (ListOffsets API) and seek to it.
 
