@@ -103,14 +103,14 @@ def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
     yield produce(kafka, topic, range(40, 80))
     error = yield failure(apps["grouped"].ended)
     assert isinstance(error, BrokerError)
-    logbook.expect("are there members that Kafka coordinates?")
+    logbook.expect("no broker-coordinated consumer")
     yield until(lambda: set(range(40, 80)) <= set(apps["managed"].values), 15)
     assert set(apps["grouped"].values) | set(apps["managed"].values) == set(range(80))
     yield apps["grouped"].consumer.close(timeout_ms=1000)
     yield apps["managed"].stop()
     assert admin.committed(kafka.port(1), group, topic, range(4)) == dict.fromkeys(range(4), 20)
-    logbook.allow("are there members that Kafka coordinates?")
-    logbook.expect("given up without a commit of what was acknowledged last")
+    logbook.allow("no broker-coordinated consumer")
+    logbook.expect("commit failed before partitions were revoked")
 
 
 @pytest.mark.slow

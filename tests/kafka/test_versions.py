@@ -94,7 +94,7 @@ def needed(future):
     cause = getattr(error, "cause", error)
     assert isinstance(cause, UnsupportedVersionError), repr(error)
     named = re.search(r"Kafka (\d+\.[\d.]*\d)", str(cause))
-    assert named or "an older Kafka is needed" in str(cause), str(cause)
+    assert named or "an older Kafka" in str(cause), str(cause)
     raise gen.Return(named.group(1) if named else "no")
 
 
@@ -300,7 +300,7 @@ def test_a_handler_for_each_record(kafka, running_zookeeper, note, logbook):
             note("retry topics, dead letters")
         else:
             note("retry topics, dead letters", (yield needed(consumer.process(handle, retry_later_ms=500))))
-            logbook.expect("process() has ended")
+            logbook.expect("process() stopped with an error")
             processing = consumer.process(handle, max_attempts=2, backoff_ms=10, on_failure="skip")
             yield until(lambda: consumer.health()["processing"]["events"]["skipped"] == 1, 30)
         yield until(lambda: len(tries) == 20, 20)

@@ -1,0 +1,23 @@
+"""The manual's quotations and the README's links refer to things that exist."""
+import pathlib
+import re
+
+from tests.docs import blocks
+
+ROOT = pathlib.Path(blocks.ROOT)
+
+
+def test_troubleshooting_quotes_real_messages():
+    page = blocks.page("docs/troubleshooting.rst")
+    prose = re.sub(r"``.*?``", "", " ".join(re.sub(blocks.RST, "", page).split()))
+    quotes = re.findall(r'"(.+?)"', prose)
+    source = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "kiel").rglob("*.py"))
+    source = re.sub(r'"\n\s*"', "", source)  # join adjacent string literals
+    assert quotes
+    assert [quote for quote in quotes if quote not in source] == []
+
+
+def test_readme_links_to_every_page():
+    links = {ROOT / link for link in re.findall(r"\]\((?!https:)([^)]+)\)", blocks.page("README.md"))}
+    assert [link for link in links if not link.exists()] == []
+    assert set(ROOT.glob("docs/*.rst")) - links == {ROOT / "docs/index.rst"}
