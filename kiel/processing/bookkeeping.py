@@ -214,6 +214,9 @@ class Bookkeeping:
 
     def room(self, most: int) -> int:
         """How many records to ask for next, of `most` in all: a few even where there is none, for new partitions."""
+        if self.load >= 2 * most:
+            # Large records: ten of every partition would exceed the memory limit many times over.
+            return 1
         return max(10, min(most // 4, most - self.load))
 
     # -- handlers

@@ -9,19 +9,21 @@ from kiel.processing.partition import TP
 
 
 class Due:
-    """Of each partition the first one is due first."""
+    """Of each partition the first one is due first. ``size`` is the total of all records, in bytes."""
 
     def __init__(self) -> None:
-        self._records: Dict[TP, Deque[Tuple[float, Any]]] = {}
+        self._records: Dict[TP, Deque[Tuple[float, Any, int]]] = {}
+        self.size = 0
         self._next: List[Tuple[float, TP]] = []
         # Those whose first record is due, and has no room
         self._held: Set[TP] = set()
 
-    def add(self, tp: TP, due: float, record: Any) -> None:
+    def add(self, tp: TP, due: float, record: Any, size: int) -> None:
         records = self._records.setdefault(tp, collections.deque())
         if not records:
             heapq.heappush(self._next, (due, tp))
-        records.append((due, record))
+        records.append((due, record, size))
+        self.size += size
 
     def take(self, now: float, has_room: Callable[[TP], bool], put: Callable[[TP, Any], Any]) -> List[TP]:
         """Call `put` with each record that is due while there is room; gives the partitions that have none left."""
@@ -31,7 +33,9 @@ class Due:
         for tp in ready:
             records = self._records.get(tp)
             while records and records[0][0] <= now and has_room(tp):
-                put(tp, records.popleft()[1])
+                _, record, size = records.popleft()
+                self.size -= size
+                put(tp, record)
             if not records:
                 self._records.pop(tp, None)
                 emptied.append(tp)
@@ -56,5 +60,5 @@ class Due:
 
     def drop(self, tps: Collection[TP]) -> None:
         for tp in tps:
-            self._records.pop(tp, None)
+            self.size -= sum(size for _, _, size in self._records.pop(tp, ()))
         self._held.difference_update(tps)

@@ -10,6 +10,7 @@ from kiel.processing import reporting
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.partition import TP, Task
 from kiel.processing.reporting import told
+from kiel.processing.results import RefusedResultError, resolve
 from kiel.processing.retry_topics import RetryTopics
 
 log = logging.getLogger(__name__)
@@ -79,8 +80,8 @@ class GivingUp:
                 break
             except Exception as failure:  # on_failure may be the application's
                 cause = getattr(failure, "cause", failure)
-                if isinstance(cause, UnsupportedVersionError):
-                    # (Headers came with Kafka 0.11.)
+                if isinstance(cause, (UnsupportedVersionError, RefusedResultError)):
+                    # Retrying cannot help: headers require Kafka 0.11, and a generator never runs.
                     self._stop(failure)
                     return
                 if isinstance(cause, RecordTooLargeError) and delay is not None:
@@ -107,12 +108,14 @@ class GivingUp:
             self._reporter.tell(reporting.DEAD_LETTERED, task, error)
             return
         if callable(self._on_failure):
-            answer = self._on_failure(task.record, error)
-            if hasattr(answer, "__await__"):
-                await _ended(answer)
+            await _ended(_call_on_failure(self._on_failure, task.record, error))
         else:
             log.warning("%s, and is skipped: %s", what, told(error))
         self._reporter.tell(reporting.SKIPPED, task, error)
+
+
+async def _call_on_failure(on_failure: Callable[..., Any], record: Any, error: BaseException) -> None:
+    await resolve("on_failure", on_failure(record, error), asyncio.shield)
 
 
 async def _ended(answer: Any) -> None:

@@ -2,12 +2,15 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
+from types import CoroutineType
 from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
 
 from kiel import clock
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
 from kiel.processing.messages import NotSentError, are_any
 from kiel.processing.partition import Task
+from kiel.processing.results import is_work, resolve
 from kiel.processing.spans import Spans
 from kiel.protocol.records import Record
 
@@ -76,10 +79,14 @@ class Handlers:
                 if self._spans.are_wanted:
                     job.span = await self._spans.begin([task.record for task in job.tasks])
                 answer = self._handler(records if self._takes_lists else records[0])
-                if isinstance(answer, asyncio.Future) and not isinstance(answer, asyncio.Task):
-                    answer = await self._to_its_end(job, answer)
-                elif hasattr(answer, "__await__"):
+                if type(answer) is CoroutineType:
+                    # The usual case avoids the cost of resolve().
                     answer = await answer
+                    is_final = answer is None or not is_work(answer)
+                else:
+                    is_final = answer is None
+                if not is_final:
+                    answer = await resolve("the handler", answer, partial(self._to_its_end, job))
                 if answer is not None and not job.is_overdue:
                     await self._send_on(job, answer)
         except (GeneratorExit, KeyboardInterrupt, SystemExit) as end:

@@ -45,6 +45,14 @@ async def taken(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
             await asyncio.sleep(AGAIN_SECONDS)
 
 
+def size_of(record: Any) -> int:
+    """The uncompressed size of a raw record's key, value and headers, in bytes."""
+    size = len(record.value or b"") + len(record.key or b"")
+    for name, value in record.headers:
+        size += len(name) + len(value or b"")
+    return size
+
+
 class Intake:
     """``begun`` are the partitions that the Bookkeeping has of the consumer's, and ``known`` what the group has
     committed of others that are this member's. Nothing is taken of those that are ``unready``.
@@ -125,7 +133,7 @@ class Intake:
         return tp in ownership.tps and tp not in ownership.withheld
 
     def weight(self, record: Any) -> int:
-        return 1 + len(record.value or b"") * self._most // int(self._consumer.prefetch_bytes)
+        return 1 + size_of(record) * self._most // int(self._consumer.prefetch_bytes)
 
     def started(self, tp: TP, offset: int, _: Optional[int]) -> None:
         """Reading begins where `auto_offset_reset` says, which is committed: "latest" is elsewhere a moment later."""

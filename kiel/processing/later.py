@@ -10,7 +10,7 @@ from kiel import clock, futures
 from kiel.exc import KielError
 from kiel.processing.bookkeeping import Bookkeeping
 from kiel.processing.due import Due
-from kiel.processing.intake import taken
+from kiel.processing.intake import size_of, taken
 from kiel.processing.partition import TP
 from kiel.processing.retry_topics import Original, RetryTopics, original
 
@@ -156,10 +156,14 @@ class Later:
 
     async def _read(self, name: str) -> None:
         while True:
-            records = await taken(self._group, lambda: self._reader.consume_records(name, max_records=AT_A_TIME))
+            records = await taken(self._group, lambda: self._reader.consume_records(name, max_records=self._room()))
             if records is None:
                 return
             self._take(name, records)
+
+    def _room(self) -> int:
+        """How many records to read next. One per partition is enough to know when it is due."""
+        return AT_A_TIME if self._due.size < self._reader.prefetch_bytes else 1
 
     def _take(self, name: str, records: List[Any]) -> None:
         for record in records:
@@ -170,7 +174,7 @@ class Later:
                 # The topic was made again: it is begun with as a new one.
                 self._gone([tp])
             elif tp in self._sources:
-                self._due.add(tp, (record.timestamp + self._sources[tp].delay) / 1000.0, record)
+                self._due.add(tp, (record.timestamp + self._sources[tp].delay) / 1000.0, record, size_of(record))
         # (Where nothing comes, offsets without records may have been passed.)
         numbers = {record.partition for record in records}
         for tp in [tp for tp in self._sources if tp[0] == name and (tp[1] in numbers or not records)]:
@@ -244,6 +248,8 @@ class Later:
         jobs: List[asyncio.Future[None]] = list(self._reading.values())
         for job in jobs:
             job.cancel()
-        await asyncio.gather(*jobs, return_exceptions=True)
         self.drop(list(self._sources))
-        await self._reader.close()
+        try:
+            await asyncio.gather(*jobs, return_exceptions=True)
+        finally:
+            await self._reader.close()

@@ -3,7 +3,8 @@ from __future__ import annotations
 
 from typing import Any, Callable, List, NamedTuple, Optional
 
-from kiel.exc import UsageError
+from kiel.exc import ConfigurationError, UsageError
+from kiel.processing.results import RefusedResultError
 
 
 class Message(NamedTuple):
@@ -35,4 +36,7 @@ def given(answer: Any, serialize: Callable[[Any], Any]) -> List[Message]:
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
         text = "a handler gives kiel.Message(topic, value), a list of them, or None if nothing is to be sent, not a %s"
         raise NotSentError(text % type(answer).__name__)
-    return [each if each.message is None else each._replace(message=serialize(each.message)) for each in messages]
+    try:
+        return [each if each.message is None else each._replace(message=serialize(each.message)) for each in messages]
+    except ConfigurationError as error:
+        raise RefusedResultError(str(error)) from error

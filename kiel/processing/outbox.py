@@ -307,8 +307,10 @@ class Outbox:
     async def close(self) -> None:
         """Abort what isn't committed; what takes too long ends with the producer."""
         closing = futures.keep_quiet(asyncio.ensure_future(self._close()))
-        await asyncio.wait([closing], timeout=CLOSE_SECONDS)
-        self.is_in_doubt = self.is_in_doubt or not closing.done()
+        try:
+            await asyncio.wait([closing], timeout=CLOSE_SECONDS)
+        finally:
+            self.is_in_doubt = self.is_in_doubt or not closing.done()
 
     async def _close(self) -> None:
         self._is_closed = True

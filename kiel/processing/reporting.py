@@ -1,14 +1,17 @@
 """Tells what becomes of records: counts of it, and a call of the application's function for each."""
 from __future__ import annotations
 
+import asyncio
 import collections
 import logging
 import os
 import sysconfig
 from traceback import walk_tb
-from typing import Any, Callable, Counter, Dict, List, NamedTuple, Optional
+from typing import Any, Callable, Counter, Dict, List, NamedTuple, Optional, Set
 
-from kiel import clock
+from tornado import gen
+
+from kiel import callbacks, clock
 from kiel.durations import HANDLER, Durations
 from kiel.exc import text_of
 from kiel.processing.bookkeeping import Bookkeeping
@@ -19,6 +22,12 @@ log = logging.getLogger(__name__)
 DONE, FAILED, TIMED_OUT = "done", "failed", "timed_out"
 PUT_OFF, DEAD_LETTERED, SKIPPED = "put_off", "dead_lettered", "skipped"
 KINDS = DONE, FAILED, TIMED_OUT, PUT_OFF, DEAD_LETTERED, SKIPPED
+
+# No handler starts while this many on_event coroutines are running.
+MAX_PENDING_EVENTS = 1000
+
+# When process() ends, on_event coroutines get this long to finish.
+EVENT_DRAIN_SECONDS = 1.0
 
 # Where code lies that isn't the application's
 _KIEL = os.path.dirname(os.path.dirname(os.path.abspath(__file__))) + os.sep
@@ -47,10 +56,14 @@ class ProcessingEvent(NamedTuple):
 class Reporter:
     """:param on_event: the application's function of a ProcessingEvent, or None
     :param durations: where it is noted how long handlers take
+    :param resume: called when ``is_backlogged`` may have become false
     """
 
-    def __init__(self, on_event: Optional[Callable[[ProcessingEvent], Any]], durations: Durations) -> None:
-        self._on_event, self._durations = on_event, durations
+    def __init__(
+        self, on_event: Optional[Callable[[ProcessingEvent], Any]], durations: Durations, resume: Callable[[], None]
+    ) -> None:
+        self._on_event, self._durations, self._resume = on_event, durations, resume
+        self._pending: Set[asyncio.Future[Any]] = set()
         self._counts: Counter[str] = collections.Counter(dict.fromkeys(KINDS, 0))
         self._has_failed = False
 
@@ -72,11 +85,43 @@ class Reporter:
             kind, record.topic, record.partition, record.offset, task.all_attempts, seconds, error
         )  # fmt: skip
         try:
-            self._on_event(event)
-        except Exception:  # it is the application's, and no record's fault
-            if not self._has_failed:
-                self._has_failed = True
-                log.exception("on_event has failed, which is said once")
+            result = self._on_event(event)
+            if result is not None and callbacks.is_awaitable(callbacks.refuse_generator("on_event", result)):
+                future = callbacks.as_future(result)
+                future.add_done_callback(self._event_finished)
+                # A Future is already running and belongs to the application, so it is only watched for errors.
+                if not gen.is_future(result):
+                    self._pending.add(future)
+        except Exception as failure:  # it is the application's, and no record's fault
+            self._log_failure(failure)
+
+    def _event_finished(self, future: asyncio.Future[Any]) -> None:
+        if self.is_backlogged:
+            self._resume()
+        self._pending.discard(future)
+        if not future.cancelled() and future.exception() is not None:
+            self._log_failure(future.exception())
+
+    def _log_failure(self, error: Optional[BaseException]) -> None:
+        if not self._has_failed:
+            self._has_failed = True
+            log.error("on_event failed (further errors of this kind are not logged)", exc_info=error)
+
+    @property
+    def is_backlogged(self) -> bool:
+        """Whether handlers must wait for on_event to catch up."""
+        return len(self._pending) >= MAX_PENDING_EVENTS
+
+    async def close(self) -> None:
+        """Wait briefly for running on_event coroutines, then cancel them."""
+        try:
+            if self._pending:
+                await asyncio.wait(self._pending, timeout=EVENT_DRAIN_SECONDS)
+        finally:
+            if self._pending:
+                log.warning("cancelling %d on_event calls still running at the end of process()", len(self._pending))
+            for future in self._pending:
+                future.cancel()
 
     def counts(self) -> Dict[str, int]:
         """How often there was which kind of event."""

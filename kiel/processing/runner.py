@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import logging
 from typing import Any, Callable, Collection, Dict, List, NamedTuple, Optional, Sequence, Set, Tuple, Type, Union
@@ -22,6 +23,7 @@ from kiel.processing.outage import MOST_FAILURES_IN_A_ROW
 from kiel.processing.outbox import Sending
 from kiel.processing.partition import RUNNING, TO_FOLLOW, TP, Task
 from kiel.processing.reporting import said, told
+from kiel.processing.results import RefusedResultError
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
 
@@ -76,7 +78,7 @@ class Runner:
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
             self._batches = Batches(books, options.batch_size, options.batch_wait, is_by_partition)
-        self._reporter = reporting.Reporter(options.on_event, consumer._durations)
+        self._reporter = reporting.Reporter(options.on_event, consumer._durations, self._start_soon)
         self._committer, self._outbox = Committer(consumer, group, books), None
         if transactions is not None:
             self._serialize = transactions.serialize
@@ -112,6 +114,8 @@ class Runner:
         jobs: List[asyncio.Future[None]] = []
         try:
             await connect()
+            if self._consumer.closing and not self._books.sources():
+                return
             work = self.intake.run, lambda: self._committer.run(self._start), self._look_after, self._later.run
             jobs += [asyncio.ensure_future(each()) for each in work]
             ended, _ = await asyncio.wait([self._stopped, *jobs], return_when=asyncio.FIRST_COMPLETED)
@@ -127,25 +131,30 @@ class Runner:
                 job.cancel()
             if self._timer is not None:
                 self._timer.cancel()
-            try:
+            async with contextlib.AsyncExitStack() as cleanup:
+                # These run in reverse order, each of them even if process() is cancelled during an earlier step.
+                cleanup.push_async_callback(self._reporter.close)
+                cleanup.push_async_callback(self._later.close)
+                cleanup.callback(self._release_partitions)
+                if self._outbox is not None:
+                    cleanup.push_async_callback(self._outbox.close)
+                cleanup.callback(self._giving_up.cancel)
                 await self._handlers.end()
                 await asyncio.gather(*jobs, *self._giving_up.cancel(), return_exceptions=True)
                 if not self._consumer.closing and self.intake.begun:
                     self._books.close(self._books.of(self._books.sources()))
                     await self._committer.commit_last()
-            finally:
-                # (Whoever has cancelled this may do so again.)
-                if self._outbox is not None:
-                    await self._outbox.close()
-                if not self._consumer.closing:
-                    # (What was done, and couldn't be committed by a transaction, is undone.)
-                    if self._outbox is None:
-                        self.intake.leave_off(self._books.offsets())
-                    else:
-                        self.intake.leave_off(self._books.confirmed(), self._outbox.is_in_doubt)
-                # (Handlers that go on find nothing to change.)
-                self._drop(self._books.of(self._books.sources()))
-                await self._later.close()
+
+    def _release_partitions(self) -> None:
+        """Rewind the consumer to the first unfinished record of each partition."""
+        if not self._consumer.closing:
+            # (What was done, and couldn't be committed by a transaction, is undone.)
+            if self._outbox is None:
+                self.intake.leave_off(self._books.offsets())
+            else:
+                self.intake.leave_off(self._books.confirmed(), self._outbox.is_in_doubt)
+        # (Handlers that go on find nothing to change.)
+        self._drop(self._books.of(self._books.sources()))
 
     def _stop(self, error: BaseException) -> None:
         """Have ``run`` end with an error."""
@@ -178,6 +187,9 @@ class Runner:
         """Start all that may, and have more come where there is room."""
         self._is_to_start = False
         if self._is_over:
+            return
+        if self._reporter.is_backlogged:
+            self._committer.wake()
             return
         self.intake.go_on()
         self._later.go_on()
@@ -217,10 +229,10 @@ class Runner:
             in_trace_of(task.record, self._give_up, task, error)
 
     def _ended(self, tasks: List[Task], error: Optional[BaseException], seconds: float) -> None:
-        is_told = not isinstance(error, (NotSentError, asyncio.CancelledError))
+        is_told = not isinstance(error, (NotSentError, RefusedResultError, asyncio.CancelledError))
         if is_told and not all(task.partition.is_over for task in tasks):
             self._reporter.time(tasks, seconds, error)
-        if isinstance(error, NotSentError):
+        if isinstance(error, (NotSentError, RefusedResultError)):
             self._books.cancelled(tasks)
             self._stop(error)
         elif error is None:
@@ -300,7 +312,7 @@ class Runner:
     # -- partitions come and go
 
     def _is_mine(self, tp: TP) -> bool:
-        return tp in self._group.ownership.tps and tp not in self._parted
+        return tp in self._group.ownership.tps and tp not in self._parted and not self._is_over
 
     async def own(self, tps: Collection[TP]) -> None:
         """These are this consumer's from now on, and no others."""

@@ -2,16 +2,25 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
-from typing import Any, List, Optional
+import logging
+import weakref
+from typing import Any, List, MutableSet, Optional
 
 from tornado import iostream, web, websocket
 
-from kiel import futures
+from kiel import callbacks, futures
 from kiel.exc import UsageError
+from kiel.processing.results import resolve
 from kiel.web.spectator import Spectator
 from kiel.web.stream import TopicStream
 from kiel.web.window import Entry
+
+log = logging.getLogger(__name__)
+
+# Handler classes whose authorize() has returned None
+_warned: MutableSet[type] = weakref.WeakSet()
 
 
 class TopicStreamHandler(websocket.WebSocketHandler):
@@ -37,34 +46,41 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     # -- to be overridden
 
     def authorize(self) -> Any:
-        """Raise a tornado.web.HTTPError, or give False, for whoever isn't to see the topic. It may be a coroutine."""
+        """Return True to admit the request. Override this to restrict access; it may be a coroutine.
+
+        A false result responds with 403; raise ``tornado.web.HTTPError`` for another status. None is the exception:
+        it admits the request and logs one warning per class, so always return a bool.
+        """
+        return True
 
     def accepts(self, record: Any) -> bool:
-        """Whether this browser is to see a Record; no coroutine. A record for which it fails isn't shown."""
+        """Return whether this browser may see a Record. Override this to filter; it must be synchronous.
+
+        If it raises, or returns an awaitable or a generator, the record is hidden and the first such error is logged.
+        """
         return True
 
     # -- how it begins and ends
 
     async def get(self, *args: Any, **kwargs: Any) -> None:
-        answer = self.authorize()
-        if (await answer if hasattr(answer, "__await__") else answer) is False:
-            raise web.HTTPError(403)
+        await self._check_access()
         if self._finished:
             # (It has been sent to where one logs in, say.)
             return
-        if asyncio.iscoroutinefunction(self.accepts):
-            raise UsageError("%s.accepts must not be a coroutine: it is called for each record" % type(self).__name__)
+        if inspect.iscoroutinefunction(self.accepts):
+            raise UsageError("%s.accepts must not be a coroutine; do lookups in authorize()" % type(self).__name__)
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
         self._mark = await self._stream.catch_up(last)
         if self._ended.is_set():
             # (Tornado tells of that once, and would open a WebSocket all the same.)
             return
+        # Tornado checks a WebSocket's origin too, but would take an awaitable result for True.
+        origin = self.request.headers.get("Origin", self.request.headers.get("Sec-Websocket-Origin"))
+        if origin is not None and not _verdict("check_origin", self.check_origin(origin)):
+            raise web.HTTPError(403)
         if self.request.headers.get("Upgrade", "").lower() == "websocket":
             await super().get(*args, **kwargs)
             return
-        origin = self.request.headers.get("Origin")
-        if origin is not None and not self.check_origin(origin):
-            raise web.HTTPError(403)
         self.set_header("Content-Type", "text/event-stream")
         self.set_header("Cache-Control", "no-store")
         # (nginx would wait for more.)
@@ -77,6 +93,25 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._begin()
         await self._ended.wait()
 
+    async def _check_access(self) -> None:
+        answer = await resolve("authorize", self.authorize())
+        if self._finished:
+            return
+        if answer is not None:
+            if not callbacks.refuse_generator("authorize", answer):
+                raise web.HTTPError(403)
+        elif type(self) not in _warned:
+            _warned.add(type(self))
+            text = "%s.authorize() returned None, which admits the request to topic %s; return True or False"
+            log.warning(text, type(self).__name__, self._stream.topic)
+
+    def _has_record_filter(self) -> bool:
+        """Whether accepts is overridden. An application can also set it on the instance, at any time."""
+        return getattr(self.accepts, "__func__", None) is not _ACCEPT_ALL
+
+    def _passes_record_filter(self, record: Any) -> bool:
+        return _verdict("accepts", self.accepts(record))
+
     def open(self, *args: Any, **kwargs: Any) -> None:
         self._begin()
 
@@ -84,8 +119,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """A browser has nothing to say here, but some libraries have it say "ping" now and then."""
 
     def _begin(self) -> None:
-        takes_all = type(self).accepts is TopicStreamHandler.accepts
-        self._spectator = Spectator(self._stream, self, takes_all)
+        self._spectator = Spectator(self._stream, self)
         self._stream.add(self._spectator, self._mark)
 
     def on_connection_close(self) -> None:
@@ -129,3 +163,13 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         # (An event without data only has the browser keep its id in mind.)
         self.write(b"".join(events) or b"id: %s\n\n" % mark.encode("ascii"))
         return self.flush()
+
+
+_ACCEPT_ALL = TopicStreamHandler.accepts
+
+
+def _verdict(name: str, result: Any) -> bool:
+    """The result of a synchronous access check. Awaitables and generators are refused, since they are always true."""
+    if isinstance(result, bool):
+        return result
+    return bool(callbacks.refuse_generator(name, callbacks.refuse_awaitable(name, result)))

@@ -24,12 +24,10 @@ QUIET_SECONDS = 15.0
 
 
 class Spectator:
-    """:param handler: sends what is to be sent
-    :param takes_all: whether it is to see all records; else ``handler.accepts`` says which
-    """
+    """:param handler: filters and sends the records"""
 
-    def __init__(self, stream: TopicStream, handler: TopicStreamHandler, takes_all: bool) -> None:
-        self._stream, self._handler, self._takes_all = stream, handler, takes_all
+    def __init__(self, stream: TopicStream, handler: TopicStreamHandler) -> None:
+        self._stream, self._handler = stream, handler
         self._at = self._missed = 0
         self._seen: Optional[Dict[int, int]] = None
         self._is_busy, self._heard_at = False, float("-inf")
@@ -41,7 +39,7 @@ class Spectator:
     def begin_with(self, window: Window, count: int) -> None:
         """It begins with the latest records that it is to see, up to `count`."""
         self._at = window.latest(count)
-        if not self._takes_all:
+        if self._handler._has_record_filter():
             self._is_busy = True
             futures.in_slices(window.look_back(count, self._accepts)).add_done_callback(self._found)
 
@@ -61,7 +59,7 @@ class Spectator:
         self._missed += start - self._at
         mark = self._mark_at(start) if self._missed else ""
         chosen, self._at = window.take(start, MOST_BYTES)
-        if self._seen or not self._takes_all:
+        if self._seen or self._handler._has_record_filter():
             chosen, count = self._choose(chosen)
             self._at = start + count
         if chosen or self._missed or now - self._heard_at > QUIET_SECONDS:
@@ -83,7 +81,7 @@ class Spectator:
         chosen, count, slice_end = [], 0, clock.now() + SLICE_SECONDS
         for count, entry in enumerate(entries, 1):
             unseen = self._unseen(entry, self._seen) if self._seen else entry
-            if unseen is not None and (self._takes_all or self._accepts(unseen)):
+            if unseen is not None and self._accepts(unseen):
                 chosen.append(unseen)
             if clock.now() >= slice_end:
                 break
@@ -101,7 +99,7 @@ class Spectator:
 
     def _accepts(self, entry: Entry) -> bool:
         try:
-            return bool(self._handler.accepts(entry.record))
+            return self._handler._passes_record_filter(entry.record)
         except Exception:  # it is the application's
             text = "accepts() fails for a record of %s, which isn't shown"
             self._stream.tell_once("accepts", text % self._stream.topic)

@@ -71,13 +71,27 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
         text = "run_until_stopped() takes a server, clients of kiel, TopicStreams and Futures, not %r"
         raise ConfigurationError(text % (parts,))
     requests = Requests(server) if server is not None else None
+    try:
+        await _wait_and_end(server, requests, streams, clients, awaited, timeout_ms / 1000.0)
+    except asyncio.CancelledError:
+        # The caller has no reference to the tasks that were created here.
+        for task in set(awaited).difference(parts):
+            task.cancel()
+        raise
+
+
+async def _wait_and_end(
+    server: Optional[HTTPServer], requests: Optional[Requests], streams: List[TopicStream], clients: List[Any],
+    awaited: List[asyncio.Future[Any]], seconds: float,
+) -> None:  # fmt: skip
     why = await _Signals().wait(awaited)
     first = [each for each in awaited if each.done()]
     log.info("%s: %d requests are being served", why, len(requests or ()))
     # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
-        await _end(server, requests, streams, clients, awaited, timeout_ms / 1000.0)
+        # A shutdown that has begun continues after cancellation: producers still have records to flush.
+        await asyncio.shield(_end(server, requests, streams, clients, awaited, seconds))
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     _raise_error(first, awaited)

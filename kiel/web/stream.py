@@ -7,7 +7,7 @@ import logging
 from functools import partial
 from typing import Any, Callable, Dict, Iterable, List, Optional, Set
 
-from kiel import clock, futures, settings
+from kiel import callbacks, clock, futures, settings
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
@@ -58,7 +58,7 @@ class TopicStream:
         self._kept, self._kept_bytes = settings.whole("kept", kept, 1), settings.whole("kept_bytes", kept_bytes, 1)
         self.window = Window(self._kept, self._kept_bytes)
         deserialize = settings.function("deserializer", options.pop("deserializer", None)) or from_json
-        options = {"auto_offset_reset": "earliest", **options, "deserializer": lambda raw: (len(raw), deserialize(raw))}
+        options = {"auto_offset_reset": "earliest", **options, "deserializer": partial(_with_size, deserialize)}
         self._new_consumer = partial(SingleConsumer, brokers, **options)
         self._consumer = self._new_consumer()
         # Called with what stands in for a `client` that couldn't connect
@@ -118,10 +118,12 @@ class TopicStream:
         """End all browsers' streams, and read no more."""
         for job in self._jobs:
             job.cancel()
-        await asyncio.gather(*self._jobs, return_exceptions=True)
         for spectator in list(self._spectators):
             spectator.end()
-        await self._consumer.close()
+        # Every step starts before the first await, so cancelling this call leaves nothing open.
+        closing = futures.keep_quiet(self._consumer.close())
+        await asyncio.wait([closing, *self._jobs])
+        closing.result()
 
     async def _read(self) -> None:
         while True:
@@ -150,6 +152,7 @@ class TopicStream:
         try:
             text = self._render(record)
             if text is not None and not isinstance(text, str):
+                callbacks.refuse_awaitable("render", text)
                 raise TypeError("render has to give text or None, not a %s" % type(text).__name__)
             return text
         except Exception:  # it is the application's
@@ -257,6 +260,16 @@ class TopicStream:
                     await asyncio.sleep(0)
                     since = clock.now()
             await asyncio.sleep(max(0.0, began + TOGETHER_SECONDS - clock.now()))
+
+
+def _with_size(deserialize: Callable[[bytes], Any], raw: bytes) -> Any:
+    """Return (size, value), or a coroutine for that pair if the deserializer is asynchronous."""
+    value = deserialize(raw)
+    return _await_with_size(len(raw), value) if callbacks.is_awaitable(value) else (len(raw), value)
+
+
+async def _await_with_size(size: int, value: Any) -> Any:
+    return size, await callbacks.as_future(value)
 
 
 def _weighed(record: Any) -> Weighed:

@@ -172,7 +172,7 @@ def test_on_event_hears_of_each_attempt_and_ends_nothing(brokers, logbook):
         }  # fmt: skip
 
     asyncio.run(scene())
-    logbook.expect("on_event has failed")
+    logbook.expect("on_event failed")
     logbook.expect("is kept among the dead letters")
 
 

@@ -5,19 +5,20 @@ import asyncio
 import inspect
 import logging
 import random
-from typing import Any, Callable, Collection, Dict, List, Optional, Set
+from typing import Any, Awaitable, Callable, Collection, Dict, List, Optional, Set
 
-from kiel import backoff, constants, settings
+from kiel import backoff, constants, futures, settings
 from kiel.clients.admin import Admin
 from kiel.clients.json_values import to_json
 from kiel.clients.processing.reader import SideReader
 from kiel.clients.producer import Producer
 from kiel.clients.serializing import serialized
 from kiel.coordination.transaction_input import TransactionInput
-from kiel.exc import ClosedError, ConfigurationError, UnsupportedVersionError
+from kiel.exc import ClosedError, ConfigurationError, KielError, UnsupportedVersionError
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.outbox import Sending
 from kiel.processing.partition import TP, Commit
+from kiel.processing.results import resolve
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import NOTHING_YET, Options, Runner
 from kiel.processing.side_topics import DEAD_LETTERS, RETRIES, SideTopics, name_of
@@ -28,6 +29,9 @@ log = logging.getLogger(__name__)
 ORDERINGS = ("key", "partition", "unordered")
 DEAD_LETTER = "dead-letter"
 ON_FAILURE = (DEAD_LETTER, "skip", "raise")
+
+# During start-up, process() checks this often whether the consumer was closed.
+CLOSE_POLL_SECONDS = 0.02
 
 
 def options(
@@ -130,17 +134,9 @@ class Processing:
         assignment.on_start.append(runner.intake.started)
         assignment.on_topic_made_again.append(runner.made_again)
         try:
-            await topics.connect()
-            if transactions is not None:
-                _check_versions(topics.producer)
-            if options.retry_later:
-                topics.check()
-            if dead_letters is not None and not self._group.subscription.is_open:
-                topics.check()
-                # What is missing is told now, not when the first record has failed.
-                there = set(await topics.list())
-                await dead_letters.prepare([topic for topic in consumer.subscribed if topic in there])
-            await runner.run(self._connect)
+            await self._unless_closed(self._prepare(topics, dead_letters))
+            if not consumer.closing:
+                await runner.run(self._connect)
         except ClosedError:
             # (It may be closed before it has begun.)
             if not consumer.closing:
@@ -151,6 +147,30 @@ class Processing:
             consumer.autocommit, consumer.deserializer = self._set
             consumer.pre_rebalance_callback, consumer.post_rebalance_callback = self._before, self._after
             await topics.close()
+
+    async def _prepare(self, topics: SideTopics, dead_letters: Optional[DeadLetters]) -> None:
+        """Connect the internal clients, and check that the cluster supports the chosen options."""
+        await topics.connect()
+        if self._transactional_id is not None:
+            _check_versions(topics.producer)
+        if self._options.retry_later:
+            topics.check()
+        if dead_letters is not None and not self._group.subscription.is_open:
+            topics.check()
+            # What is missing is told now, not when the first record has failed.
+            there = set(await topics.list())
+            await dead_letters.prepare([topic for topic in self._consumer.subscribed if topic in there])
+
+    async def _unless_closed(self, work: Awaitable[None]) -> None:
+        """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
+        task = futures.keep_quiet(asyncio.ensure_future(work))
+        try:
+            while not (task.done() or self._consumer.closing):
+                await asyncio.wait([task], timeout=CLOSE_POLL_SECONDS)
+        finally:
+            task.cancel()
+        if not self._consumer.closing:
+            task.result()
 
     async def _send_offsets(self, transaction: Any, made: Dict[TP, Commit], needed: Set[TP]) -> None:
         """Have these offsets committed by a transaction, with the text beside them, while these partitions are held."""
@@ -165,7 +185,12 @@ class Processing:
         assert self._runner is not None
         self._is_ready = True
         if self._group.member is None:
-            await self._consumer.connect()
+            try:
+                await self._consumer.connect()
+            except KielError:
+                # close() interrupts the attempt, with whichever error that step raises.
+                if not self._consumer.closing:
+                    raise
         else:
             # (A batch that nobody has acknowledged isn't handled.)
             self._consumer.give_back()
@@ -190,8 +215,7 @@ class Processing:
         if callback is None:
             return None
         try:
-            answer = callback(self._consumer, *partitions)
-            return await answer if hasattr(answer, "__await__") else answer
+            return await resolve("a rebalance callback", callback(self._consumer, *partitions))
         except (Exception, asyncio.CancelledError):  # it may be any
             log.exception("group %s: %s failed", self._group.name, getattr(callback, "__name__", callback))
             return None
