@@ -29,6 +29,7 @@ from kiel.processing.partition import (
     TP,
     WAITING,
     Commit,
+    Hold,
     Partition,
     Task,
 )
@@ -191,7 +192,11 @@ class Bookkeeping:
 
     def _make_ready(self, task: Task) -> None:
         task.state = WAITING
-        task.partition.ready.append(task)
+        hold = task.partition.hold
+        if hold is not None and hold.task is task:
+            task.partition.ready.appendleft(task)
+        else:
+            task.partition.ready.append(task)
         self._give_turn(task.partition)
 
     def _make_ready_again(self, task: Task) -> None:
@@ -251,6 +256,8 @@ class Bookkeeping:
 
     def _next(self, partition: Partition) -> Optional[Task]:
         """What starts next of a partition that has something ready; None if that has to wait."""
+        if partition.hold is not None and partition.hold.is_blocking:
+            return None
         if partition.careful and partition.running:
             return None
         if self.outage.is_on and not partition.careful:
@@ -347,6 +354,8 @@ class Bookkeeping:
             return
         if task.state == RUNNING:
             self.outage.end()
+        if partition.hold is not None:
+            self.release(task)
         self._free(task)
         task.state, task.record = DONE, None
         del partition.tasks[task.offset]
@@ -396,10 +405,23 @@ class Bookkeeping:
 
     def cancelled(self, tasks: List[Task]) -> None:
         """Their handler was ended by a rebalance or a shutdown: that is no attempt."""
-        for task in tasks:
-            task.attempts -= task.is_counted
-            task.is_counted = False
+        _refund_attempts(tasks)
         self._put_back(tasks, self._make_ready_again)
+
+    def hold(self, hold: Hold, tasks: List[Task], due: float) -> None:
+        """Put `tasks` back without using an attempt, and hold their partition. The hold's task is retried at `due`."""
+        hold.task.partition.hold = hold
+        _refund_attempts(tasks)
+        self._put_back(tasks, lambda task: self._rest(task, due) if task is hold.task else self._make_ready_again(task))
+
+    def release(self, task: Task) -> None:
+        """End the hold on the task's partition, if it waits for this task."""
+        partition = task.partition
+        if partition.hold is not None and partition.hold.task is task and not partition.is_over:
+            partition.hold = None
+            # Records that were put back went to the end of the queue.
+            partition.ready = collections.deque(sorted(partition.ready, key=lambda each: each.offset))
+            self._give_turn(partition)
 
     def _put_back(self, tasks: List[Task], start: Callable[[Task], None]) -> None:
         """The last one first: of a key, the first one is to start again, and the others wait for it."""
@@ -476,3 +498,10 @@ class Bookkeeping:
         if partition.is_held and commit == partition.offered:
             partition.is_held = False
             self._give_turn(partition)
+
+
+def _refund_attempts(tasks: List[Task]) -> None:
+    """Undo attempts that were counted in advance."""
+    for task in tasks:
+        task.attempts -= task.is_counted
+        task.is_counted = False

@@ -8,11 +8,11 @@ from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
 
 from kiel import clock
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
+from kiel.processing.deserialization import Deserialization
 from kiel.processing.messages import NotSentError, are_any
 from kiel.processing.partition import Task
 from kiel.processing.results import is_work, resolve
 from kiel.processing.spans import Spans
-from kiel.protocol.records import Record
 
 # One that was cancelled has so long to end before it is gone on without it.
 CANCELLED_SECONDS = 1.0
@@ -21,13 +21,16 @@ CANCELLED_SECONDS = 1.0
 class Job:
     """A handler at work on some records; ``is_overdue``: it takes too long. ``is_cancelled``: so that it ends.
     ``has_answered``: what it has given is being sent. ``span`` is what Spans have begun for it.
+    ``has_records``: deserialization has finished, and the timeout runs from ``since``.
     """
 
-    __slots__ = ("tasks", "handling", "since", "has_begun", "has_answered", "is_overdue", "is_cancelled", "span")
+    __slots__ = (
+        "tasks", "handling", "since", "has_begun", "has_records", "has_answered", "is_overdue", "is_cancelled", "span",
+    )  # fmt: skip
 
     def __init__(self, tasks: List[Task]) -> None:
         self.tasks, self.since = tasks, clock.now()
-        self.has_begun = self.has_answered = self.is_overdue = self.is_cancelled = False
+        self.has_begun = self.has_records = self.has_answered = self.is_overdue = self.is_cancelled = False
         self.handling: asyncio.Future[None]
         self.span: Any = None
 
@@ -42,7 +45,7 @@ class Handlers:
 
     :param handler: the application's, a function of a Record, or of a list of them
     :param takes_lists: which of them
-    :param deserialize: bytes -> the value that it gets
+    :param deserialization: provides the Records that it gets
     :param timeout: how many seconds one may take
     :param spans: in which they are at work
     :param send: None, or has what a handler gives sent
@@ -51,11 +54,11 @@ class Handlers:
     """
 
     def __init__(
-        self, handler: Callable[..., Any], takes_lists: bool, deserialize: Callable[[bytes], Any], timeout: float,
+        self, handler: Callable[..., Any], takes_lists: bool, deserialization: Deserialization, timeout: float,
         spans: Spans, ended: Callable[[List[Task], Optional[BaseException], float], None],
         send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
     ) -> None:  # fmt: skip
-        self._handler, self._takes_lists, self._deserialize = handler, takes_lists, deserialize
+        self._handler, self._takes_lists, self._deserialization = handler, takes_lists, deserialization
         self._timeout, self._spans, self._ended, self._send = timeout, spans, ended, send
         self._loop = asyncio.get_running_loop()
         self._at_work: Dict[Job, None] = {}
@@ -74,7 +77,8 @@ class Handlers:
     async def _handle(self, job: Job) -> None:
         job.has_begun, error = True, None
         try:
-            records = self._read(job)
+            records = await self._deserialization.records(job.tasks, self._reject)
+            job.has_records, job.since = True, clock.now()
             if records:
                 if self._spans.are_wanted:
                     job.span = await self._spans.begin([task.record for task in job.tasks])
@@ -110,33 +114,10 @@ class Handlers:
         elif are_any(answer):
             raise NotSentError("a handler has given messages: to send them process() needs a transactional_id")
 
-    def _read(self, job: Job) -> List[Any]:
-        """The records as the handler gets them, but for those that can't be read."""
-        records = []
-        for task in list(job.tasks):
-            try:
-                records.append(self._readable(task.record))
-            except DeserializationError as error:
-                if any(each.is_following for each in job.tasks):
-                    # It takes all to keep them in order: they are tried one by one.
-                    raise
-                job.tasks.remove(task)
-                self._spans.unreadable(task.record, error)
-                self._ended([task], error, clock.now() - job.since)
-        return records
-
-    def _readable(self, record: Any) -> Any:
-        if record.value is None:
-            return record
-        try:
-            value = self._deserialize(record.value)
-        except Exception as error:  # the deserializer may be the application's, too
-            raise DeserializationError(record, error)
-        # (_replace() takes ten times as long, which would be a good part of what a record costs here.)
-        return Record(
-            record.topic, record.partition, record.offset, record.timestamp, record.timestamp_type, record.key, value,
-            record.headers,
-        )  # fmt: skip
+    def _reject(self, task: Task, error: DeserializationError) -> None:
+        """The record's value is undecodable, so no handler runs."""
+        self._spans.unreadable(task.record, error)
+        self._ended([task], error, 0.0)
 
     async def _to_its_end(self, job: Job, answer: asyncio.Future[Any]) -> Any:
         """Nothing ends a gen.coroutine before its time: if it takes too long, its key and its place wait for it."""
@@ -171,6 +152,10 @@ class Handlers:
         """Cancel those that have any of these, and give what ends with them: that is soon."""
         return self._cancel(self.of(tasks))
 
+    def cancel_deserializing(self, tasks: Iterable[Task]) -> None:
+        """Cancel the jobs of these tasks whose handler has not been called yet."""
+        self._cancel([job for job in self.of(tasks) if not job.has_records])
+
     def _cancel(self, jobs: List[Job]) -> List[asyncio.Future[None]]:
         for job in jobs:
             job.is_cancelled = True
@@ -191,9 +176,9 @@ class Handlers:
         before = clock.now() - self._timeout
         self.stuck = []
         for job in self._at_work:
-            if job.has_answered:
+            if job.has_answered or not job.has_records:
                 continue
-            if job.since < before and job.has_begun and not job.is_overdue:
+            if job.since < before and not job.is_overdue:
                 job.is_overdue = True
                 job.handling.cancel()
             elif job.since < before - CANCELLED_SECONDS and job.counts:

@@ -59,6 +59,20 @@ class Task:
         return self.partition.tp
 
 
+class Hold(NamedTuple):
+    """A deserializer outage on a partition. Only ``task`` is retried until its value can be deserialized."""
+
+    task: Task
+    since: float
+    failures: int
+    error: str
+
+    @property
+    def is_blocking(self) -> bool:
+        """Whether other records must wait. They may start while ``task`` is WAITING, since it may depend on them."""
+        return self.task.state in (RESTING, RUNNING)
+
+
 class Commit(NamedTuple):
     """What is to be committed of a partition: the offset, and the text beside it."""
 
@@ -90,6 +104,7 @@ class Partition:
         self.committed: Optional[Commit] = None
         self.offered: Optional[Commit] = None
         self.is_held = True
+        self.hold: Optional[Hold] = None  # during a deserializer outage
         self.announced: Optional[Task] = None  # with care, the one whose attempt is committed before it starts
         self._began_at, self._begun = earlier.offset, earlier.begun + 1
         # So many records more run one by one.

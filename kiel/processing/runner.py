@@ -8,12 +8,14 @@ import logging
 from typing import Any, Callable, Collection, Dict, List, NamedTuple, Optional, Sequence, Set, Tuple, Type, Union
 
 from kiel import clock, futures
+from kiel.consuming.holds import retry_delay
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry
 from kiel.processing import reporting
 from kiel.processing.batches import Batches
 from kiel.processing.bookkeeping import Bookkeeping
 from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
+from kiel.processing.deserialization import Deserialization
 from kiel.processing.giving_up import GivingUp
 from kiel.processing.handlers import CANCELLED_SECONDS, Handlers
 from kiel.processing.intake import AGAIN_SECONDS, FINAL, Intake
@@ -84,8 +86,12 @@ class Runner:
             self._serialize = transactions.serialize
             self._outbox = transactions.outbox(books, lambda: committer.hurry(), self._stop)
             self._committer = committer = TransactionalCommitter(consumer, group, books, self._outbox)
+        self._deserialization = Deserialization(
+            group.name, deserialize, books,
+            lambda failures, error: retry_delay(failures, consumer.retry_backoff_ms, error), self._start_soon,
+        )  # fmt: skip
         self._handlers = Handlers(
-            handler, self._batches is not None, deserialize, options.timeout,
+            handler, self._batches is not None, self._deserialization, options.timeout,
             Spans(group.name, consumer.client_id, self._batches is not None), self._ended,
             self._send if transactions is not None else None,
         )  # fmt: skip
@@ -360,6 +366,7 @@ class Runner:
         self._parted.update(tps)
         mine = self._books.of(tps)
         tasks = self._books.close(mine)
+        self._handlers.cancel_deserializing(tasks)
         # A callback has no longer, and what comes after this takes its time, too.
         stages = 2 if self._outbox is None else 3
         most = self._group.ownership.callback_seconds - stages * LAST_SECONDS - CANCELLED_SECONDS
@@ -428,6 +435,7 @@ class Runner:
             stuck_at=["%s[%d] at %d" % (each.topic, each.partition, each.offset) for each in stuck if each is not None],
             given_up=len(self._giving_up),
             is_outage=self._books.outage.is_on,
+            held=self._deserialization.health(),
             events=self._reporter.counts(),
             partitions=reporting.partitions(self._books),
         )
@@ -436,7 +444,7 @@ class Runner:
 # What there is to see before it has begun
 NOTHING_YET = dict(
     dict.fromkeys(("running", "waiting", "retrying", "stuck", "given_up"), 0),
-    stuck_at=[], is_outage=False, events=dict.fromkeys(reporting.KINDS, 0), partitions={},
+    stuck_at=[], is_outage=False, held={}, events=dict.fromkeys(reporting.KINDS, 0), partitions={},
 )  # fmt: skip
 
 

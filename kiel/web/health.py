@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import weakref
-from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Tuple, Union
+from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Set, Tuple, Union
 
 from tornado import web
 
@@ -50,7 +50,10 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
     if isinstance(client, TopicStream):
         if client.problem is not None:
             return [Problem(client.problem)]
-        client = client.client
+        found = problems(client.client, stuck_ms)
+        if not found and _deserializer_outages(client.client.health()):
+            return [Problem("the deserializer for topic %s is unavailable; see the log" % client.topic)]
+        return found
     if client.closing:
         return [Problem("it is closed")]
     if isinstance(client, GroupConsumer) and client._processing_failed is not None:
@@ -83,7 +86,7 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
     processing = health.get("processing")
     for record in processing["stuck_at"] if processing is not None else ():
         yield Problem("the handler of %s goes on though it was cancelled" % record, is_deadly=True)
-    places = _consuming_at(consumer, health["partitions"]) if processing is None else _processing_at(processing)
+    places = _consuming_at(consumer, health) if processing is None else _processing_at(processing)
     seconds = _standstills.setdefault(consumer, Standstills()).look(places, clock.now())
     for (topic, partition), each in sorted(seconds.items()):
         if each * 1000 > stuck_ms:
@@ -91,23 +94,35 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
             yield Problem(text % (topic, partition, each), is_deadly=True)
 
 
-def _consuming_at(consumer: Any, partitions: Dict[str, Dict[int, Dict[str, Any]]]) -> Dict[TP, Any]:
-    """The position of each partition that has records, and isn't paused."""
+def _consuming_at(consumer: Any, health: Dict[str, Any]) -> Dict[TP, Any]:
+    """The position of each partition that has lag, unless it is paused or its deserializer is unavailable."""
+    outages = _deserializer_outages(health)
     return {
         (topic, partition): told["position"]
-        for topic, held in partitions.items()
+        for topic, held in health["partitions"].items()
         for partition, told in held.items()
-        if told["lag"] and partition not in consumer.paused(topic)
+        if told["lag"] and partition not in consumer.paused(topic) and (topic, partition) not in outages
+    }
+
+
+def _deserializer_outages(health: Dict[str, Any]) -> Set[TP]:
+    return {
+        (topic, partition)
+        for topic, holds in health["held"].items()
+        for partition, hold in holds.items()
+        if hold["error"] is not None
     }
 
 
 def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
     """Which attempt at which record each partition is at; none of those that rest after a failure, or in an outage."""
+    if processing["is_outage"] or processing["held"]:
+        return {}
     return {
         (topic, partition): (told["oldest"]["offset"], told["oldest"]["attempts"])
         for topic, held in processing["partitions"].items()
         for partition, told in held.items()
-        if told.get("oldest", {}).get("state") in (RUNNING, WAITING) and not processing["is_outage"]
+        if told.get("oldest", {}).get("state") in (RUNNING, WAITING)
     }
 
 

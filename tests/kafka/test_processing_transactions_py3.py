@@ -8,6 +8,7 @@ import pytest
 
 import kiel
 from tests.support import needs
+from tests.support.handling import until
 from tests.support.processor import is_bad
 from tests.support.processors import MEMBERS, PARTITIONS, Members, fill, kill_until_done, left, overtaken
 
@@ -114,3 +115,31 @@ def test_what_killed_processes_send_counts_once(kafka, tmp_path, record_property
     assert [value for value in range(RECORDS) if counts[value] != 1][:9] == [], figures
     assert sorted(dead) == [value for value in range(RECORDS) if is_bad(value)]
     assert kills > 1 and overtaken(sent) == []
+
+
+@pytest.mark.parametrize("has_prefetched", [False, True])
+def test_aborted_input_is_not_processed(kafka, has_prefetched):
+    name, handled = "aborted-input-%d" % has_prefetched, []
+    kafka.create_topic(name)
+
+    async def scene():
+        async with kiel.Producer(kafka.bootstrap, transactional_id=name + "-upstream") as producer:
+            async with producer.transaction() as transaction:
+                await producer.produce_many(name, ["aborted", "aborted"])
+                await transaction.abort()
+            async with producer.transaction():
+                await producer.produce(name, "committed")
+        consumer = kiel.ManagedConsumer(kafka.bootstrap, name, [name], auto_offset_reset="earliest")
+        if has_prefetched:
+            await consumer.connect()
+            await consumer.determine_offsets(name)
+            await until(lambda: consumer.lag(name).get(0))
+        processing = consumer.process(lambda record: handled.append(record.value), transactional_id=name)
+        await until(lambda: "committed" in handled, 60)
+        processing.cancel()
+        await asyncio.wait([processing])
+        assert not consumer.read_committed
+        await consumer.close()
+
+    asyncio.run(scene())
+    assert handled == ["committed"]

@@ -521,6 +521,7 @@ def test_filters_renderers_and_who_may_see_it(brokers, logbook):
         async def authorize(self):
             if self.request.headers.get("Cookie") != "user=ann":
                 raise web.HTTPError(401)
+            return True
 
         def accepts(self, record):
             return record.value["number"] % 2 == 0
@@ -569,6 +570,7 @@ def test_who_leaves_before_authorize_has_ended_leaves_nothing(brokers):
     class Slow(TopicStreamHandler):
         async def authorize(self):
             await asyncio.sleep(0.2)
+            return True
 
     async def scene():
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream:

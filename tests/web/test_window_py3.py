@@ -97,7 +97,10 @@ class Browser:
         self.seconds, self.looked_at, self.sent = 0.0, 0, []
         monkeypatch.setattr(clock, "now", lambda: self.seconds)
 
-    def accepts(self, record):
+    def _has_record_filter(self):
+        return True
+
+    def _passes_record_filter(self, record):
         self.looked_at += 1
         self.seconds += 0.001
         return record.offset % 2
@@ -114,7 +117,7 @@ def test_a_write_to_one_browser_holds_up_others_for_a_slice(monkeypatch):
     stream = types.SimpleNamespace(window=window, slow="skip", wake=lambda: None)
 
     async def scene():
-        spectator = Spectator(stream, browser, takes_all=False)
+        spectator = Spectator(stream, browser)
         spectator.go_on(window, {0: 10})
         for _ in range(200):
             before = browser.looked_at

@@ -133,7 +133,10 @@ class Processing:
         consumer.pre_rebalance_callback, consumer.post_rebalance_callback = self._part_with, self._rebalanced
         assignment.on_start.append(runner.intake.started)
         assignment.on_topic_made_again.append(runner.made_again)
+        was_read_committed = consumer.read_committed
         try:
+            # Output derived from aborted input would break exactly-once processing.
+            assignment.fetcher.set_read_committed(was_read_committed or transactions is not None)
             await self._unless_closed(self._prepare(topics, dead_letters))
             if not consumer.closing:
                 await runner.run(self._connect)
@@ -146,6 +149,8 @@ class Processing:
             assignment.on_topic_made_again.remove(runner.made_again)
             consumer.autocommit, consumer.deserializer = self._set
             consumer.pre_rebalance_callback, consumer.post_rebalance_callback = self._before, self._after
+            if not consumer.closing:
+                assignment.fetcher.set_read_committed(was_read_committed)
             await topics.close()
 
     async def _prepare(self, topics: SideTopics, dead_letters: Optional[DeadLetters]) -> None:

@@ -1,0 +1,134 @@
+"""process() awaits or refuses what its callbacks return."""
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import kiel
+from kiel.clients.serializing import serialized
+from kiel.processing import reporting
+from kiel.processing.messages import given
+from kiel.processing.results import RefusedResultError, resolve
+from tests.support.handling import SOON, committed, member, sent, until
+
+pytestmark = pytest.mark.embedded
+
+
+@pytest.fixture
+def pool():
+    with ThreadPoolExecutor(2) as executor:
+        yield executor
+
+
+async def returning(result):
+    return result
+
+
+def generator(*arguments):
+    yield
+
+
+async def async_generator(*arguments):
+    yield
+
+
+def reject(record):
+    raise kiel.Reject("no total")
+
+
+@pytest.mark.parametrize("wrap", [lambda future: future, lambda future: [None, future], returning])
+def test_failure_of_returned_future_is_not_committed(orders, pool, logbook, wrap):
+    async def scene():
+        await sent(orders, 1)
+        async with member(orders) as consumer:
+            processing = consumer.process(lambda record: wrap(pool.submit(reject, record)), on_failure="raise")
+            with pytest.raises(kiel.Reject):
+                await asyncio.wait_for(processing, 20)
+        assert await committed(orders) == 0
+
+    asyncio.run(scene())
+    logbook.expect("no total")
+
+
+@pytest.mark.parametrize(
+    "options", [{"handler": generator}, {"handler": async_generator}, {"handler": reject, "on_failure": generator}]
+)
+def test_generator_is_refused(orders, logbook, options):
+    async def scene():
+        await sent(orders, 3)
+        async with member(orders) as consumer:
+            with pytest.raises(kiel.ConfigurationError, match="generator"):
+                await asyncio.wait_for(consumer.process(**options), 20)
+        assert await committed(orders) == 0
+
+    asyncio.run(scene())
+    logbook.expect("generator")
+
+
+def test_executor_futures_of_other_callbacks_are_awaited(orders, pool, logbook):
+    calls = []
+
+    def archive(record, error):
+        calls.append(record.offset)
+        if len(calls) == 1:
+            raise OSError("disk full")
+
+    async def scene():
+        await sent(orders, 1)
+        consumer = member(orders, post_rebalance_callback=lambda *_: pool.submit(int, "rebalance"))
+        processing = consumer.process(
+            reject, on_failure=lambda *arguments: pool.submit(archive, *arguments),
+            on_event=lambda event: pool.submit(int, "event"), **SOON
+        )  # fmt: skip
+        await until(lambda: consumer.health()["processing"]["events"]["skipped"])
+        await consumer.close()
+        await processing
+        assert calls == [0, 0] and await committed(orders) == 1
+
+    asyncio.run(scene())
+    for text in "disk full", "on_event failed", "<lambda> failed":
+        logbook.expect(text)
+
+
+def test_async_on_event_runs_with_backpressure(orders, monkeypatch):
+    monkeypatch.setattr(reporting, "MAX_PENDING_EVENTS", 3)
+
+    async def scene():
+        await sent(orders, 20)
+        events, release = [], asyncio.Event()
+
+        async def on_event(event):
+            await release.wait()
+            events.append(event)
+
+        def offsets():
+            partitions = consumer.health()["processing"]["partitions"].get("orders", {})
+            return sum(each["committed"] or 0 for each in partitions.values())
+
+        consumer = member(orders)
+        processing = consumer.process(lambda record: None, concurrency=1, on_event=on_event)
+        await until(lambda: offsets() > 0 and consumer.health()["processing"]["events"]["done"] >= 3)
+        assert consumer.health()["processing"]["events"]["done"] == 3
+        release.set()
+        await until(lambda: len(events) == 20)
+        await consumer.close()
+        await processing
+
+    asyncio.run(scene())
+
+
+def test_async_serializer_is_not_blamed_on_the_record():
+    with pytest.raises(RefusedResultError, match="serializer"):
+        given(kiel.Message("invoices", 1), lambda value: serialized(value, returning))
+
+
+def test_awaitable_that_returns_itself_is_awaited_once():
+    class Model:
+        awaited = 0
+
+        def __await__(self):
+            self.awaited += 1
+            assert self.awaited == 1
+            return returning(self).__await__()
+
+    assert asyncio.run(resolve("the handler", Model())).awaited == 1

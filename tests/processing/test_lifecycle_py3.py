@@ -1,0 +1,61 @@
+"""process() can be cancelled, or its consumer closed, at any moment without losing a record or leaving a task."""
+import asyncio
+
+import pytest
+from tornado.testing import bind_unused_port
+
+from tests.support.handling import member, sent, until
+
+pytestmark = pytest.mark.embedded
+
+
+async def iterations(count):
+    for _ in range(count):
+        await asyncio.sleep(0)
+
+
+def test_close_during_start_up_returns_normally(orders):
+    async def scene():
+        await sent(orders, 1)
+        before = asyncio.all_tasks()
+        for count in [*range(10), *range(10, 400, 13)]:
+            consumer = member(orders)
+            processing = consumer.process(lambda record: None)
+            await iterations(count)
+            await consumer.close()
+            assert await processing is None
+            await until(lambda: asyncio.all_tasks() <= before)
+
+    asyncio.run(scene())
+
+
+def test_close_does_not_wait_for_unresponsive_broker():
+    async def scene(port):
+        consumer = member(["127.0.0.1:%d" % port], connect_timeout_ms=60000, request_timeout_ms=60000)
+        processing = consumer.process(lambda record: None)
+        await iterations(50)
+        await consumer.close()
+        assert await asyncio.wait_for(processing, 20) is None
+
+    listener, port = bind_unused_port()
+    with listener:
+        asyncio.run(scene(port))
+
+
+def test_repeated_cancellation_redelivers_unfinished_records(orders):
+    async def scene():
+        await sent(orders, 10, keys=None)
+        async with member(orders, max_wait_time=20) as consumer:
+            before = asyncio.all_tasks()
+            for count in range(1, 4):
+                processing = consumer.process(lambda record: asyncio.Event().wait(), retry_later_ms=10)
+                await until(lambda: consumer.health()["processing"]["running"] == 10)
+                while processing.cancel():
+                    await iterations(count)
+                await until(lambda: asyncio.all_tasks() <= before and "processing" not in consumer.health())
+            values = []
+            while len(values) < 10:
+                values += await consumer.consume("orders")
+            assert sorted(values) == list(range(10))
+
+    asyncio.run(asyncio.wait_for(scene(), 60))

@@ -1,0 +1,40 @@
+"""process() limits the records it buffers by their uncompressed size."""
+import asyncio
+
+import pytest
+
+import kiel
+from kiel.processing.due import Due
+from tests.support.handling import member, until
+
+pytestmark = pytest.mark.embedded
+
+LARGE = b"x" * 100000
+
+
+@pytest.mark.parametrize("record", [{"message": LARGE}, {"message": b"", "headers": [("padding", LARGE)]}])
+def test_compressed_records_respect_prefetch_bytes(orders, record):
+    async def scene():
+        async with kiel.Producer(orders, serializer=bytes, compression="gzip") as producer:
+            for _ in range(100):
+                producer.produce("orders", partition=0, **record)
+        consumer = member(orders, deserializer=bytes, max_bytes=2 * len(LARGE), prefetch_bytes=10 * len(LARGE))
+        release = asyncio.Event()
+        processing = consumer.process(lambda record: release.wait())
+        await until(lambda: consumer.health()["processing"]["running"] and consumer.paused("orders"))
+        assert consumer.health()["processing"]["partitions"]["orders"][0]["undone"] <= 10
+        release.set()
+        await until(lambda: consumer.health()["processing"]["events"]["done"] == 100)
+        await consumer.close()
+        await processing
+
+    asyncio.run(scene())
+
+
+def test_size_of_waiting_retries_is_tracked():
+    due = Due()
+    for partition, size in enumerate([1, 10, 100]):
+        due.add(("retry", partition), partition, None, size)
+    due.take(0, lambda tp: True, lambda tp, record: None)
+    due.drop([("retry", 2)])
+    assert due.size == 10

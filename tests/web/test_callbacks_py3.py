@@ -1,0 +1,227 @@
+"""A stream's access checks fail closed, its deserializer is awaited, and cancellation leaves nothing open."""
+import asyncio
+import concurrent.futures
+import contextlib
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel.web import TopicStream, TopicStreamHandler
+from kiel.web.health import problems
+from tests.support.handling import member, sent, until
+from tests.web.test_stream_py3 import UPGRADE, Page, Site
+
+pytestmark = pytest.mark.embedded
+
+
+@pytest.fixture
+def brokers(kiel_cluster):
+    kiel_cluster.create_topic("orders", 1)
+    yield kiel_cluster.brokers
+    while Site.open:
+        Site.open.pop().close()
+
+
+async def coroutine(result):
+    return result
+
+
+def executor_future(result):
+    future = concurrent.futures.Future()
+    future.set_result(result)
+    return future
+
+
+def generator(result):
+    yield result
+
+
+AWAITABLES = [coroutine, executor_future, gen.coroutine(lambda result: result), lambda x: coroutine(coroutine(x))]
+
+
+def site(stream, **methods):
+    return Site(stream, type("Handler", (TopicStreamHandler,), methods))
+
+
+async def status(target, **headers):
+    page = Page(target, **headers)
+    await until(lambda: page.code)
+    await page.leave()
+    return page.code
+
+
+def test_authorize_refuses_false_results(brokers, logbook):
+    async def scene():
+        async with TopicStream(brokers, "orders") as stream:
+            target = site(stream, authorize=lambda self: wrap(result))
+            for wrap in [lambda result: result, *AWAITABLES]:
+                for result in False, 0, "", [], True, "ann":
+                    assert await status(target) == (200 if result else 403), (wrap, result)
+            assert await status(site(stream, authorize=generator)) == 500
+
+    asyncio.run(scene())
+    for text in "403 GET", "500 GET", "Uncaught exception":
+        logbook.expect(text)
+
+
+def test_authorize_none_admits_and_warns_once(brokers, logbook, caplog):
+    async def scene():
+        async with TopicStream(brokers, "orders") as stream:
+            target = site(stream, authorize=lambda self: None)
+            assert [await status(each) for each in (target, target, site(stream))] == [200] * 3
+
+    asyncio.run(scene())
+    assert caplog.text.count("returned None") == 1
+    logbook.expect("returned None")
+
+
+def test_async_check_origin_is_refused(brokers, logbook):
+    async def scene():
+        async with TopicStream(brokers, "orders") as stream:
+            target = site(stream, check_origin=lambda self, origin: coroutine(False))
+            for headers in {}, UPGRADE:
+                assert await status(target, Origin="http://other.example", **headers) == 500
+
+    asyncio.run(scene())
+    for text in "500 GET", "Uncaught exception":
+        logbook.expect(text)
+
+
+def test_unusable_filter_or_render_result_hides_record(brokers, logbook, caplog):
+    wrappers = [*AWAITABLES[:3], generator, bool, bool]
+
+    def render(record):
+        return coroutine("4") if record.value == 4 else str(record.value)
+
+    async def scene():
+        await sent(brokers, 6)
+        async with TopicStream(brokers, "orders", render=render) as stream:
+            page = Page(site(stream, accepts=lambda self, record: wrappers[record.value](True)))
+            await until(lambda: "5" in page.data)
+        await page.ended
+        assert page.data == ["5"]
+
+    asyncio.run(scene())
+    assert "render returned an awaitable" in caplog.text
+    logbook.expect("accepts")
+    logbook.expect("render")
+
+
+def test_filter_set_on_open_connection_applies(brokers):
+    async def scene():
+        handlers = []
+        async with TopicStream(brokers, "orders") as stream:
+            page = Page(site(stream, prepare=lambda self: handlers.append(self)))
+            await until(lambda: stream.spectator_count)
+            handlers[0].accepts = lambda record: record.value % 2
+            await sent(brokers, 4)
+            await until(lambda: "3" in page.data)
+        await page.ended
+        assert page.data == ["1", "3"]
+
+    asyncio.run(scene())
+
+
+@pytest.mark.parametrize("on_error", ["skip", "raise"])
+def test_stream_survives_deserializer_outage(brokers, logbook, on_error):
+    failures = {b"1": 2, b"4": float("inf")}
+
+    async def deserialize(raw):
+        if failures.get(raw):
+            failures[raw] -= 1
+            raise ConnectionError("registry down")
+        return int(raw)
+
+    async def scene():
+        await sent(brokers, 3)
+        options = dict(deserializer=deserialize, on_error=on_error, retry_backoff_ms=1, max_wait_time=50)
+        async with TopicStream(brokers, "orders", **options) as stream:
+            page = Page(site(stream))
+            await sent(brokers, 3, first=3)
+            await until(lambda: problems(stream))
+            assert not any(problem.is_deadly for problem in problems(stream))
+            failures.clear()
+            await page.until(6)
+            assert not problems(stream)
+        await page.ended
+        assert page.data == list("012345")
+
+    asyncio.run(scene())
+    logbook.expect("registry down")
+
+
+def test_deserializer_outage_does_not_fail_liveness(brokers, logbook):
+    def deserialize(raw):
+        raise ConnectionError("registry down")
+
+    async def scene():
+        await sent(brokers, 1)
+        async with member(brokers, deserializer=deserialize) as consumer:
+            while not consumer.health()["held"]:
+                await consumer.consume("orders")
+            assert problems(consumer, stuck_ms=-1) == []
+
+    asyncio.run(scene())
+    logbook.expect("registry down")
+
+
+def test_cancelled_close_still_closes_stream(brokers):
+    async def scene():
+        for count in range(1, 6):
+            stream = TopicStream(brokers, "orders")
+            await stream.connect()
+            page = Page(site(stream))
+            await until(lambda stream=stream: stream.spectator_count)
+            closing = asyncio.ensure_future(stream.close())
+            for _ in range(count):
+                await asyncio.sleep(0)
+            closing.cancel()
+            await asyncio.wait_for(page.ended, 20)
+            await until(lambda stream=stream: stream.client.cluster.stopped)
+
+    asyncio.run(scene())
+
+
+@pytest.mark.parametrize("cancel", [False, True])
+def test_interrupted_connect_leaves_nothing_open(brokers, cancel):
+    async def scene():
+        await sent(brokers, 3)
+        before = asyncio.all_tasks()
+        for count in [*range(10), *range(10, 200, 7)]:
+            stream = TopicStream(brokers, "orders")
+            client, connecting = stream.client, asyncio.ensure_future(stream.connect())
+            for _ in range(count):
+                await asyncio.sleep(0)
+            if not (cancel and connecting.cancel()):
+                await stream.close()
+            with contextlib.suppress(asyncio.CancelledError, kiel.ClosedError):
+                await connecting
+            assert client.cluster is None or client.cluster.stopped
+            await until(lambda: asyncio.all_tasks() <= before)
+
+    asyncio.run(scene())
+
+
+def test_cancelled_run_until_stopped_cancels_only_its_own_tasks():
+    async def scene():
+        given, before = asyncio.Future(), asyncio.all_tasks()
+        running = asyncio.ensure_future(kiel.run_until_stopped(None, given, asyncio.Event().wait()))
+        await asyncio.sleep(0)
+        running.cancel()
+        await until(lambda: asyncio.all_tasks() <= before)
+        assert not given.done()
+
+    asyncio.run(scene())
+
+
+def test_shutdown_continues_after_cancellation(brokers):
+    async def scene():
+        async with TopicStream(brokers, "orders") as stream, kiel.Producer(brokers) as producer:
+            running = asyncio.ensure_future(kiel.run_until_stopped(None, stream, producer, asyncio.sleep(0)))
+            while not stream.client.closing:
+                await asyncio.sleep(0)
+            assert running.cancel()
+            await until(lambda: producer.closing)
+
+    asyncio.run(scene())
