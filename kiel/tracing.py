@@ -33,10 +33,10 @@ _has_failed = False
 
 def extract(record):
     # type: (Any) -> Any
-    """The OpenTelemetry Context that a :class:`~kiel.Record` has in its headers.
+    """Return the OpenTelemetry Context propagated in the headers of a :class:`~kiel.Record`.
 
-    A span that begins in it goes on with the trace of whoever has produced the record. It is empty where the headers
-    say nothing of a trace, or nothing that can be read. MissingDependencyError without the package opentelemetry-api.
+    A span started in it continues the producer's trace. The Context is empty if the headers have no valid trace
+    context. Raises MissingDependencyError if opentelemetry-api is not installed.
     """
     libraries.load(API, "opentelemetry-api")
     return context_in(record.headers or ())
@@ -69,7 +69,7 @@ def context_in(headers):
     try:
         return opentelemetry.propagate.extract(carrier, nothing)
     except Exception as error:  # the headers may be anybody's, and the propagator the application's
-        log.debug("headers have a trace that can't be read: %s: %s", type(error).__name__, exc.text_of(error))
+        log.debug("invalid trace context in record headers: %s: %s", type(error).__name__, exc.text_of(error))
         return nothing
 
 
@@ -137,5 +137,5 @@ def tell_of(error):
     global _has_failed
     if not _has_failed:
         _has_failed = True
-        text = "OpenTelemetry has failed, and records go without spans, which is said once: %s: %s"
+        text = "OpenTelemetry failed, so some records have no span (further errors are not logged): %s: %s"
         log.warning(text, type(error).__name__, exc.text_of(error))

@@ -55,7 +55,7 @@ class Committer:
                 is_failing = False
             except KielError as error:
                 if not (is_failing or isinstance(error, CommitFailedError)):
-                    log.warning("group %s: offsets weren't committed, and will be: %s", self._group.name, error)
+                    log.warning("group %s: offset commit failed; retrying: %s", self._group.name, error)
                 is_failing = True
                 self._changed.set()
                 await asyncio.sleep(AGAIN_SECONDS)
@@ -74,7 +74,7 @@ class Committer:
                 return await self._commit()
             except KielError as error:
                 if isinstance(error, (CommitFailedError, FencedError)) or clock.now() > end:
-                    text = "group %s: what was done last wasn't committed, and comes again: %s"
+                    text = "group %s: the final offset commit failed; uncommitted records will be redelivered: %s"
                     log.warning(text, self._group.name, error)
                     return
                 await asyncio.sleep(AGAIN_SECONDS)
@@ -137,7 +137,7 @@ class TransactionalCommitter(Committer):
             # (What is under way goes on: see _commit.)
             await asyncio.wait_for(super().commit_last(), LAST_SECONDS)
         except asyncio.TimeoutError:
-            text = "group %s: it isn't known whether what was done last is committed; what isn't comes again"
+            text = "group %s: the outcome of the final transaction is unknown; uncommitted records will be redelivered"
             log.warning(text, self._group.name)
 
     async def _commit(self) -> None:
@@ -185,7 +185,7 @@ class TransactionalCommitter(Committer):
         if self._refused_since is None:
             self._refused_since = now
         elif now - self._refused_since > TOO_LONG_SECONDS:
-            text = "group %s: what is done takes %d characters of text beside a committed offset, and the brokers take "
-            text += "fewer: raise their offset.metadata.max.bytes (4096 where it isn't set)"
+            text = "group %s: process() needs %d characters of commit metadata, more than the brokers accept; "
+            text += "raise their offset.metadata.max.bytes (default 4096)"
             self._outbox.break_off(KielError(text % (self._group.name, longest)))
         return False

@@ -60,7 +60,8 @@ def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
             topic=topic, partition=int(partition), offset=int(offset), timestamp=timestamp, headers=own
         )  # fmt: skip
     except (KeyError, ValueError):
-        raise ValueError("%s[%d] at %d is no dead letter" % (dead.topic, dead.partition, dead.offset)) from None
+        text = "%s[%d] at offset %d is not a dead letter: its __dlq.errors headers are missing or invalid"
+        raise ValueError(text % (dead.topic, dead.partition, dead.offset)) from None
     sent_from = b"%d:%d:%d" % (dead.partition, dead.offset, dead.timestamp)
     return record, retry_topics.headers_of(record, 0) + [(retry_topics.SENT_FROM, sent_from)]
 

@@ -68,9 +68,7 @@ class GivingUp:
 
     async def _see_to(self, task: Task, error: Optional[BaseException], delay: Optional[int]) -> None:
         record, attempt = task.record, 0
-        what = "group %s: %s[%d] at offset %d can't be handled" % (
-            self._group, record.topic, record.partition, record.offset,
-        )  # fmt: skip
+        what = "group %s: %s[%d] at offset %d" % (self._group, record.topic, record.partition, record.offset)
         while not task.partition.is_over:
             try:
                 if delay is not None:
@@ -88,7 +86,8 @@ class GivingUp:
                     # It can't wait there.
                     return self.begin(task, error or cause)
                 attempt += 1
-                log.warning("%s, nor be seen to, which is tried again: %s", what, told(failure))
+                text = "%s: failure handling (dead-letter topic, retry topic or on_failure) failed; retrying: %s"
+                log.warning(text, what, told(failure))
                 await asyncio.sleep(self._backoff(attempt))
         self._done(task)
 
@@ -98,19 +97,19 @@ class GivingUp:
             lambda metadata: self._put_off(task, delay, metadata.offset),
         )  # fmt: skip
         if error is not None:
-            log.warning("%s, and is tried again in %g s: %s", what, delay / 1000.0, told(error))
+            log.warning("%s failed and was sent to the retry topic for %g s: %s", what, delay / 1000.0, told(error))
         self._reporter.tell(reporting.PUT_OFF, task, error)
 
     async def _give_up(self, task: Task, error: BaseException, what: str) -> None:
         if self._dead_letters is not None:
             await self._dead_letters.put(task.record, task.all_attempts, error, task.partition)
-            log.warning("%s, and is kept among the dead letters: %s", what, told(error))
+            log.warning("%s failed and was sent to the dead-letter topic: %s", what, told(error))
             self._reporter.tell(reporting.DEAD_LETTERED, task, error)
             return
         if callable(self._on_failure):
             await _ended(_call_on_failure(self._on_failure, task.record, error))
         else:
-            log.warning("%s, and is skipped: %s", what, told(error))
+            log.warning("%s failed and was skipped: %s", what, told(error))
         self._reporter.tell(reporting.SKIPPED, task, error)
 
 
@@ -127,5 +126,5 @@ async def _ended(answer: Any) -> None:
         doing.cancel()
         raise
     if doing.cancelled():
-        raise KielError("something that on_failure waited for was cancelled")
+        raise KielError("a Future or task that on_failure awaited was cancelled")
     doing.result()

@@ -112,7 +112,7 @@ class Handlers:
             job.has_answered = True
             await self._send(job.tasks, answer)
         elif are_any(answer):
-            raise NotSentError("a handler has given messages: to send them process() needs a transactional_id")
+            raise NotSentError("the handler returned a Message; to produce it, process() needs a transactional_id")
 
     def _reject(self, task: Task, error: DeserializationError) -> None:
         """The record's value is undecodable, so no handler runs."""
@@ -131,9 +131,9 @@ class Handlers:
     def _handled(self, job: Job, error: Optional[BaseException]) -> None:
         del self._at_work[job]
         if job.is_overdue:
-            error = HandlerTimeoutError("its handler took longer than %g s" % self._timeout)
+            error = HandlerTimeoutError("the handler took longer than %g s (timeout_ms)" % self._timeout)
         elif isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or _are_going(job.tasks)):
-            error = KielError("something that its handler waited for was cancelled")
+            error = KielError("a Future or task that the handler awaited was cancelled")
         if job.span is not None:
             self._spans.end(job.span, error)
         if job.tasks:

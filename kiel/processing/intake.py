@@ -41,7 +41,7 @@ async def taken(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
         except KielError as error:
             if isinstance(error, FINAL):
                 raise
-            log.warning("group %s: %s; it is tried on", group.name, error)
+            log.warning("group %s: consuming failed; retrying: %s", group.name, error)
             await asyncio.sleep(AGAIN_SECONDS)
 
 

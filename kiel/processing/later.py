@@ -76,7 +76,7 @@ class Later:
             try:
                 await self._look({tp: 0 for tp in self._group.ownership.tps if self._is_mine(tp)})
             except KielError as error:
-                log.warning("group %s: retry topics aren't known, and are looked for: %s", self._group.name, error)
+                log.warning("group %s: cannot look up the retry topics; retrying: %s", self._group.name, error)
             if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
                 # (Of topics that a group isn't subscribed to Kafka forgets them though it has members.)
                 committed_at = clock.now()

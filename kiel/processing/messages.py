@@ -8,9 +8,9 @@ from kiel.processing.results import RefusedResultError
 
 
 class Message(NamedTuple):
-    """A record for a handler of ``process()`` to return, with the arguments of ``Producer.produce``.
+    """An output record that a ``process()`` handler returns. Its fields are the arguments of ``Producer.produce``.
 
-    With a `transactional_id` it is sent in the transaction that commits the record that was handled.
+    It requires a `transactional_id`, and is produced in the transaction that commits the input record's offset.
     """
 
     topic: str
@@ -34,7 +34,7 @@ def given(answer: Any, serialize: Callable[[Any], Any]) -> List[Message]:
     """What a handler has given, a Message, a list of them or None, with values as they are sent."""
     messages = [] if answer is None else [answer] if isinstance(answer, Message) else answer
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
-        text = "a handler gives kiel.Message(topic, value), a list of them, or None if nothing is to be sent, not a %s"
+        text = "a transactional handler must return kiel.Message(topic, value), a list of them or None, not a %s"
         raise NotSentError(text % type(answer).__name__)
     try:
         return [each if each.message is None else each._replace(message=serialize(each.message)) for each in messages]

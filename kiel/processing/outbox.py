@@ -162,7 +162,7 @@ class Outbox:
             self._is_closed = True
             self._stop(error)
         except KielError as error:
-            log.warning("no transaction can be begun, which is tried again: %s", error)
+            log.warning("process() cannot begin a transaction; retrying: %s", error)
             await asyncio.sleep(AGAIN_SECONDS)
         finally:
             self._beginning = None
@@ -265,14 +265,14 @@ class Outbox:
             await self._changed.wait()
         if any(parcel.accepted.done() for parcel in self._waiting):
             # Their records are done, so that their offsets mustn't be committed without them.
-            raise TransactionAbortedError("what was in the last transaction isn't in this one yet")
+            raise TransactionAbortedError("the records of the previous aborted transaction have not been resent yet")
         senders = {parcel.sender for parcel in self._sent if parcel.sender is not None and not parcel.sender.done()}
         if senders and not self._is_spoiled:
             await asyncio.wait(senders)
 
     async def _commit(self, made: Dict[TP, Commit]) -> None:
         if self._is_spoiled or not all(parcel.counts for parcel in self._sent):
-            raise TransactionAbortedError("some of it couldn't be sent, or belongs to others by now")
+            raise TransactionAbortedError("a record could not be produced, or its input partition was revoked")
         if made:
             await self._send_offsets(self._transaction, made, {self._source_of(tp) for tp in made})
         while True:
@@ -282,7 +282,7 @@ class Outbox:
                 if self._is_closed:
                     self.is_in_doubt = True
                     raise
-                log.warning("it isn't known yet whether a transaction was committed: %s", error)
+                log.warning("the outcome of a process() transaction is unknown; retrying the commit: %s", error)
                 await asyncio.sleep(AGAIN_SECONDS)
 
     async def _end(self) -> None:
@@ -302,7 +302,8 @@ class Outbox:
         if not parcel.accepted.done():
             parcel.accepted.cancel()
         elif not all(partition.is_over for partition in parcel.partitions):
-            self.break_off(KielError("a part of a list's partitions has gone, and what came of the list with them"))
+            text = "some partitions of a batch were revoked, so its output was aborted; call process() again to redo it"
+            self.break_off(KielError(text))
 
     async def close(self) -> None:
         """Abort what isn't committed; what takes too long ends with the producer."""

@@ -35,13 +35,13 @@ _LIBRARIES = tuple({sysconfig.get_path(name) + os.sep for name in ("stdlib", "pl
 
 
 class ProcessingEvent(NamedTuple):
-    """What has become of a record in ``process()``.
+    """The outcome of a record, or of one attempt at it, in ``process()``.
 
-    ``kind`` is "done"; "failed" or "timed_out" for an attempt; "put_off" when the record is in a retry topic,
-    "dead_lettered" when it is among the dead letters, and "skipped" when `on_failure` had it passed over.
+    ``kind`` is "done"; "failed" or "timed_out" for an attempt; "put_off" when the record was sent to a retry topic;
+    "dead_lettered" when it was sent to the dead-letter topic; or "skipped" when `on_failure` is "skip" or a callback.
 
-    ``attempts`` is how often its handler has failed so far, ``seconds`` how long it took this time (None where none was
-    at work), and ``error`` what it has failed with, or None.
+    ``attempts`` is the number of failed attempts so far. ``seconds`` is the duration of this attempt, or None if the
+    event is not an attempt. ``error`` is the exception, or None.
     """
 
     kind: str
@@ -133,7 +133,7 @@ def message_of(error: BaseException) -> str:
     try:
         return text_of(error)
     except Exception:  # its __str__ may raise any
-        return "(it can't be told what)"
+        return "(no message: str() failed)"
 
 
 def said(error: BaseException) -> str:

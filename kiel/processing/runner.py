@@ -167,7 +167,7 @@ class Runner:
         if not self._stopped.done():
             # (No Future takes a StopIteration.)
             is_taken = not isinstance(error, StopIteration)
-            self._stopped.set_exception(error if is_taken else RuntimeError("the handler has raised %r" % error))
+            self._stopped.set_exception(error if is_taken else RuntimeError("the handler raised %r" % error))
 
     def _key_of(self, record: Any) -> Any:
         if self._options.ordering == "key":
@@ -231,7 +231,7 @@ class Runner:
         if task.state == TO_FOLLOW:
             in_trace_of(task.record, self._giving_up.begin, task, None, task.partition.lines.delay_to_follow(task))
         else:
-            error = KielError("it has failed %d times, last under other members" % task.attempts)
+            error = KielError("retries exhausted: the record failed %d times before this assignment" % task.attempts)
             in_trace_of(task.record, self._give_up, task, error)
 
     def _ended(self, tasks: List[Task], error: Optional[BaseException], seconds: float) -> None:
@@ -250,7 +250,7 @@ class Runner:
         elif isinstance(error, asyncio.CancelledError):
             self._books.cancelled(tasks)
         elif len(tasks) > 1:
-            text = "group %s: the handler has failed for %d records at once, which are tried one by one: %s"
+            text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
             log.warning(text, self._group.name, len(tasks), told(error))
             self._books.part(tasks, clock.now() + _pause_of(error))
         else:
@@ -270,12 +270,12 @@ class Runner:
             self._give_up(task, error, is_final)
             return
         log.warning(
-            "group %s: the handler has failed for %s[%d] at offset %d, and is tried again: %s",
+            "group %s: the handler failed for %s[%d] at offset %d; retrying: %s",
             self._group.name, record.topic, record.partition, record.offset, told(error),
         )  # fmt: skip
         if self._books.outage.is_on and not self._is_outage:
             self._is_outage = True
-            text = "group %s: %d records have failed in a row, so one at a time is tried until one succeeds"
+            text = "group %s: circuit breaker open after %d records failed in a row; trying one at a time"
             log.warning(text, self._group.name, MOST_FAILURES_IN_A_ROW)
 
     def _give_up(self, task: Task, error: BaseException, is_final: bool = False) -> None:
@@ -298,7 +298,8 @@ class Runner:
                     self._books.outage.hangs(task, clock.now())
                 self._start_soon()
             if len(stuck) >= self._options.concurrency:
-                text = "all %d handlers take longer than %g s, and go on though they were cancelled"
+                text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation; "
+                text += "give the calls they make a timeout, or raise timeout_ms"
                 raise KielError(text % (len(stuck), self._options.timeout))
 
     # -- what is tried much later
@@ -355,7 +356,7 @@ class Runner:
             if isinstance(error, FINAL):
                 self._stop(error)
                 return set()
-            text = "group %s: it isn't known yet where to begin with new partitions, and found out: %s"
+            text = "group %s: cannot determine the starting offsets of newly assigned partitions; retrying: %s"
             log.warning(text, self._group.name, error)
         self.intake.unready.difference_update(tps - lacking)
         self._start_soon()

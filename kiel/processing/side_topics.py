@@ -76,8 +76,8 @@ class SideTopics:
     def check(self) -> None:
         """UnsupportedVersionError unless they are."""
         if not self.are_possible:
-            text = "process() can't keep records in other topics here, since they need headers, and Kafka 0.11 brings "
-            text += "them: leave out retry_later_ms, and have on_failure be something else than 'dead-letter'"
+            text = "retry and dead-letter topics require record headers (Kafka 0.11 or later); "
+            text += "remove retry_later_ms, and set on_failure to 'skip', 'raise' or a callback"
             raise UnsupportedVersionError(text)
 
     async def list(self) -> List[str]:
@@ -104,7 +104,7 @@ class SideTopics:
             if clock.now() > end:
                 for name in lacking:
                     self._there.pop(name, None)
-                raise DeadlineError("no broker tells all partitions of %s" % lacking[0])
+                raise DeadlineError("timed out waiting for metadata for all partitions of topic %s" % lacking[0])
             await asyncio.sleep(AGAIN_SECONDS)
 
     async def prepare(
@@ -137,8 +137,8 @@ class SideTopics:
                 raise
         except UnsupportedVersionError as error:
             self.check()
-            text = "process() keeps records in the topic %s, which isn't there, and can't be made by request: create "
-            text += "it, or have process() do without, by other values of `on_failure` and `retry_later_ms` (%s)"
+            text = "dead-letter or retry topic %s does not exist and could not be created; "
+            text += "create it, or change on_failure and retry_later_ms (%s)"
             raise ConfigurationError(text % (name, error))
 
     async def _configs(self, topic: str, delay: Optional[int]) -> Dict[str, int]:
@@ -146,7 +146,7 @@ class SideTopics:
         try:
             told = (await self._admin.describe_configs("topic", topic, [LARGEST, KEPT_MS]))[topic]
         except (AuthorizationError, UnsupportedVersionError) as error:
-            log.info("%s doesn't tell its limits for records, so its side topics have the usual: %s", topic, error)
+            log.info("cannot read the configs of %s; its retry and dead-letter topics use defaults: %s", topic, error)
             return {}
         configs, kept_ms = {LARGEST: int(told[LARGEST].value or 0) + MORE_BYTES}, int(told[KEPT_MS].value or -1)
         if delay is not None:
@@ -182,6 +182,6 @@ class SideTopics:
             # What is still under way belongs to records that aren't done: they come again.
             await self.producer.close(timeout_ms=0)
         except DeadlineError as error:
-            log.info("records for side topics were under way at the end: %s", error)
+            log.info("process() ended with writes in flight; their input records will be redelivered: %s", error)
         finally:
             await self._admin.close()

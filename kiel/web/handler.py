@@ -24,16 +24,16 @@ _warned: MutableSet[type] = weakref.WeakSet()
 
 
 class TopicStreamHandler(websocket.WebSocketHandler):
-    """A :class:`TopicStream`'s records, as they come: ``(r"/flights", TopicStreamHandler, {"stream": stream})``.
+    """Serves a :class:`TopicStream` to browsers: ``(r"/flights", TopicStreamHandler, {"stream": stream})``.
 
-    To ``new EventSource("/flights")`` each record is an event whose ``data`` is its text, and an event "missed" has the
-    number of records that a slow browser wasn't sent. A browser that reconnects goes on where it was.
+    ``new EventSource("/flights")`` receives one event per record, with the rendered text as ``data``. A "missed" event
+    reports how many records a slow browser skipped. A reconnecting browser resumes after its last event.
 
-    To ``new WebSocket(...)`` messages are JSON, ``{"records": [text, ...], "missed": number, "last": mark}``, some of
-    them without records. Who comes again with ``?last=`` and the last mark goes on there.
+    ``new WebSocket(...)`` receives JSON messages, ``{"records": [text, ...], "missed": number, "last": id}``, some of
+    them without records. To resume, reconnect with ``?last=`` and the last id.
 
-    What a text contains is the record's: put it into a page by ``textContent``, never as HTML. Pages of other origins
-    are refused, unless ``check_origin`` allows them.
+    Record text is not escaped: insert it with ``textContent``, never as HTML. Cross-origin requests are refused unless
+    ``check_origin``, which must be synchronous, allows them.
     """
 
     def initialize(self, stream: TopicStream) -> None:

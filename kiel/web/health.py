@@ -55,24 +55,24 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
             return [Problem("the deserializer for topic %s is unavailable; see the log" % client.topic)]
         return found
     if client.closing:
-        return [Problem("it is closed")]
+        return [Problem("closed")]
     if isinstance(client, GroupConsumer) and client._processing_failed is not None:
         # (Who has called it may do so again, after a while.)
         error, since = client._processing_failed
-        text = "process() has ended with a %s, which the log tells" % type(error).__name__
+        text = "process() failed with %s; see the log" % type(error).__name__
         return [Problem(text, is_deadly=clock.now() - since > stuck_ms / 1000.0)]
     if not client._is_connected:
-        return [Problem("it isn't connected yet")]
+        return [Problem("not connected yet")]
     if client.cluster.is_out_of_reach:
         # A client that is idle wouldn't look again for minutes, and gets no work as long as it isn't ready.
         client.cluster.heal()
-        return [Problem("no broker can be reached")]
+        return [Problem("no broker is reachable")]
     if isinstance(client, GroupConsumer):
         return list(_of_member(client, stuck_ms))
     if isinstance(client, Producer) and client._transactor is not None and client._transactor.machine.state == "fenced":
-        return [Problem("another producer has its transactional_id", is_deadly=True)]
+        return [Problem("fenced by another producer with the same transactional_id", is_deadly=True)]
     if isinstance(client, Producer) and client._intake.is_full:
-        return [Problem("the brokers don't take its records in time: buffer_bytes is used up")]
+        return [Problem("buffer full (buffer_bytes); the brokers are slow or unavailable")]
     return []
 
 
@@ -80,17 +80,17 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
     if not health["is_member"]:
-        yield Problem("it is no member of group %s now (%s)" % (consumer.group_name, health["state"]))
+        yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
     elif age_ms is not None and age_ms > consumer.session_timeout_ms:
-        yield Problem("the coordinator of group %s hasn't answered for %d s" % (consumer.group_name, age_ms / 1000))
+        yield Problem("the coordinator of group %s has not responded for %d s" % (consumer.group_name, age_ms / 1000))
     processing = health.get("processing")
     for record in processing["stuck_at"] if processing is not None else ():
-        yield Problem("the handler of %s goes on though it was cancelled" % record, is_deadly=True)
+        yield Problem("the handler for %s is still running after cancellation" % record, is_deadly=True)
     places = _consuming_at(consumer, health) if processing is None else _processing_at(processing)
     seconds = _standstills.setdefault(consumer, Standstills()).look(places, clock.now())
     for (topic, partition), each in sorted(seconds.items()):
         if each * 1000 > stuck_ms:
-            text = "%s[%d] has records, and hasn't got on with them for %d s"
+            text = "%s[%d] is stalled: it has pending records but made no progress for %d s"
             yield Problem(text % (topic, partition, each), is_deadly=True)
 
 
@@ -127,18 +127,16 @@ def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
 
 
 class HealthHandler(web.RequestHandler):
-    """Answers 200 if clients are well, and else 503, with a JSON object that has their ``problems``.
+    """Serves liveness and readiness probes: 200 or 503, with a JSON object that lists the ``problems``.
 
     ::
 
         (r"/health/(alive|ready)", kiel.web.HealthHandler, {"clients": [consumer, producer]})
 
-    "alive" asks whether the process should go on: it should be started anew where a partition has records and hasn't
-    got on with them for `stuck_ms`, ``process()`` ended with an error so long ago, or one of its handlers goes on
-    though it was cancelled. "ready" asks whether all is well: each client is connected, a consumer is a member of its
-    group, and a producer has room.
+    "alive" fails when a restart may help, for example when a partition has been stalled for `stuck_ms`. "ready" also
+    fails while a client is disconnected, a consumer is not a member of its group, or a producer's buffer is full.
 
-    With `details` it has each consumer's ``health()`` as well, whose errors may quote what records contain.
+    `details` adds each group consumer's ``health()``, whose error messages may quote record contents.
     """
 
     def initialize(self, clients: Iterable[Any], stuck_ms: float = STUCK_MS, details: bool = False) -> None:

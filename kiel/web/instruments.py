@@ -32,10 +32,10 @@ MOST_PAST = 2000
 
 
 def instrument(*clients: Any, meter_provider: Any = None) -> None:
-    """Have OpenTelemetry's metrics tell what clients of kiel, and TopicStreams, count from now on.
+    """Export the metrics of kiel clients and TopicStreams through OpenTelemetry from now on.
 
-    To be called on the loop where they are; clients that are made later have a call of their own. It takes the extra
-    ``opentelemetry``. By default the application's global MeterProvider gets it, which has to be set before.
+    Call it on the clients' event loop, and again for clients created later. It requires the ``opentelemetry`` extra.
+    `meter_provider` defaults to the global MeterProvider, which must already be set.
     """
     library = libraries.load("opentelemetry.metrics", "opentelemetry-api")
     provider = meter_provider or library.get_meter_provider()
@@ -91,7 +91,7 @@ class _Instruments:
         except Exception as error:  # a part of OpenTelemetry may be the application's
             if not self._has_failed:
                 self._has_failed = True
-                text = "OpenTelemetry has failed, and its histograms lack some durations, which is said once: %s: %s"
+                text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
                 log.warning(text, type(error).__name__, exc.text_of(error))
 
     def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: Any) -> List[Any]:

@@ -7,6 +7,7 @@ from typing import Any, Callable, Dict, Iterator, List, Tuple
 
 from kiel import clock, futures
 from kiel.clients.single import SingleConsumer
+from kiel.consuming.deserializing import is_transient
 from kiel.exc import DeadlineError, DeserializationError
 
 # A record, and its size in bytes
@@ -78,7 +79,7 @@ class Past:
             except Exception as error:  # `on_error` is the application's, and may raise any
                 if consumer.closing:
                     raise
-                text = "browsers that come back to %s may miss some of its older records, which can't be read now: %s"
+                text = "cannot read older records of topic %s; reconnecting browsers may miss them: %s"
                 log.warning(text, topic, error)
                 # (Others have got records meanwhile, which are the newest.)
                 _, newest = await futures.in_slices(self._compare())
@@ -138,7 +139,7 @@ class Past:
                 if not older:
                     return
                 if clock.now() > deadline:
-                    raise DeadlineError("the latest records of %s can't be read in time" % topic)
+                    raise DeadlineError("timed out fetching or deserializing the latest records of topic %s" % topic)
                 for each in await self._consume(min(AT_A_TIME, sum(left[number] for number in older))):
                     record = each[0]
                     if record.partition not in older:
@@ -154,8 +155,9 @@ class Past:
         try:
             return list(map(self._weigh, await self._consumer.consume_records(self._topic, max_records=most)))
         except DeserializationError as error:
-            # (The next call goes on after it.)
-            log.warning("%s; browsers don't see it", error)
+            # The next call retries the record after an outage, and otherwise resumes after it.
+            if not is_transient(error.cause):
+                log.warning("%s; the record is not sent to browsers", error)
             return []
 
     def positions(self) -> Dict[int, int]:

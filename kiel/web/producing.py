@@ -15,10 +15,10 @@ UNAVAILABLE = 503
 
 
 class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: ignore[misc]
-    """Answers "503 Service Unavailable" where Kafka is away: ``class Orders(ProducingMixin, RequestHandler)``.
+    """Responds with 503 while Kafka is unavailable: ``class Orders(ProducingMixin, RequestHandler)``.
 
-    That is for a BufferFullError, and for others that may pass: a record or a transaction that took too long. The
-    header Retry-After has ``retry_after_seconds``.
+    It handles BufferFullError and retriable errors, such as a delivery or transaction timeout. The Retry-After header
+    is set to ``retry_after_seconds``.
     """
 
     retry_after_seconds = 1

@@ -18,21 +18,21 @@ SAMPLES_AT_A_TIME = 200
 
 
 class MetricsHandler(web.RequestHandler):
-    """Answers Prometheus with what clients have counted, and all else that prometheus-client knows of the process.
+    """Serves client metrics to Prometheus, together with those in a prometheus-client registry.
 
     ::
 
         (r"/metrics", kiel.web.MetricsHandler, {"clients": [consumer, producer]})
 
-    It takes the extra ``prometheus``. `clients` are clients of kiel and TopicStreams, and `registry` is the
-    prometheus_client registry with the application's own metrics: by default the one that these are in if nothing else
-    is said. With thousands of partitions, `by_partition` set to False gives sums for each topic.
+    It requires the ``prometheus`` extra. `clients` lists kiel clients and TopicStreams. `registry` holds the
+    application's own metrics and defaults to prometheus-client's global registry. With thousands of partitions, set
+    `by_partition` to False to get totals per topic.
     """
 
     def initialize(self, clients: Iterable[Any], registry: Any = None, by_partition: bool = True) -> None:
         self._clients, self._registry, self._by_partition = list(clients), registry, by_partition
         if not all(callable(getattr(client, "metrics", None)) for client in self._clients):
-            text = "clients has to be a list of clients of kiel and TopicStreams, not %r"
+            text = "clients must be a list of kiel clients and TopicStreams, not %r"
             raise ConfigurationError(text % (clients,))
 
     async def get(self) -> None:

@@ -101,7 +101,7 @@ class Spectator:
         try:
             return self._handler._passes_record_filter(entry.record)
         except Exception:  # it is the application's
-            text = "accepts() fails for a record of %s, which isn't shown"
+            text = "accepts() failed for a record of topic %s; the record is hidden"
             self._stream.tell_once("accepts", text % self._stream.topic)
             return False
 

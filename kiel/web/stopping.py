@@ -44,20 +44,14 @@ PARENT_SECONDS = 1.0
 
 
 async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOUT_MS) -> None:
-    """Wait for SIGTERM or SIGINT, and end in order: an application's last line.
+    """Wait for SIGTERM or SIGINT, then shut down gracefully: the server and streams, consumers, and producers last.
 
-    The server takes no more connections, and each TopicStream ends; requests that are being served are finished. Then
-    consumers close: they wait for the handlers of ``process()``, and until tasks among the `parts` are done with what
-    they have of a group, for 3 s at most; they commit, and leave their groups. Producers close last, since all of these
-    may need them until then. It takes `timeout_ms` at most; a line in the log tells of each step. A second signal ends
-    the process at once.
+    Cancelling the wait closes nothing. A shutdown that has begun continues after cancellation.
 
-    `parts` are connected clients, TopicStreams and Futures. Where one of the latter ends, as ``process()`` does with an
-    error, the application does, too, and what it has raised is raised.
-
-    After ``tornado.process.fork_processes`` each process calls it for itself. It also ends when its parent has gone.
-
-    :param server: a Tornado HTTPServer; a program without one gives None, or leaves it out
+    :param server: a Tornado HTTPServer; pass None or omit it if there is none
+    :param parts: connected clients, TopicStreams, Futures and coroutines. A Future or coroutine that finishes starts
+        the shutdown, and its error is raised afterwards
+    :param timeout_ms: the time limit for the whole shutdown
     """
     if server is not None and not isinstance(server, HTTPServer):
         server, parts = None, (server, *parts)
@@ -68,7 +62,7 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
         asyncio.ensure_future(each) for each in parts if asyncio.isfuture(each) or asyncio.iscoroutine(each)
     ]
     if len(clients) + len(streams) + len(awaited) < len(parts):
-        text = "run_until_stopped() takes a server, clients of kiel, TopicStreams and Futures, not %r"
+        text = "run_until_stopped() accepts a server, kiel clients, TopicStreams and Futures, not %r"
         raise ConfigurationError(text % (parts,))
     requests = Requests(server) if server is not None else None
     try:
@@ -86,7 +80,7 @@ async def _wait_and_end(
 ) -> None:  # fmt: skip
     why = await _Signals().wait(awaited)
     first = [each for each in awaited if each.done()]
-    log.info("%s: %d requests are being served", why, len(requests or ()))
+    log.info("%s; shutting down with %d requests in flight", why, len(requests or ()))
     # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
@@ -104,7 +98,7 @@ def _raise_error(first: List[asyncio.Future[Any]], awaited: List[asyncio.Future[
     # That a client is closed, or a task cancelled, mostly comes of the end of something else, whose error says why.
     own = [each for each in failed if not isinstance(each.exception(), ClosedError)]
     for each in own[1:]:
-        log.error("another part of the application has failed, too", exc_info=each.exception())
+        log.error("another task passed to run_until_stopped() also failed", exc_info=each.exception())
     for each in own[:1] or first:
         each.result()
 
@@ -123,7 +117,7 @@ async def _end(
     if requests is not None:
         await requests.done(began + seconds * SHARE_OF_REQUESTS)
     if requests:
-        log.warning("%d requests aren't waited for any longer", len(requests))
+        log.warning("shutdown timed out waiting for %d requests; raise timeout_ms to wait longer", len(requests))
     consumers = [each for each in clients if isinstance(each, BaseConsumer)]
     # (What a part has in hand that has ended by itself stays there.)
     patience = min(began + seconds * SHARE_OF_RECORDS, clock.now() + (RECORDS_SECONDS if is_asked else PARTS_SECONDS))
@@ -134,7 +128,7 @@ async def _end(
     await asyncio.gather(*[_close(each, began + seconds) for each in clients if each not in consumers])
     if requests is not None:
         await requests.close(began + seconds)
-    log.info("ended after %.1f s", clock.now() - began)
+    log.info("shutdown finished after %.1f s", clock.now() - began)
 
 
 async def _close_consumer(consumer: Any, parts: List[asyncio.Future[Any]], patience: float, end: float) -> None:
@@ -156,7 +150,7 @@ async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: 
         looks = 0 if consumer._assignment.is_in_hand() else looks + 1
         if not looks and clock.now() > tell_at:
             topics = ", ".join(each for each in consumer._assignment.in_hand if consumer._assignment.is_in_hand(each))
-            text = "%s: waiting %.1f s more for records of %s that are in hand; acknowledge() says that they are done"
+            text = "%s: waiting %.1f s more for unacknowledged records of %s; call acknowledge() after handling them"
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             tell_at = float("inf")
         await asyncio.sleep(LOOK_SECONDS)
@@ -168,7 +162,7 @@ async def _close(client: Any, end: float) -> None:
         await client.close(timeout_ms=max(0.0, end - clock.now()) * 1000)
         log.info("%s: closed", name)
     except KielError as error:
-        log.warning("%s: closed, but: %s", name, error)
+        log.warning("%s: closed with an error: %s", name, error)
 
 
 class _Signals:
@@ -184,7 +178,7 @@ class _Signals:
 
     def _came(self, number: signal.Signals) -> None:
         if not self._stopped.done():
-            self._stopped.set_result("%s has come" % number.name)
+            self._stopped.set_result("received %s" % number.name)
 
     async def wait(self, awaited: List[asyncio.Future[Any]]) -> str:
         """Why it is to end; from then on signals do what they do by themselves."""
@@ -198,7 +192,7 @@ class _Signals:
         while not self._stopped.done():
             await asyncio.wait([self._stopped, *awaited], timeout=PARENT_SECONDS, return_when=asyncio.FIRST_COMPLETED)
             if any(each.done() for each in awaited):
-                return "a part of the application has ended"
+                return "an application task finished"
             if self._parent is not None and os.getppid() != self._parent:
-                return "the parent process has gone"
+                return "the parent process exited"
         return self._stopped.result()

@@ -31,18 +31,18 @@ LOOK_SECONDS = 0.1
 
 
 class TopicStream:
-    """What :class:`TopicStreamHandler` shows of a topic; one for all of its browsers.
+    """Consumes a topic once for all browsers that a :class:`TopicStreamHandler` serves.
 
-    It is a context manager (``async with``), or has ``connect()`` and ``close()``.
+    Use it with ``async with``, or call ``connect()`` and ``close()``.
 
-    :param brokers: as for a :class:`~kiel.SingleConsumer`, as are the keyword arguments not listed here
-    :param render: function of a Record that gives the text that browsers get, or None for a record that none is to see.
-        By default that is its value as JSON, with null for NaN and Infinity
-    :param latest: who comes new begins with so many of the latest records
-    :param kept: so many are kept for who comes back, and for who is slow
-    :param kept_bytes: and so many bytes of them, as Kafka has them or as browsers get them, whichever is more
-    :param slow: what becomes of a browser that falls behind these: "skip" (it is told how many records it has missed,
-        and goes on with the oldest that is there) or "disconnect"
+    :param brokers: as for :class:`~kiel.SingleConsumer`, which also receives any other keyword arguments
+    :param render: a synchronous function that returns the text to send for a Record, or None to hide it from everyone.
+        The default is the value as JSON, with null for NaN and Infinity, which ``JSON.parse`` rejects
+    :param latest: how many recent records a new browser receives
+    :param kept: how many records are buffered for reconnecting and slow browsers
+    :param kept_bytes: the size limit of that buffer. A record counts with the larger of its raw and rendered sizes
+    :param slow: what happens to a browser that falls behind the buffer: "skip" (report the number of missed records and
+        resume at the oldest buffered one) or "disconnect"
     """
 
     def __init__(
@@ -79,9 +79,9 @@ class TopicStream:
         await self.close()
 
     async def connect(self) -> None:
-        """Begin to read, with the latest records; if it does so already, that goes on.
+        """Load the latest records and start consuming. Does nothing if the stream is already connected.
 
-        After an error nothing is left open, and it can be called again.
+        After an error or cancellation nothing stays open, and you can call it again.
         """
         self._was_asked_to_connect = True
         async with self._connecting:
@@ -115,7 +115,7 @@ class TopicStream:
         consumer.check_usable()
 
     async def close(self) -> None:
-        """End all browsers' streams, and read no more."""
+        """Disconnect all browsers and stop consuming."""
         for job in self._jobs:
             job.cancel()
         for spectator in list(self._spectators):
@@ -132,7 +132,7 @@ class TopicStream:
                 records = await self._consumer.consume_records(self.topic)
             except Exception as error:  # `on_error` is the application's, and may raise any
                 self.problem = str(error)
-                log.warning("what browsers see of %s stands still: %s", self.topic, self.problem)
+                log.warning("the TopicStream for topic %s is stalled; retrying: %s", self.topic, self.problem)
                 await asyncio.sleep(AGAIN_SECONDS)
                 continue
             self.problem = None
@@ -153,18 +153,18 @@ class TopicStream:
             text = self._render(record)
             if text is not None and not isinstance(text, str):
                 callbacks.refuse_awaitable("render", text)
-                raise TypeError("render has to give text or None, not a %s" % type(text).__name__)
+                raise TypeError("render must return a string or None, not a %s" % type(text).__name__)
             return text
         except Exception:  # it is the application's
             place = self.topic, record.partition, record.offset
-            self.tell_once("render", "%s[%d] at %d can't be rendered, and isn't shown" % place)
+            self.tell_once("render", "cannot render %s[%d] at offset %d; the record is hidden" % place)
             return None
 
     def tell_once(self, what: str, text: str) -> None:
         """Log the error that is being handled; what comes of the same code later is most likely the same."""
         if what not in self._told:
             self._told.add(what)
-            log.exception("%s; nor may others be, which isn't told again", text)
+            log.exception("%s (further errors of this kind are not logged)", text)
 
     # -- browsers
 
@@ -174,7 +174,7 @@ class TopicStream:
         It gives the mark with which the browser goes on, or None if it has to come again since that takes too long.
         """
         if not self._was_asked_to_connect:
-            raise UsageError("the TopicStream of %s isn't connected: await its connect() first" % self.topic)
+            raise UsageError("the TopicStream for topic %s is not connected; await its connect() first" % self.topic)
         async with self._connecting:
             # What is kept is there by then.
             pass
@@ -193,8 +193,8 @@ class TopicStream:
         while ahead and not consumer.closing:
             error = looking.exception() if looking.done() else None
             if error is not None or clock.now() >= deadline:
-                text = "a browser has more of %s than was read here, and has to come again: %s"
-                log.warning(text, topic, error or "that takes too long")
+                text = "a browser is ahead of this process on topic %s and must reconnect: %s"
+                log.warning(text, topic, error or "timed out catching up")
                 return None
             rounds, positions = self._rounds, consumer.offsets.get(topic, {})
             await asyncio.sleep(LOOK_SECONDS)
@@ -239,12 +239,12 @@ class TopicStream:
         return self._consumer
 
     def metrics(self) -> Dict[str, Any]:
-        """What a :class:`~kiel.SingleConsumer` has counted, with the number of ``browsers`` and their ``topic``."""
+        """Return the :class:`~kiel.SingleConsumer` metrics, plus the number of ``browsers`` and their ``topic``."""
         return dict(self._consumer.metrics(), topic=self.topic, browsers=len(self._spectators))
 
     @property
     def spectator_count(self) -> int:
-        """How many browsers there are."""
+        """The number of connected browsers."""
         return len(self._spectators)
 
     async def _write(self) -> None:

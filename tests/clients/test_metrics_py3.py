@@ -160,7 +160,7 @@ def test_handlers_are_timed_by_their_errors(kiel_cluster, logbook):
         await processing
 
     asyncio.run(scene())
-    logbook.expect("is skipped")
+    logbook.expect("skipped")
 
 
 def test_a_handler_of_many_records_is_timed_once(kiel_cluster, logbook):
@@ -192,7 +192,7 @@ def test_a_handler_of_many_records_is_timed_once(kiel_cluster, logbook):
         assert "bills" not in told
 
     asyncio.run(scene())
-    logbook.expect("are tried one by one")
+    logbook.expect("one by one")
 
 
 def test_a_loop_that_is_held_shows(kiel_cluster):

@@ -136,7 +136,7 @@ def test_workers_on_a_real_kafka_go_on_where_one_has_ended(kafka):
     finally:
         for worker in workers:
             worker.close()
-    given_up = [line for line in said if "is kept among the dead letters: " in line]
+    given_up = [line for line in said if "dead-letter topic: " in line]
     assert len(given_up) == 10 and sum("refused: 'the card has expired'" in line for line in given_up) == 6
     assert sum("refused: 'no order has the number \\x1b[2J'" in line for line in given_up) == 1
     assert all(line.startswith("WARNING: group billing: ") and line.isprintable() for line in said)

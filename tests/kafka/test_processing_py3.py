@@ -67,7 +67,7 @@ def test_a_group_by_way_of_zookeeper(kafka, zookeeper, logbook):
         await asyncio.gather(one, other)
 
     asyncio.run(scene())
-    logbook.expect("can't be handled, and is kept among the dead letters: Reject: never")
+    logbook.expect("dead-letter topic: Reject: never")
     assert set(handled.values()) == {1}
     assert asyncio.run(committed(kafka.bootstrap, "processed", "tickets")) == 401
 
@@ -105,7 +105,7 @@ def test_a_topic_that_is_made_again(kafka, logbook):
         assert seen.count("first") == seen.count("new") == 1
 
     asyncio.run(scene())
-    for text in "is tried again", "remade":
+    for text in "retry", "remade":
         logbook.allow(text)
     assert asyncio.run(committed(kafka.bootstrap, "remaking", "remade")) == 1
 
@@ -144,7 +144,7 @@ def test_retry_topics_get_partitions_as_the_topic_does_and_may_be_deleted(kafka,
         await processing
 
     asyncio.run(scene())
-    for text in "is tried again", retry, "nor be seen to", "retry topics aren't known":
+    for text in "retry", retry, "failure handling", "look up the retry topics":
         logbook.allow(text)
 
 

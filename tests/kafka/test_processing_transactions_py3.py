@@ -66,7 +66,7 @@ def test_messages_retries_and_dead_letters_come_once_though_one_cannot_be_sent(k
         assert sorted(await all_of(kafka.bootstrap, "dlq.once.orders-in")) == [3, 77]
 
     asyncio.run(scene())
-    for text in "can't be handled", "were not acknowledged", "weren't committed":
+    for text in "failed and was", "were not acknowledged", "commit failed":
         logbook.allow(text)
 
 
@@ -87,7 +87,7 @@ def test_who_has_the_id_next_ends_the_one_before(kafka, logbook):
         assert sorted(await all_of(kafka.bootstrap, "taken-out")) == list(range(10))
 
     asyncio.run(scene())
-    for text in "process() has ended", "wasn't committed", "weren't committed", "were not acknowledged", "can no longer be used":
+    for text in "process()", "final offset commit", "commit failed", "were not acknowledged", "can no longer be used":
         logbook.allow(text)
 
 

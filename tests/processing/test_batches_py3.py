@@ -68,9 +68,9 @@ def test_a_bad_record_fails_alone(brokers, logbook, ordering):
         assert await committed(brokers) == 60
 
     asyncio.run(scene())
-    logbook.expect("which are tried one by one: ValueError: not this one")
-    logbook.expect("is tried again")
-    logbook.expect("is kept among the dead letters")
+    logbook.expect("one by one: ValueError: not this one")
+    logbook.expect("retry")
+    logbook.expect("dead-letter topic")
 
 
 def test_what_cannot_be_read_spoils_no_list(brokers, logbook):
@@ -89,7 +89,7 @@ def test_what_cannot_be_read_spoils_no_list(brokers, logbook):
         assert [sorted(each) for each in lists] == [[1, 2]]
 
     asyncio.run(scene())
-    logbook.expect("is kept among the dead letters: DeserializationError")
+    logbook.expect("dead-letter topic: DeserializationError")
 
 
 def test_what_cannot_be_read_leaves_the_others_in_order(brokers, logbook):
@@ -116,9 +116,9 @@ def test_what_cannot_be_read_leaves_the_others_in_order(brokers, logbook):
         assert done == [1, 2, 3] and await committed(brokers) == 4
 
     asyncio.run(scene())
-    logbook.expect("which are tried one by one: DeserializationError")
-    logbook.expect("is tried again: ValueError: once")
-    logbook.expect("is kept among the dead letters: DeserializationError")
+    logbook.expect("one by one: DeserializationError")
+    logbook.expect("retrying: ValueError: once")
+    logbook.expect("dead-letter topic: DeserializationError")
 
 
 def test_a_list_that_is_not_full_waits_no_longer_than_it_may(brokers):

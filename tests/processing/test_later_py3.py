@@ -21,7 +21,7 @@ def brokers(kiel_cluster):
 @pytest.fixture(autouse=True)
 def quiet(logbook):
     yield
-    for text in ("is tried again", "is kept among the dead letters", "process() has ended"):
+    for text in ("retry", "dead-letter topic", "process()"):
         logbook.allow(text)
 
 
@@ -135,7 +135,7 @@ def test_old_delays_are_read_until_nothing_is_left(brokers, on_failure):
 @pytest.mark.parametrize(
     "options, text",
     [
-        ({"retry_later_ms": [2500, 1000]}, "has to grow"),
+        ({"retry_later_ms": [2500, 1000]}, "increasing"),
         ({"retry_later_ms": 0}, "retry_later_ms"),
         ({"retry_later_ms": 1000, "ordering": "partition"}, "overtake"),
         ({"retry_later_ms": 5000}, "retry.billing.orders.5s, which isn't there"),

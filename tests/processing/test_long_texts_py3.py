@@ -78,7 +78,7 @@ def test_a_restart_repeats_nothing(logbook):
         assert set(counted(cluster).values()) == {1}
 
     run(scene)
-    logbook.allow("is tried again")
+    logbook.allow("retry")
 
 
 def test_where_brokers_take_less_by_now_it_says_which_setting_to_raise(logbook, monkeypatch):
@@ -97,5 +97,5 @@ def test_where_brokers_take_less_by_now_it_says_which_setting_to_raise(logbook, 
         await consumer.close()
 
     run(scene)
-    for text in "is tried again", "weren't committed", "what was done last", "has ended":
+    for text in "retry", "commit failed", "the final", "has ended":
         logbook.allow(text)

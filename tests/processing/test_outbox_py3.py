@@ -154,7 +154,7 @@ def test_a_list_of_which_a_part_has_gone_ends_it():
         member.books.close(gone)
         member.books.drop(gone)
         await member.commit()
-        assert len(world.stopped) == 1 and "a part of a list's partitions" in str(world.stopped[0])
+        assert len(world.stopped) == 1 and "partitions of a batch" in str(world.stopped[0])
         await member.commit()
         assert world.out == [] and world.offsets == {}
         await member.end(is_graceful=False)

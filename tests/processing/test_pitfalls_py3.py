@@ -57,8 +57,8 @@ def test_records_that_always_fail_hold_up_no_other_partition(brokers, logbook):
         await processing
 
     asyncio.run(scene())
-    logbook.expect("is tried again")
-    logbook.allow("one at a time is tried")
+    logbook.expect("retry")
+    logbook.allow("circuit breaker")
 
 
 def test_a_null_can_be_a_dead_letter(brokers, logbook):
@@ -74,7 +74,7 @@ def test_a_null_can_be_a_dead_letter(brokers, logbook):
         assert await committed(brokers) == 1
 
     asyncio.run(scene())
-    logbook.expect("is kept among the dead letters: TypeError")
+    logbook.expect("dead-letter topic: TypeError")
 
 
 def test_one_record_that_takes_long_ends_nothing(brokers):
@@ -173,7 +173,7 @@ def test_on_event_hears_of_each_attempt_and_ends_nothing(brokers, logbook):
 
     asyncio.run(scene())
     logbook.expect("on_event failed")
-    logbook.expect("is kept among the dead letters")
+    logbook.expect("dead-letter topic")
 
 
 def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, logbook):
@@ -192,7 +192,7 @@ def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, logbook):
 
     with pytest.raises(RuntimeError, match="over"):
         asyncio.run(scene())
-    logbook.expect("nor be seen to, which is tried again: OSError: the disk is full")
+    logbook.expect("on_failure) failed; retrying: OSError: the disk is full")
     logbook.allow("wasn't closed")
 
 
@@ -246,6 +246,6 @@ def test_errors_that_say_nothing_hold_up_nothing(brokers, logbook):
         assert done == [0, 3, 4] and await committed(brokers) == 5
 
     asyncio.run(scene())
-    logbook.expect("is kept among the dead letters: Silent")
-    logbook.expect("is kept among the dead letters: Panic")
-    logbook.expect("is tried again")
+    logbook.expect("dead-letter topic: Silent")
+    logbook.expect("dead-letter topic: Panic")
+    logbook.expect("retry")

@@ -173,8 +173,8 @@ def test_a_later_attempt_continues_the_trace_and_so_does_a_dead_letter(brokers, 
             assert trace.get_current_span(tracing.extract(each)).get_span_context().span_id == send.context.span_id
 
     asyncio.run(scene())
-    logbook.expect("is tried again")
-    logbook.expect("can't be handled")
+    logbook.expect("retry")
+    logbook.expect("failed and was")
 
 
 def test_a_record_that_follows_another_into_a_retry_topic_stays_in_its_own_trace(brokers, spans, logbook):
@@ -201,7 +201,7 @@ def test_a_record_that_follows_another_into_a_retry_topic_stays_in_its_own_trace
         assert [span.parent.span_id for span in put_off] == [attempt.context.span_id, sends[1].context.span_id]
 
     asyncio.run(scene())
-    logbook.expect("can't be handled")
+    logbook.expect("failed and was")
 
 
 def test_a_record_without_a_trace_comes_again_as_it_was(brokers, spans, logbook):
@@ -223,7 +223,7 @@ def test_a_record_without_a_trace_comes_again_as_it_was(brokers, spans, logbook)
         assert seen[0] == seen[1] and seen[0].headers == [("a", b"b")]
 
     asyncio.run(scene())
-    logbook.expect("can't be handled")
+    logbook.expect("failed and was")
 
 
 def test_what_handlers_return_belongs_to_their_spans(brokers, spans):
@@ -275,7 +275,7 @@ def test_what_ends_a_handler_is_told_in_its_span(brokers, spans, logbook):
         assert ended.status.status_code is StatusCode.UNSET and ended.events[0].name == "cancelled"
 
     asyncio.run(scene())
-    logbook.expect("can't be handled")
+    logbook.expect("failed and was")
 
 
 def test_an_error_that_cannot_be_told_ends_its_span(brokers, spans, logbook):
@@ -298,7 +298,7 @@ def test_an_error_that_cannot_be_told_ends_its_span(brokers, spans, logbook):
         assert span.attributes["error.type"] == span.events[0].attributes["exception.type"] == "Silent"
 
     asyncio.run(scene())
-    logbook.expect("is skipped")
+    logbook.expect("skipped")
 
 
 def test_a_handler_that_ends_the_program_ends_its_span(brokers, spans):

@@ -49,14 +49,14 @@ def test_ready_is_who_is_connected_and_a_member(brokers, logbook):
         monitor = Monitor(consumer, producer)
         assert await monitor.ask("alive") == (200, [])
         assert await monitor.ask("ready") == (
-            503, ["ManagedConsumer: it isn't connected yet", "Producer: it isn't connected yet"]
+            503, ["ManagedConsumer: not connected yet", "Producer: not connected yet"]
         )  # fmt: skip
         await producer.connect()
         await consumer.connect()
         await consumer.determine_offsets("orders")
         assert await monitor.ask("ready") == (200, [])
         await consumer.close()
-        assert await monitor.ask("ready") == (503, ["ManagedConsumer: it is closed"])
+        assert await monitor.ask("ready") == (503, ["ManagedConsumer: closed"])
         assert await monitor.ask("alive") == (200, [])
         await producer.close()
         monitor.close()
@@ -73,7 +73,7 @@ def test_alive_is_who_waits_for_a_broker_to_connect(brokers, kiel_cluster, logbo
         connecting = [asyncio.ensure_future(each.connect()) for each in clients]
         await asyncio.sleep(0.2)
         assert await monitor.ask("alive") == (200, [])
-        unconnected = ["%s: it isn't connected yet" % type(each).__name__ for each in clients]
+        unconnected = ["%s: not connected yet" % type(each).__name__ for each in clients]
         assert await monitor.ask("ready") == (503, unconnected)
         kiel_cluster.set_rtt(1, 0)
         await asyncio.gather(*connecting)
@@ -91,14 +91,14 @@ def test_ready_again_is_who_is_idle_when_the_brokers_come_back(brokers, kiel_clu
     async def scene():
         stream, producer = TopicStream(brokers, "orders"), kiel.Producer(brokers, delivery_timeout_ms=300)
         monitor = Monitor(stream, producer)
-        unconnected = ["TopicStream: it isn't connected yet", "Producer: it isn't connected yet"]
+        unconnected = ["TopicStream: not connected yet", "Producer: not connected yet"]
         assert await monitor.ask("ready") == (503, unconnected)
         async with stream, producer:
             assert await monitor.ask("ready") == (200, [])
             kiel_cluster.broker_down()
             with pytest.raises(kiel.ProduceError):
                 await producer.produce("orders", 1)
-            away = ["TopicStream: no broker can be reached", "Producer: no broker can be reached"]
+            away = ["TopicStream: no broker is reachable", "Producer: no broker is reachable"]
             while await monitor.ask("ready") != (503, away):
                 await asyncio.sleep(0.05)
             assert await monitor.ask("alive") == (200, [])
@@ -106,7 +106,7 @@ def test_ready_again_is_who_is_idle_when_the_brokers_come_back(brokers, kiel_clu
             # Nobody produces anything meanwhile.
             while await monitor.ask("ready") != (200, []):
                 await asyncio.sleep(0.05)
-        assert await monitor.ask("ready") == (503, ["TopicStream: it is closed", "Producer: it is closed"])
+        assert await monitor.ask("ready") == (503, ["TopicStream: closed", "Producer: closed"])
         monitor.close()
 
     asyncio.run(asyncio.wait_for(scene(), 30))
@@ -126,7 +126,7 @@ def test_not_alive_is_who_does_not_get_on_with_its_records(brokers, logbook):
             assert await monitor.ask("alive") == (200, [])
             await asyncio.sleep(0.3)
             code, (problem,) = await monitor.ask("alive")
-            assert code == 503 and "orders[0] has records, and hasn't got on with them" in problem
+            assert code == 503 and "orders[0] is stalled" in problem
             await consumer.consume("orders")
             assert await monitor.ask("alive") == (200, [])
             monitor.close()
@@ -191,7 +191,7 @@ def test_alive_is_whose_handlers_wait_for_the_end_of_an_outage(brokers, logbook)
         await processing
 
     asyncio.run(scene())
-    for text in "is tried again", "have failed in a row":
+    for text in "retry", "circuit breaker":
         logbook.allow(text)
 
 
@@ -202,7 +202,7 @@ def test_not_ready_and_later_not_alive_is_whose_process_has_ended(brokers, logbo
             await sent(brokers, 1)
             with pytest.raises(ZeroDivisionError):
                 await consumer.process(lambda record: 1 / 0, max_attempts=1, on_failure="raise")
-            told = 503, ["ManagedConsumer: process() has ended with a ZeroDivisionError, which the log tells"]
+            told = 503, ["ManagedConsumer: process() failed with ZeroDivisionError; see the log"]
             assert await patient.ask("ready") == told and await patient.ask("alive") == (200, [])
             await asyncio.sleep(0.4)
             assert await monitor.ask("alive") == told
@@ -214,7 +214,7 @@ def test_not_ready_and_later_not_alive_is_whose_process_has_ended(brokers, logbo
         await processing
 
     asyncio.run(scene())
-    for text in "503 GET", "process() has ended":
+    for text in "503 GET", "process()":
         logbook.expect(text)
 
 
@@ -235,7 +235,7 @@ def test_not_alive_is_whose_handlers_cannot_be_ended(brokers, logbook):
             while (await monitor.ask("alive"))[0] == 200:
                 await asyncio.sleep(0.05)
             assert await monitor.ask("ready") == (
-                503, ["ManagedConsumer: the handler of orders[0] at 0 goes on though it was cancelled"]
+                503, ["ManagedConsumer: the handler for orders[0] at 0 is still running after cancellation"]
             )  # fmt: skip
             may_end.set()
             while (await monitor.ask("alive"))[0] == 503:
@@ -244,5 +244,5 @@ def test_not_alive_is_whose_handlers_cannot_be_ended(brokers, logbook):
         await processing
 
     asyncio.run(scene())
-    for text in "503 GET", "took longer", "is tried again":
+    for text in "503 GET", "took longer", "retry":
         logbook.allow(text)

@@ -130,7 +130,7 @@ def test_a_broker_that_has_another_id_after_a_restart_has_one_series():
 def test_what_has_no_metrics_is_refused():
     handler = web.Application([("/metrics", MetricsHandler, {"clients": ["localhost:9092"]})])
     assert handler is not None
-    with pytest.raises(ConfigurationError, match="clients has to be a list of clients"):
+    with pytest.raises(ConfigurationError, match="clients must be a list"):
         MetricsHandler.initialize(object.__new__(MetricsHandler), clients=["localhost:9092"])
 
 

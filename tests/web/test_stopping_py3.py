@@ -98,7 +98,7 @@ def test_requests_and_handlers_end_before_it_does(brokers, tmp_path):
             with pytest.raises(OSError):
                 await application.get()
             told = [line for line in application.log().splitlines() if "kiel.web.stopping" in line]
-            assert "SIGTERM has come: 1 requests are being served" in told[0]
+            assert "SIGTERM; shutting down with 1 requests" in told[0]
             assert [line.split(": ", 1)[1] for line in told[1:3]] == ["ManagedConsumer: closed", "Producer: closed"]
 
     asyncio.run(scene())
@@ -113,7 +113,7 @@ def test_a_second_signal_ends_it_at_once(kiel_cluster, brokers, tmp_path, number
             asked = asyncio.ensure_future(application.get())
             await asyncio.sleep(0.7)
             application.process.send_signal(number)
-            await until(lambda: "has come: 1 requests" in application.log())
+            await until(lambda: "shutting down with 1 requests" in application.log())
             application.process.send_signal(number)
             await until(lambda: application.process.poll() is not None, seconds=3)
             assert application.process.returncode == -number
@@ -129,7 +129,7 @@ def test_children_end_when_their_parent_is_killed(brokers, tmp_path):
             await application.is_up()
             application.process.kill()
             await until(lambda: application.lines().count("ended") == 2)
-            assert application.log().count("the parent process has gone") == 2
+            assert application.log().count("the parent process exited") == 2
 
     asyncio.run(scene())
 
@@ -175,7 +175,7 @@ def test_a_part_that_fails_ends_it(kiel_cluster, server):
             await kiel.run_until_stopped(*server, producer, fail())
         with pytest.raises(kiel.ClosedError):
             producer.produce("orders", 1)
-        with pytest.raises(kiel.ConfigurationError, match="takes a server"):
+        with pytest.raises(kiel.ConfigurationError, match="accepts a server"):
             await kiel.run_until_stopped(None, "producer")
 
     asyncio.run(scene())
@@ -264,7 +264,7 @@ def test_records_that_are_done_do_not_hold_it_up(brokers, caplog, monkeypatch, a
             assert await committed(brokers) == 1
 
     asyncio.run(scene())
-    assert "more for records of orders that are in hand" in caplog.text
+    assert "unacknowledged records of orders" in caplog.text
 
 
 def test_nobody_waits_for_what_a_part_had_in_hand_as_it_failed(brokers):
@@ -375,4 +375,4 @@ def test_uploads_that_nobody_takes_in_do_not_hold_it_up(logbook):
         await until(lambda: not server._connections)
 
     asyncio.run(scene())
-    logbook.expect("2 requests aren't waited for any longer")
+    logbook.expect("waiting for 2 requests")

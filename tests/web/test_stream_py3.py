@@ -204,7 +204,7 @@ def test_what_comes_while_older_records_are_read_in_vain_is_shown(monkeypatch, l
                 assert come and [entry.text for entry in stream.window.take(0, 10**6)[0]] == ["0"] * 100 + ["1"]
 
     asyncio.run(scene())
-    logbook.expect("may miss some of its older records")
+    logbook.expect("older records")
 
 
 def test_who_comes_before_it_is_connected_waits_for_that_or_comes_again(brokers):
@@ -426,7 +426,7 @@ def test_a_browser_that_is_ahead_for_longer_gets_nothing_twice(monkeypatch, logb
                 assert (page.code, page.data, page.last) == (200, [], "1006")
 
     asyncio.run(scene())
-    logbook.expect("a browser has more of flights than was read here, and has to come again: that takes too long")
+    logbook.expect("ahead of this process on topic flights")
 
 
 def test_a_mark_behind_that_of_a_transaction_goes_on_there():
@@ -662,8 +662,8 @@ def test_what_cannot_be_shown_is_left_out(brokers, logbook):
             assert late.code == 500
 
     asyncio.run(scene())
-    logbook.expect("flights[0] at 0 can't be rendered")
-    logbook.expect("accepts() fails for a record of flights")
+    logbook.expect("render flights[0] at offset 0")
+    logbook.expect("accepts() failed")
     logbook.expect("Uncaught exception GET")
     logbook.allow("500 GET")
 
@@ -687,7 +687,7 @@ def test_an_on_error_that_fails_holds_it_up_for_a_moment(brokers, logbook):
             assert stream.problem is None
 
     asyncio.run(scene())
-    for text in "on_error failed", "stands still", "cannot be deserialized":
+    for text in "on_error failed", "stalled", "deserializ":
         logbook.allow(text)
 
 
@@ -807,7 +807,7 @@ def test_a_browser_of_a_stream_that_nobody_connects_is_no_endless_wait(brokers, 
 
     asyncio.run(scene())
     (record,) = [each for each in logbook.records if each.exc_info]
-    assert "the TopicStream of flights isn't connected: await its connect() first" in str(record.exc_info[1])
+    assert "flights is not connected" in str(record.exc_info[1])
     for text in "Uncaught exception", "500 GET":
         logbook.expect(text)
 

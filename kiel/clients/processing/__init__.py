@@ -44,7 +44,7 @@ def options(
     settings.number("backoff_max_ms", backoff_max_ms, 1)
     kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
     if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
-        raise ConfigurationError("dont_retry has to be classes of exceptions, not %r" % (dont_retry,))
+        raise ConfigurationError("dont_retry must be one or more exception classes, not %r" % (dont_retry,))
     return Options(
         settings.whole("concurrency", concurrency, 1),
         settings.one_of("ordering", ordering, ORDERINGS),
@@ -66,9 +66,9 @@ def check_handler(handler: Any) -> Any:
     if inspect.iscoroutine(handler):
         handler.close()
         name = handler.__name__
-        raise ConfigurationError("process() takes the handler itself: process(%s), not process(%s(...))" % (name, name))
+        raise ConfigurationError("pass the handler itself: process(%s), not process(%s(...))" % (name, name))
     if not callable(handler):
-        raise ConfigurationError("the handler has to be a function of a record, not %r" % (handler,))
+        raise ConfigurationError("the handler must be a callable that takes a record, not %r" % (handler,))
     return handler
 
 
@@ -78,9 +78,9 @@ def _delays(given: Any, ordering: str) -> List[int]:
     for delay in delays:
         settings.whole("retry_later_ms", delay, 1)
     if delays != sorted(set(delays)):
-        raise ConfigurationError("retry_later_ms has to grow from one delay to the next, not %r" % (given,))
+        raise ConfigurationError("retry_later_ms must be strictly increasing, not %r" % (given,))
     if delays and ordering == "partition":
-        text = "with ordering='partition' nothing can be put off, or others would overtake it: leave out retry_later_ms"
+        text = "retry topics would break ordering='partition'; remove retry_later_ms or use ordering='key'"
         raise ConfigurationError(text)
     return delays
 
@@ -222,13 +222,13 @@ class Processing:
         try:
             return await resolve("a rebalance callback", callback(self._consumer, *partitions))
         except (Exception, asyncio.CancelledError):  # it may be any
-            log.exception("group %s: %s failed", self._group.name, getattr(callback, "__name__", callback))
+            log.exception("group %s: callback %s failed", self._group.name, getattr(callback, "__name__", callback))
             return None
 
 
 def _check_versions(producer: Producer) -> None:
     spoken = producer.cluster.spoken_by_all(TxnOffsetCommitRequest.key)
     if spoken is not None and spoken < KNOWS_MEMBERS:
-        text = "process() with a transactional_id needs Kafka 2.5, which tells members of a group apart: leave it out, "
-        text += "or use transactions of your own, with a Producer for each partition"
+        text = "process() with a transactional_id requires Kafka 2.5 or later to fence group members; "
+        text += "remove transactional_id, or run transactions yourself with one Producer per partition"
         raise UnsupportedVersionError(text)
