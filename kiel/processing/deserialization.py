@@ -10,7 +10,7 @@ from typing import Any, Callable, Dict, List
 
 from tornado import gen
 
-from kiel import callbacks, clock
+from kiel import callbacks, clock, futures
 from kiel.consuming.deserializing import is_transient
 from kiel.exc import DeserializationError
 from kiel.processing.bookkeeping import Bookkeeping
@@ -74,7 +74,7 @@ class Deserialization:
             self._plain_type = type(value)
             return value
         # Other records may be waiting for the same Future.
-        return await (asyncio.shield(callbacks.as_future(value)) if gen.is_future(value) else value)
+        return await (asyncio.shield(futures.keep_quiet(callbacks.as_future(value))) if gen.is_future(value) else value)
 
     def _failed(
         self, tasks: List[Task], index: int, cause: Exception, reject: Callable[[Task, DeserializationError], None]

@@ -137,8 +137,10 @@ class Later:
     def drop(self, tps: Collection[TP]) -> None:
         """These have gone, of those that there are here."""
         gone = [tp for tp in tps if tp in self._sources]
-        self._group.offsets.commits.drop(gone)
-        self._reader.unassign(gone)
+        if gone:
+            # Otherwise the consumer may never have connected.
+            self._group.offsets.commits.drop(gone)
+            self._reader.unassign(gone)
         self._due.drop(gone)
         for tp in gone:
             del self._sources[tp]

@@ -173,7 +173,7 @@ class Outbox:
         parcel.left = len(parcel.messages)
         for message in parcel.messages:
             try:
-                sending = parcel.context.run(functools.partial(self._producer.produce, *message))
+                sending = parcel.context.run(functools.partial(self._transaction.produce, *message))
             except KielError:
                 # (The transaction was aborted meanwhile.)
                 self._spoil()

@@ -353,6 +353,9 @@ class Runner:
             lacking = await self._later.begin({tp: known[tp].offset if known[tp] else 0 for tp in mine})
             self.intake.known.update({tp: known[tp] for tp in mine - lacking if self._is_mine(tp)})
         except KielError as error:
+            if self._is_over:
+                # A rebalance callback can outlive process() and its internal clients.
+                return set()
             if isinstance(error, FINAL):
                 self._stop(error)
                 return set()

@@ -1,6 +1,7 @@
 """What a topic had before a TopicStream came: its latest records, of all partitions together."""
 from __future__ import annotations
 
+import asyncio
 import heapq
 import logging
 from typing import Any, Callable, Dict, Iterator, List, Tuple
@@ -55,9 +56,11 @@ class Past:
 
     async def _read(self, latest: int) -> None:
         consumer, topic = self._consumer, self._topic
-        await consumer.determine_offsets(topic, consumer.END)
+        # Cancellation cannot stop these lookups; they end when the consumer closes.
+        await asyncio.shield(futures.keep_quiet(consumer.determine_offsets(topic, consumer.END)))
         ends = consumer.offsets[topic]
-        firsts = await consumer._find_offsets({(topic, each): consumer.BEGINNING for each in ends}, in_part=True)
+        beginnings = {(topic, each): consumer.BEGINNING for each in ends}
+        firsts = await asyncio.shield(futures.keep_quiet(consumer._find_offsets(beginnings, in_part=True)))
         first = {each: firsts[topic, each].offset if (topic, each) in firsts else end for each, end in ends.items()}
         self._starts, self._found = dict(ends), {each: [] for each in ends}
         began, count = clock.now(), min(max(latest, FIRST), self._most)

@@ -6,7 +6,7 @@ from typing import Any, Dict, Iterable, Iterator, List, Tuple
 
 from tornado import web
 
-from kiel import clock, constants, futures, libraries
+from kiel import clock, constants, futures, libraries, settings
 from kiel.exc import ConfigurationError
 from kiel.web import measurements
 from kiel.web.measurements import COUNTER, HISTOGRAM, Instrument, Sample
@@ -31,9 +31,10 @@ class MetricsHandler(web.RequestHandler):
 
     def initialize(self, clients: Iterable[Any], registry: Any = None, by_partition: bool = True) -> None:
         self._clients, self._registry, self._by_partition = list(clients), registry, by_partition
-        if not all(callable(getattr(client, "metrics", None)) for client in self._clients):
-            text = "clients must be a list of kiel clients and TopicStreams, not %r"
-            raise ConfigurationError(text % (clients,))
+        for client in self._clients:
+            if not callable(getattr(client, "metrics", None)):
+                text = "clients must be a list of kiel clients and TopicStreams, but contains %s"
+                raise ConfigurationError(text % settings.describe(client))
 
     async def get(self) -> None:
         library = libraries.load("prometheus_client", "prometheus-client")

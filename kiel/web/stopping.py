@@ -62,8 +62,8 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
         asyncio.ensure_future(each) for each in parts if asyncio.isfuture(each) or asyncio.iscoroutine(each)
     ]
     if len(clients) + len(streams) + len(awaited) < len(parts):
-        text = "run_until_stopped() accepts a server, kiel clients, TopicStreams and Futures, not %r"
-        raise ConfigurationError(text % (parts,))
+        text = "run_until_stopped() accepts a server, kiel clients, TopicStreams and Futures; got %s"
+        raise ConfigurationError(text % ", ".join(type(each).__name__ for each in parts))
     requests = Requests(server) if server is not None else None
     try:
         await _wait_and_end(server, requests, streams, clients, awaited, timeout_ms / 1000.0)

@@ -11,7 +11,7 @@ from kiel import callbacks, clock, futures, settings
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
-from kiel.exc import UsageError
+from kiel.exc import ClosedError, KielError, UsageError
 from kiel.processing.waiting import until_set
 from kiel.web.past import Past, Weighed
 from kiel.web.spectator import DISCONNECT, QUIET_SECONDS, SKIP, Spectator
@@ -91,13 +91,15 @@ class TopicStream:
     async def _connect(self) -> None:
         try:
             await self._begin()
-        except BaseException:
-            failed = self._consumer
-            if not failed.closing:
+        except BaseException as error:
+            failed, was_closed = self._consumer, self._consumer.closing
+            if not was_closed:
                 self._consumer = self._new_consumer()
                 for each in self.on_new_client:
                     each(self._consumer)
             await failed.close()
+            if was_closed and isinstance(error, KielError):
+                raise ClosedError("the TopicStream for topic %s is closed" % self.topic) from error
             raise
         self._jobs = [asyncio.ensure_future(each) for each in (self._read(), self._write())]
 

@@ -137,8 +137,8 @@ def test_old_delays_are_read_until_nothing_is_left(brokers, on_failure):
     [
         ({"retry_later_ms": [2500, 1000]}, "increasing"),
         ({"retry_later_ms": 0}, "retry_later_ms"),
-        ({"retry_later_ms": 1000, "ordering": "partition"}, "overtake"),
-        ({"retry_later_ms": 5000}, "retry.billing.orders.5s, which isn't there"),
+        ({"retry_later_ms": 1000, "ordering": "partition"}, "ordering"),
+        ({"retry_later_ms": 5000}, "retry.billing.orders.5s does not exist"),
         ({"batch_size": 0}, "batch_size"),
         ({"on_event": 1}, "on_event"),
     ],

@@ -14,16 +14,20 @@ async def iterations(count):
         await asyncio.sleep(0)
 
 
-def test_close_during_start_up_returns_normally(orders):
+@pytest.mark.parametrize("cancel", [False, True])
+def test_close_or_cancel_during_start_up(orders, cancel):
     async def scene():
         await sent(orders, 1)
         before = asyncio.all_tasks()
         for count in [*range(10), *range(10, 400, 13)]:
             consumer = member(orders)
-            processing = consumer.process(lambda record: None)
+            processing = consumer.process(lambda record: None, retry_later_ms=10)
             await iterations(count)
+            if cancel:
+                processing.cancel()
+                await asyncio.wait([processing])
             await consumer.close()
-            assert await processing is None
+            assert processing.cancelled() if cancel else await processing is None
             await until(lambda: asyncio.all_tasks() <= before)
 
     asyncio.run(scene())

@@ -142,7 +142,7 @@ def test_the_topic_for_dead_letters_has_to_be_there(kiel_cluster, logbook):
     async def scene():
         kiel_cluster.create_topic("orders")
         async with member(kiel_cluster.brokers) as consumer:
-            with pytest.raises(kiel.ConfigurationError, match="dlq.billing.orders, which isn't there"):
+            with pytest.raises(kiel.ConfigurationError, match="dlq.billing.orders does not exist"):
                 await consumer.process(print)
 
     asyncio.run(scene())
@@ -420,8 +420,8 @@ def test_handlers_that_cannot_be_ended_keep_their_places(brokers):
     "options, text",
     [
         (dict(concurrency=0), "concurrency"),
-        (dict(ordering="time"), "ordering has to be one of"),
-        (dict(on_failure="ignore"), "on_failure has to be one of"),
+        (dict(ordering="time"), "ordering must be one of"),
+        (dict(on_failure="ignore"), "on_failure must be one of"),
         (dict(dont_retry=["ValueError"]), "dont_retry"),
     ],
 )
@@ -439,7 +439,7 @@ async def bill(record):
     "make, text",
     [
         (lambda: bill(None), r"handler itself: process\(bill\), not process\(bill\("),
-        (lambda: "bill", "callable.*not 'bill'"),
+        (lambda: "bill", "callable, not a string"),
         (lambda: None, "not None"),
     ],
 )

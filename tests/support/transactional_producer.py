@@ -22,6 +22,10 @@ class Transaction:
         await asyncio.sleep(producer.chance.random() * 0.01 if producer.is_slow else 0)
         self.state = "open"
 
+    def produce(self, *message):
+        assert self.producer.current is self
+        return self.producer.produce(*message)
+
     async def send_offsets(self, made):
         await asyncio.sleep(0)
         self.offsets.update(made)

@@ -44,7 +44,7 @@ def options(
     settings.number("backoff_max_ms", backoff_max_ms, 1)
     kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
     if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
-        raise ConfigurationError("dont_retry must be one or more exception classes, not %r" % (dont_retry,))
+        raise ConfigurationError("dont_retry must be an exception class, or a tuple or list of them")
     return Options(
         settings.whole("concurrency", concurrency, 1),
         settings.one_of("ordering", ordering, ORDERINGS),
@@ -68,7 +68,7 @@ def check_handler(handler: Any) -> Any:
         name = handler.__name__
         raise ConfigurationError("pass the handler itself: process(%s), not process(%s(...))" % (name, name))
     if not callable(handler):
-        raise ConfigurationError("the handler must be a callable that takes a record, not %r" % (handler,))
+        raise ConfigurationError("the handler must be callable, not %s" % settings.describe(handler))
     return handler
 
 
