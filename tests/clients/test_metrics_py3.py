@@ -45,7 +45,7 @@ def test_a_producer_counts_records_batches_and_tries(kiel_cluster, logbook):
             assert times["count"] == sums(told["produced"], "batches")["orders"] + 2
             json.dumps(told)
         logbook.expect("were not acknowledged")
-        logbook.expect("can't be sent")
+        logbook.expect("cannot be sent")
         # What was counted can be read after the end.
         assert producer.metrics()["produced"] == told["produced"]
 

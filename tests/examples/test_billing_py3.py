@@ -34,14 +34,14 @@ def test_on_a_cluster_inside_the_process():
     assert lines[0] == "sent: 300"
     assert lines[-6:] == [
         "charged: 293",
-        "tried again: 43",
-        "among the dead letters: 7",
+        "retried: 43",
+        "dead-lettered: 7",
         "    attempt 1, refused: 'the card has expired': 33, 83, 133, 183, 233, 283",
         "    attempt 3, the service is busy: 150",
-        "No order was left out: all 300 are charged or among the dead letters, and committed.",
+        "No order was lost: all 300 are charged or dead-lettered, and committed.",
     ]
     # In between it says how it goes, and not for each order.
-    between = [re.fullmatch(r"charged: (\d+), at work: \d+, to be tried again: \d+", line) for line in lines[1:-6]]
+    between = [re.fullmatch(r"charged: (\d+), running: \d+, retrying: \d+", line) for line in lines[1:-6]]
     charged = [int(match.group(1)) for match in between]
     assert 2 < len(charged) < 20 and charged == sorted(charged) and charged[-1] > 0
 
@@ -69,8 +69,8 @@ def test_orders_that_are_left_out_are_reported(monkeypatch, capsys):
     payments = types.SimpleNamespace(calls={4: 2, 5: 1}, charged=set(range(2, billing.ORDERS)))
     assert billing.report(payments, {"the service is busy": [0]}, billing.ORDERS) == 1
     said = capsys.readouterr().out.splitlines()
-    assert said[0] == "tried again: 1"
-    assert said[-1] == "Of 300 orders only 299 are charged or among the dead letters, and 300 are committed."
+    assert said[0] == "retried: 1"
+    assert said[-1] == "Of 300 orders only 299 are charged or dead-lettered, and 300 are committed."
     assert billing.report(payments, {"the service is busy": [0, 1]}, billing.ORDERS - 1) == 1
     assert billing.report(payments, {"the service is busy": [0, 1]}, billing.ORDERS) == 0
 
@@ -138,5 +138,5 @@ def test_workers_on_a_real_kafka_go_on_where_one_has_ended(kafka):
             worker.close()
     given_up = [line for line in said if "dead-letter topic: " in line]
     assert len(given_up) == 10 and sum("refused: 'the card has expired'" in line for line in given_up) == 6
-    assert sum("refused: 'no order has the number \\x1b[2J'" in line for line in given_up) == 1
+    assert sum("refused: 'invalid order number: \\x1b[2J'" in line for line in given_up) == 1
     assert all(line.startswith("WARNING: group billing: ") and line.isprintable() for line in said)

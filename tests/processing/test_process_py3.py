@@ -16,7 +16,7 @@ from tests.support.handling import SOON, TIMES, committed, dead_letters, member,
 from tests.support.transactional import ended, scripted
 
 # What a handler fails with is said, and what becomes of the record
-EXPECTED = ("retry", "failed and was", "headers can't be written", "process()")
+EXPECTED = ("retry", "failed and was", "require Kafka 0.11", "process()")
 
 @pytest.fixture(autouse=True)
 def quiet(logbook):

@@ -53,7 +53,7 @@ def test_what_may_be_committed_is_handled_again_only_if_it_was_not(api_timeout_m
             return [value for state, values in ended(cluster) for value in values if state == "committed"]
 
     assert asyncio.run(run()) == [b"1", b"2", b"3", b"4"]
-    for text in "is unknown", "last transaction is committed":
+    for text in "is unknown", "last commit is unknown":
         logbook.allow(text)
 
 
@@ -87,5 +87,5 @@ def test_close_does_not_wait_long_for_what_cannot_be_sent(logbook, monkeypatch):
             assert time.monotonic() - began < 5
 
     asyncio.run(scene())
-    for text in "is unknown", "last transaction is committed":
+    for text in "is unknown", "last commit is unknown":
         logbook.allow(text)
