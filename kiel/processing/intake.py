@@ -184,7 +184,7 @@ class Intake:
         """Have those of some partitions come that wait here, by default of all."""
         for tp in list(self._paused if tps is None else self._paused.intersection(tps)):
             self._paused.discard(tp)
-            if self._group.assignment.reader(tp) is not None:
+            if self._group.assignment.reader(tp) is not None and not self._consumer.closing:
                 self._consumer.resume(tp[0], [tp[1]])
 
     def leave_off(self, offsets: Dict[TP, int], is_in_doubt: bool = False) -> None:

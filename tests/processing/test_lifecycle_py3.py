@@ -63,3 +63,16 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
             assert sorted(values) == list(range(10))
 
     asyncio.run(asyncio.wait_for(scene(), 60))
+
+
+def test_close_while_backpressure_pauses_a_partition(orders):
+    async def scene():
+        await sent(orders, 1000, keys=None)
+        consumer, release = member(orders), asyncio.Event()
+        processing = consumer.process(lambda record: release.wait(), concurrency=500)
+        await until(lambda: consumer.health()["processing"]["running"] == 500 and consumer.paused("orders"))
+        release.set()
+        await consumer.close()
+        assert await processing is None
+
+    asyncio.run(scene())
