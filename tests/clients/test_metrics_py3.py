@@ -132,7 +132,7 @@ def test_what_members_count_adds_up_over_a_rebalance(kiel_cluster, logbook):
 
     asyncio.run(scene())
     # On a busy machine one may be late for the rebalance.
-    logbook.allow("no member of generation")
+    logbook.allow("lost membership of generation")
 
 
 def test_handlers_are_timed_by_their_errors(kiel_cluster, logbook):

@@ -50,8 +50,8 @@ def test_on_a_cluster_inside_the_process():
     "arguments, text",
     [
         (["--brokers", "127.0.0.1:1"], "no broker could be reached: broker at 127.0.0.1:1: "),
-        (["--brokers", ""], "brokers names no broker: ''"),
-        (["--brokers", "localhost:port"], "brokers: 'localhost:port' is no address"),
+        (["--brokers", ""], "brokers is empty"),
+        (["--brokers", "localhost:port"], "host:port"),
         (["--brokers", "127.0.0.1:1", "--topic", ""], "topic must be a string of 1 to 249 characters"),
         (["--orders", "5"], "unrecognized arguments: --orders 5"),
     ],

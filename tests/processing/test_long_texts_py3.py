@@ -97,5 +97,5 @@ def test_where_brokers_take_less_by_now_it_says_which_setting_to_raise(logbook, 
         await consumer.close()
 
     run(scene)
-    for text in "retry", "commit failed", "the final", "has ended":
+    for text in "retry", "commit failed", "the final", "process() stopped":
         logbook.allow(text)

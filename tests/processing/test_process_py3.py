@@ -50,7 +50,7 @@ def test_each_record_is_handled_in_the_order_of_its_key(brokers):
         processing = consumer.process(handle, concurrency=4)
         await until(lambda: sum(map(len, handled.values())) == 200)
         assert all(each == sorted(each) for each in handled.values()) and most == 4
-        with pytest.raises(kiel.UsageError, match="gets all records"):
+        with pytest.raises(kiel.UsageError, match="is running"):
             consumer.consume("orders")
         assert consumer.health()["processing"]["waiting"] == 0
         await consumer.close()
@@ -264,7 +264,7 @@ def test_what_a_close_has_cancelled_is_not_committed(brokers):
         consumer = member(brokers, rebalance_drain_ms=100, pre_rebalance_callback=call_back)
         processing = consumer.process(handle, concurrency=50)
         await until(lambda: consumer._processing.health().get("running", 0) > 10)
-        with pytest.raises(kiel.UsageError, match="commits what is done"):
+        with pytest.raises(kiel.UsageError, match="is running"):
             await consumer.commit_offsets()
         await consumer.close()
         await processing
@@ -335,7 +335,7 @@ def test_what_was_in_hand_before_and_is_undone_comes_again(brokers):
         async with member(brokers) as consumer:
             await consumer.consume("orders")
             waiting = consumer.consume("orders")
-            with pytest.raises(kiel.UsageError, match="under way"):
+            with pytest.raises(kiel.UsageError, match="in progress"):
                 consumer.process(handle)
             await waiting
             consumer.seek("orders", place, 0)
@@ -475,7 +475,7 @@ def test_each_handler_has_a_context_of_its_own(brokers):
 
 def test_transactions_take_a_group_that_kafka_knows():
     consumer = kiel.GroupedConsumer(["localhost:9092"], "other", ["localhost:2181"], topics=["any"])
-    with pytest.raises(kiel.UsageError, match="takes a ManagedConsumer"):
+    with pytest.raises(kiel.UsageError, match="ManagedConsumer"):
         consumer.process(print, transactional_id="other")
 
 

@@ -795,7 +795,7 @@ def until_missed(connection):
 def test_a_setting_that_it_has_not_is_refused_by_its_name():
     with pytest.raises(kiel.UnknownSettingError, match="^TopicStream has no setting keep.* kept"):
         TopicStream("localhost", "flights", keep=5)
-    with pytest.raises(kiel.UnknownSettingError, match="is it isolation_level?"):
+    with pytest.raises(kiel.UnknownSettingError, match="mean isolation_level?"):
         TopicStream("localhost", "flights", isolation="read_committed")
 
 
