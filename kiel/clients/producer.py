@@ -291,6 +291,7 @@ class Producer(Client):
             raise UsageError("transaction() requires a Producer created with a transactional_id")
         return Transaction(self._turn, consumer, topics)
 
+    @futures.public_coroutine
     def flush(self, timeout_ms=None):
         """Send all buffered records without lingering, and wait until each is acknowledged or has failed.
 
@@ -298,15 +299,6 @@ class Producer(Client):
 
         :raises DeadlineError: `timeout_ms` passed; the records are still being sent
         """
-        # A Future of its own, so that a deadline that passes after a cancellation is not logged as an error
-        flushing, future = self._checked_flush(timeout_ms), Future()
-        if flushing.done():
-            return flushing
-        flushing.add_done_callback(lambda ended: futures.pass_on(ended, future))
-        return future
-
-    @gen.coroutine
-    def _checked_flush(self, timeout_ms):
         self.check_usable()
         yield self._flush(timeout_ms)
 

@@ -247,7 +247,7 @@ class Transaction(object):
             self._check_open()
         self._transactor.check_open()
 
-    @gen.coroutine
+    @futures.public_coroutine
     def send_offsets(self, consumer, offsets=None, metadata=None):
         # type: (Any, Optional[Dict[str, Dict[int, int]]], Optional[str]) -> Any
         """Add a consumer's offsets to the transaction. ``commit`` does this for the transaction's own consumer.
@@ -312,8 +312,21 @@ class Transaction(object):
         """
         if self._state != "in doubt":
             self._check_open()
-        self._committing = self._commit(self._state == "in doubt")
+        self._committing = self._shielded(self._commit(self._state == "in doubt"))
         return self._committing
+
+    def _shielded(self, ending):
+        # type: (Any) -> Any
+        """Return a Future of `ending` for the application. If that is cancelled, a later failure is logged."""
+        def report(_):
+            # type: (Any) -> None
+            if future.cancelled() and ending.exception() is not None:
+                text = "transactional id %s: the caller was cancelled while its transaction was ending: %s"
+                log.warning(text, self._turn.producer.transactional_id, ending.exception())
+
+        future = futures.shielded(ending)
+        ending.add_done_callback(report)
+        return future
 
     @gen.coroutine
     def _commit(self, is_in_doubt):
@@ -348,7 +361,7 @@ class Transaction(object):
         finally:
             self._ended.set_result(None)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def abort(self):
         # type: () -> Any
         """Abort the transaction and rewind its consumers. Does nothing if the transaction has ended.
@@ -413,7 +426,7 @@ class Transaction(object):
     def __aexit__(self, kind, error, trace):
         # type: (Any, Any, Any) -> Any
         self._turn.scope.leave(self._block)
-        leaving = self._leave(kind)
+        leaving = self._shielded(self._leave(kind))
         if kind is None:
             # (Whoever is cancelled here doesn't hear whether it is committed, so that abort() has to say it.)
             self._committing = leaving

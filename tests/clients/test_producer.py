@@ -359,8 +359,8 @@ def test_who_waits_for_room_too_long_fails(logbook):
         for future in futures:
             errors.append((yield failure(future)))
         assert {type(error.cause) for error in errors} == {exc.DeadlineError}
-        assert "room" in str(errors[-1])
-        logbook.expect("room")
+        assert "buffer_bytes" in str(errors[-1])
+        logbook.expect("buffer_bytes")
         logbook.expect("delivery_timeout_ms")
         yield producer.close()
 
@@ -1013,7 +1013,7 @@ def test_what_is_wrong_with_a_record_is_named(logbook, settings, record, said):
     with one_topic() as cluster:
         producer = yield connected(cluster, **dict({"serializer": None}, **settings))
         error = yield failure(producer.produce("t", **dict({"message": {"a": 1}}, **record)))
-        assert str(error).startswith("record for t can't be sent: " + said)
+        assert str(error).startswith("record for t cannot be sent: " + said)
         logbook.expect("records for t that cannot be sent: 1: " + said)
         yield producer.close()
 

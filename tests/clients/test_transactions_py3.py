@@ -222,7 +222,7 @@ async def test_a_commit_that_is_cancelled_and_has_no_answer_is_found_out_by_the_
         cluster.brokers[0].on("end_txn", Never())
         transaction = await with_cancelled_commit(producer, 0.05)
         await until(lambda: logbook.lines())
-        logbook.expect("after Future was cancelled")
+        logbook.expect("caller was cancelled")
         cluster.brokers[0].on("end_txn", None)
         await sent(producer, b"y")
         with pytest.raises(exc.UsageError, match="already been committed"):
@@ -232,14 +232,14 @@ async def test_a_commit_that_is_cancelled_and_has_no_answer_is_found_out_by_the_
 
 
 @on_asyncio
-async def test_a_commit_that_is_cancelled_and_fails_leaves_nothing_in_the_log(logbook):
+async def test_a_commit_that_is_cancelled_and_fails_is_logged(logbook):
     with scripted() as cluster:
         producer = await connected(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.1, Error(120))])
         await with_cancelled_commit(producer, 0.05)
         await sent(producer, b"y")
         assert ended(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
-        logbook.expect("after Future was cancelled")
+        logbook.expect("caller was cancelled")
         await closed(producer, cluster)
 
 
