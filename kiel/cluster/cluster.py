@@ -182,7 +182,7 @@ class Cluster(object):
 
     # -- metadata
 
-    @gen.coroutine
+    @futures.public_coroutine
     def topic(self, name, timeout_ms):
         """{partition: Partition} of a topic, which is tracked from then on.
 

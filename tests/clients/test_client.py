@@ -118,7 +118,7 @@ def test_a_setting_that_there_is_not(kind, name, near):
     for expected in (ConfigurationError, TypeError):
         error = pytest.raises(expected, kind, "kafka", **{name: 1})
     said = "%s has no setting %s" % (kind.__name__, name)
-    assert str(error.value) == (said + "; is it %s?" % near if near else said)
+    assert str(error.value) == (said + "; did you mean %s?" % near if near else said)
 
 
 def test_an_address_as_brokers_have_it_is_explained():
@@ -172,7 +172,7 @@ def test_nothing_to_connect_to(logbook):
             error = yield failure(client.connect())
             assert time.time() - began < 5
             assert isinstance(error, NoBrokersError)
-            for part in (closed.address, "refused", silent.address, "in time", secure.address, "TLS"):
+            for part in (closed.address, "refused", silent.address, "timed out", secure.address, "TLS"):
                 assert part in str(error)
             yield client.close()
             yield until(lambda: silent.open_connections == 0)

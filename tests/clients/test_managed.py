@@ -445,7 +445,7 @@ class Named(RangeProtocol):
     [
         (Named, "TypeError.*pass an instance"),
         (Named(None), "no name"),
-        (Named(5), "the name of .* text"),
+        (Named(5), "the name of .* string"),
         (Named("mine", None), "is_cooperative"),
         (object(), "must be a GroupMembershipProtocol"),
     ],

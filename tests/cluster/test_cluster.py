@@ -122,7 +122,7 @@ def test_nothing_to_connect_to(logbook):
         error = yield failure(cluster.start())
         assert time.time() - began < 3
         assert isinstance(error, NoBrokersError)
-        for part in (closed.address, "refused", silent.address, "time", "no-such-host.invalid:9092", "resolved"):
+        for part in (closed.address, "refused", silent.address, "time", "no-such-host.invalid:9092", "resolve"):
             assert part in str(error)
         yield cluster.stop()
         yield until(lambda: silent.open_connections == 0)

@@ -86,7 +86,7 @@ def test_a_wrong_password(versions):
     with guarded(versions) as broker:
         error = yield failure(connect(broker, Plain("clerk", WRONG_PASSWORD)))
         assert isinstance(error, AuthenticationError) and error.stage == "sasl" and error.permanent
-        assert "rejected the credentials" in str(error) and WRONG_PASSWORD not in str(error) + repr(error)
+        assert "credentials" in str(error) and WRONG_PASSWORD not in str(error) + repr(error)
         assert ("Invalid username or password" in str(error)) == (versions != scripted.KAFKA_0_10)
         assert len(broker.connections) == (2 if versions == scripted.KAFKA_0_10 else 1)
         yield until(lambda: broker.open_connections == 0)

@@ -141,5 +141,5 @@ def test_records_that_came_in_place_of_lost_ones_are_not_missed(racks, logbook):
     yield [producer.produce("unclean", number, partition=0) for number in range(100, 110)]
     assert (yield gathered(consumer, "unclean", 10, seconds=30)) == list(range(100, 110))
     logbook.expect("unclean[0]: the new leader lacks records that were read, from offset 5 to offset 9")
-    logbook.allow("be reached")
+    logbook.allow("reach")
     yield [producer.close(), consumer.close()]

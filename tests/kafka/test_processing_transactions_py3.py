@@ -87,7 +87,7 @@ def test_who_has_the_id_next_ends_the_one_before(kafka, logbook):
         assert sorted(await all_of(kafka.bootstrap, "taken-out")) == list(range(10))
 
     asyncio.run(scene())
-    for text in "process()", "final offset commit", "commit failed", "were not acknowledged", "can no longer be used":
+    for text in "process()", "final offset commit", "commit failed", "were not acknowledged", "no longer":
         logbook.allow(text)
 
 

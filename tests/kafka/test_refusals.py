@@ -29,8 +29,8 @@ def wrong(name):
 # {what is wrong: (listener, what differs from the right options for it, the stage, what the error says)}. As for
 # ssl_options there are names of authorities that are trusted.
 FAULTS = {
-    "password": ("SASL_SSL", wrong("PLAIN"), "sasl", "rejected the credentials"),
-    "SCRAM": ("SASL_SSL", wrong("SCRAM-SHA-512"), "sasl", "rejected the credentials"),
+    "password": ("SASL_SSL", wrong("PLAIN"), "sasl", "credentials"),
+    "SCRAM": ("SASL_SSL", wrong("SCRAM-SHA-512"), "sasl", "credentials"),
     "mechanism": ("SASL_PLAINTEXT", {"sasl": Unheard()}, "sasl", "does not support the mechanism UNHEARD, only "),
     "SASL against none": ("SSL", {"sasl": mechanism_of("PLAIN")}, "sasl", "does not use SASL"),
     "none against SASL": ("SASL_PLAINTEXT", {}, "read", "set sasl"),

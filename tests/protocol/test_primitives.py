@@ -71,7 +71,7 @@ def test_null_is_a_length_of_minus_one_and_only_where_it_may_be(kind, fixed):
     for data, compact in ((fixed, False), (b"\x00", True)):
         with pytest.raises(ProtocolError, match="null"):
             read(kind, data, compact)
-        with pytest.raises(ProtocolError, match="field is to be .*, not NoneType"):
+        with pytest.raises(ProtocolError, match="field must be .*, not NoneType"):
             write(kind, None, compact)
 
 

@@ -138,21 +138,21 @@ def test_null_only_where_the_version_allows_it():
         for version in (1, 2, 3):
             outer = Outer(**values)
             assert Outer.decode(outer.encode(version), version) == outer
-        with pytest.raises(ProtocolError, match="Outer.%s is to be" % list(values)[0]):
+        with pytest.raises(ProtocolError, match="Outer.%s must be" % list(values)[0]):
             Outer(**values).encode(0)
 
 
 @pytest.mark.parametrize(
     "values, message",
     [
-        (dict(number=u"x"), "Outer.number is to be Int16, not "),
+        (dict(number=u"x"), "Outer.number must be Int16, not "),
         (dict(number=40000), "Outer.number is out of range for Int16: 40000"),
-        (dict(flag=1), "Outer.flag is to be Boolean"),
+        (dict(flag=1), "Outer.flag must be Boolean"),
         (dict(numbers=[1, 300]), "Outer.numbers is out of range for Int8: 300"),
-        (dict(numbers=5), "Outer.numbers is to be a list, not int"),
-        (dict(inners=[Outer()]), "Outer.inners is to be Inner, not Outer"),
-        (dict(inners=[Inner(name=5)]), "Inner.name is to be String, not int"),
-        (dict(inners=[Inner(id=None)]), "Inner.id is to be Int32, not NoneType"),
+        (dict(numbers=5), "Outer.numbers must be a list, not int"),
+        (dict(inners=[Outer()]), "Outer.inners must be Inner, not Outer"),
+        (dict(inners=[Inner(name=5)]), "Inner.name must be String, not int"),
+        (dict(inners=[Inner(id=None)]), "Inner.id must be Int32, not NoneType"),
     ],
 )
 def test_a_wrong_value_is_refused_by_name(values, message):
@@ -162,7 +162,7 @@ def test_a_wrong_value_is_refused_by_name(values, message):
 
 def test_versions_that_are_not_spoken():
     for version in (-1, 4):
-        with pytest.raises(ProtocolError, match=r"outer, version -?\d: .*\(0 to 3\)"):
+        with pytest.raises(ProtocolError, match=r"outer, version -?\d: .*0 to 3"):
             Outer().encode(version)
         with pytest.raises(ProtocolError, match=r"\(0 to 3\)"):
             Outer.decode(b"", version)

@@ -15,7 +15,7 @@ def test_the_package_is_needed(monkeypatch):
     monkeypatch.setitem(sys.modules, "gssapi", None)
     with pytest.raises(MissingDependencyError) as caught:
         GSSAPI()
-    assert "the package gssapi is needed" in str(caught.value)
+    assert "the package gssapi is required" in str(caught.value)
 
 
 def test_settings_are_checked():

@@ -93,8 +93,8 @@ def test_a_password_is_hashed_once_for_a_salt_and_never_on_the_loop():
         (CHALLENGE.replace(b"gQ==", b"g"), "salt is not valid base64"),
         (CHALLENGE.replace(b"r=r", b"r=R"), "wrong nonce"),
         (CHALLENGE.replace(b"%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", b""), "wrong nonce"),
-        (CHALLENGE.replace(b"4096", b"4095"), "hashed 4095 times; from 4096 to 1000000 are possible"),
-        (CHALLENGE.replace(b"4096", b"2147483647"), "hashed 2147483647 times"),
+        (CHALLENGE.replace(b"4096", b"4095"), "4095 SCRAM iterations; kiel accepts 4096 to 1000000"),
+        (CHALLENGE.replace(b"4096", b"2147483647"), "2147483647 SCRAM iterations"),
         (b"e=unknown-user", "the broker rejected the credentials: unknown-user"),
     ],
 )
@@ -125,7 +125,7 @@ def test_a_broker_that_cannot_prove_itself(outcome, reason):
 def test_settings_are_checked_and_kept_to_oneself():
     with pytest.raises(ConfigurationError) as caught:
         Scram("user", "pencil", mechanism="SCRAM-SHA-1")
-    assert "mechanism has to be one of 'SCRAM-SHA-256', 'SCRAM-SHA-512'" in str(caught.value)
+    assert "mechanism must be one of 'SCRAM-SHA-256', 'SCRAM-SHA-512'" in str(caught.value)
     for name, password in (("", "pencil"), ("user", ""), (None, "pencil"), ("user", 5), ("user", "pen\0cil")):
         with pytest.raises(ConfigurationError) as caught:
             Scram(name, password)
