@@ -303,5 +303,5 @@ def test_a_client_that_was_dropped_open_is_warned_of(cluster):
         asyncio.run(later())
         gc.collect()
     assert [str(each.message) for each in caught if each.category is ResourceWarning and "Producer" in str(each)] == [
-        "a Producer was dropped without close()"
+        "a Producer was garbage-collected without close()"
     ]

@@ -222,7 +222,7 @@ def test_an_error_for_offsets(name, follows, protocol, logbook):
         yield check_offsets(cluster, "txn_offset_commit", name, follows)
         if name in ("ILLEGAL_GENERATION", "UNKNOWN_MEMBER_ID"):
             # (The consumer joins its group again.)
-            logbook.expect("no member of generation 1 any more")
+            logbook.expect("lost membership of generation 1")
 
 
 @gen.coroutine

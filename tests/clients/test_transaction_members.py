@@ -37,7 +37,7 @@ def test_offsets_of_a_lost_partition_are_not_committed_when_they_are_tried_again
     assert isinstance(error, TransactionAbortedError) and isinstance(error.cause, CommitFailedError)
     yield transaction.abort()
     yield [producer.close(), member.close()]
-    logbook.expect("no member of generation")
+    logbook.expect("lost membership of generation")
 
 
 @on_loop()

@@ -320,7 +320,7 @@ def test_send_offsets_fails_where_an_earlier_batch_is_of_a_partition_that_was_lo
         consumer.acknowledge()
         cluster.brokers[0].on("heartbeat", [Error(25)])  # UNKNOWN_MEMBER_ID
         assert (yield one_by_one(consumer, 1)) == [b"a"]
-        logbook.expect("no member of generation")
+        logbook.expect("lost membership of generation")
         error = yield failure(transaction.send_offsets(consumer))
         assert isinstance(error, exc.TransactionAbortedError) and isinstance(error.cause, exc.CommitFailedError)
         yield transaction.abort()
