@@ -119,7 +119,6 @@ class SingleConsumer(BaseConsumer):
             raise
         self._refused.pop(topic, None)
 
-    @futures.public_coroutine
     def determine_offsets(self, topic, start=None):
         """Look up each partition's offset for `start` (ListOffsets API) and seek to it.
 
@@ -128,6 +127,12 @@ class SingleConsumer(BaseConsumer):
         :raises UnknownTopicError: the topic does not appear within `max_wait_time` (at least one second)
         :raises DeadlineError: no offset is found within `api_timeout_ms`; includes the last error
         """
+        call = None
+        call = self._determine_offsets(topic, start, lambda: call is not None and call.cancelled())
+        return call
+
+    @futures.public_coroutine
+    def _determine_offsets(self, topic, start, is_cancelled):
         self.check_usable()
         _check_start(start)
         timestamp = _timestamp(start)
@@ -138,6 +143,9 @@ class SingleConsumer(BaseConsumer):
         ends = (yield self._find_offsets(dict.fromkeys(tps, LATEST), in_part=True)) if timestamp >= 0 else {}
         found = yield self._find_offsets(dict.fromkeys(tps, timestamp), in_part=True)
         found = {tp: result if result.offset >= 0 else ends.get(tp) for tp, result in found.items()}
+        if is_cancelled():
+            # Seeking now would skip records that the application still expects.
+            return
         self._since[topic] = since
         offsets = dict.fromkeys(partitions)
         offsets.update({partition: result.offset for (_, partition), result in found.items() if result is not None})

@@ -138,3 +138,17 @@ def test_interrupting_a_callback_leaves_the_record_and_no_task(callback, action)
                 assert consumer.offsets == {"t": {0: 0}}
 
     run(main())
+
+
+def test_cancelled_determine_offsets_does_not_seek():
+    async def main():
+        with scripted_group(1) as cluster:
+            consumer = await single(cluster)
+            assert consumer.determine_offsets("t", consumer.END).cancel()
+            # Responses arrive in order, so the cancelled lookup is over after these.
+            for _ in range(2):
+                await consumer.offsets_for_times({"t": {0: 0}})
+            assert consumer.offsets == {"t": {0: 0, 1: 0}}
+            await consumer.close()
+
+    run(main())
