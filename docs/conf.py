@@ -10,4 +10,5 @@ copyright = "kiel's authors"
 version = release = kiel.__version__
 extensions = ["sphinx.ext.autodoc", "transitions"]
 html_theme = "furo"
+html_search_scorer = "_ext/search_scorer.js"
 exclude_patterns = ["_build"]
