@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
-from kiel import __version__
+from kiel import __version__, futures
 from kiel.clients.admin.routing import by_topic, checked, error_of
 from kiel.clients.admin.topics import TopicAdmin
 from kiel.protocol import errors
@@ -71,7 +71,7 @@ class BrokerAdmin(TopicAdmin):
 
     async def describe_cluster(self) -> ClusterDescription:
         """Return a :class:`ClusterDescription`."""
-        await self.cluster.refresh()
+        await futures.shielded(self.cluster.refresh())
         told = self.cluster
         brokers = {each.id: Broker(each.host, each.port, each.rack) for each in told.brokers.values()}
         request = ApiVersionsRequest(client_software_name="kiel", client_software_version=__version__)

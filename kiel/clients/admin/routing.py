@@ -7,7 +7,7 @@ import collections
 import re
 from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional, Union
 
-from kiel import clock
+from kiel import clock, futures
 from kiel.clients.lookup import OffsetLookup
 from kiel.exc import (
     AdminError,
@@ -114,7 +114,7 @@ class Routing(OffsetLookup):
         timeout_ms = self.request_timeout_ms * (2 if getattr(request, "timeout_ms", 0) else 1)
         try:
             # (As long as that fails nothing was asked for.)
-            await self.cluster.connection(broker_id)
+            await futures.shielded(self.cluster.connection(broker_id))
             results = await self.send({broker_id: request}, timeout_ms)
         except KielError as error:
             return dict.fromkeys(things, error)
@@ -131,7 +131,7 @@ class Routing(OffsetLookup):
     async def _ask_all(self, request: Callable[[], Any]) -> Dict[int, Any]:
         """{broker_id: result} of all brokers: when one has left, the others may have taken over what it had."""
         while True:
-            await self.cluster.refresh()
+            await futures.shielded(self.cluster.refresh())
             asked = set(self.cluster.brokers)
             results = await self._ask_each(sorted(asked), self._at_brokers, lambda _: request())
             if asked.issubset(self.cluster.brokers):
@@ -175,7 +175,7 @@ class Routing(OffsetLookup):
         try:
             if isinstance(where, KielError):
                 raise where
-            versions = (await self.cluster.connection(where)).versions[GroupCoordinatorRequest.key]
+            versions = (await futures.shielded(self.cluster.connection(where))).versions[GroupCoordinatorRequest.key]
         except KielError as error:
             return dict.fromkeys(groups, error)
         # (Several in one request take Kafka 3.0.)
