@@ -1,7 +1,8 @@
 import os
 import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "_ext"))
+EXTENSIONS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "_ext")
+sys.path.insert(0, EXTENSIONS)
 
 import kiel  # noqa: E402
 
@@ -10,5 +11,6 @@ copyright = "kiel's authors"
 version = release = kiel.__version__
 extensions = ["sphinx.ext.autodoc", "transitions"]
 html_theme = "furo"
-html_search_scorer = "_ext/search_scorer.js"
+html_search_scorer = os.path.join(EXTENSIONS, "search_scorer.js")
+smartquotes = False  # quoted values and messages must survive copying
 exclude_patterns = ["_build"]
