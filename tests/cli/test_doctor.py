@@ -190,7 +190,7 @@ def test_credentials_that_nobody_wants():
 
 
 def test_where_to_look_depends_on_the_mechanism():
-    error = AuthenticationError("broker:9092", "the broker rejected the credentials: invalid ones with SASL mechanism X")
+    error = AuthenticationError("broker:9092", "the broker rejected the credentials: invalid with SASL mechanism X")
     for sasl, hint in (
         (Scram("clerk", PASSWORD), advice.SCRAM),
         (OAuthBearer(lambda: "token"), advice.TOKEN),
