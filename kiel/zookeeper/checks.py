@@ -34,8 +34,8 @@ def check_hosts(given):
 def invalid_options(error):
     # type: (Exception) -> ConfigurationError
     """Return the error for zk_options that kazoo rejects. It quotes no values, which include passwords."""
-    unknown = re.search(r"keyword argument '\w+'", str(error))
-    reason = "unexpected " + unknown.group() if unknown else type(error).__name__
+    unknown = re.search(r"unexpected keyword argument[^']*('\w+')", str(error))
+    reason = "unknown argument " + unknown.group(1) if unknown else type(error).__name__
     return ConfigurationError("zk_options must be a dict of valid KazooClient arguments (%s)" % reason)
 
 

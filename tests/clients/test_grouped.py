@@ -418,7 +418,7 @@ def test_a_port_that_never_answers(group):
         (dict(zk_hosts=[]), "zk_hosts"),
         (dict(zk_hosts=7), "zk_hosts"),
         (dict(zk_hosts="localhost:port"), "zk_hosts"),
-        (dict(group="a/b"), "a/b"),
+        (dict(group="a/b"), "node name"),
         (dict(group=""), "group"),
         (dict(zk_options={"colour": "blue"}), "colour"),
         (dict(partition_allocator="mine"), "partition_allocator"),

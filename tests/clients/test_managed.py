@@ -431,7 +431,7 @@ def test_settings_that_can_not_be_right(bad):
 
 @pytest.mark.skipif(str is bytes, reason="Python 2 makes no difference between text and bytes there")
 def test_a_pattern_for_bytes():
-    with pytest.raises(ConfigurationError, match="topics .*text"):
+    with pytest.raises(ConfigurationError, match="topics .*string"):
         ManagedConsumer("localhost", "group", re.compile(b"events"))
 
 

@@ -223,9 +223,9 @@ def test_after_a_hold_nothing_is_handed_out_before_the_coordinator_has_said_whos
         time.sleep(1.3)
         if is_lost:
             cluster.group("g").members.clear()
-        beats = len(cluster.seen("heartbeat"))
+        beats = len(cluster.seen("heartbeat", "join_group"))
         values = yield asked or consumer.consume("t")
-        assert not values or len(cluster.seen("heartbeat")) > beats
+        assert not values or len(cluster.seen("heartbeat", "join_group")) > beats
         append(cluster, 0, 7)
         while 7 not in values:
             values += yield consumer.consume("t")

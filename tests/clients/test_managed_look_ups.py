@@ -32,7 +32,7 @@ def test_topics_to_commit_before_it_is_connected():
 def test_check_topic():
     consumer = ManagedConsumer("localhost", "g", ["t"])
     assert consumer.check_topic("t") is None
-    with pytest.raises(UsageError, match="don't include u"):
+    with pytest.raises(UsageError, match="not subscribed to topic u"):
         consumer.check_topic("u")
     with pytest.raises(ConfigurationError):
         consumer.check_topic(5)

@@ -148,7 +148,7 @@ def test_a_callback_that_outlasts_close_is_told_of(cluster, logbook):
     yield until(lambda: consumer.allocation)
     yield failure(consumer.close(timeout_ms=300))
     yield until(lambda: logbook.records)
-    logbook.expect("before hadn't ended after the consumer was closed")
+    logbook.expect("before is still running after the consumer was closed")
 
 
 @on_loop()

@@ -65,23 +65,23 @@ def give(value):
 FAULTS = [
     (method, instead, text)
     for method in ("join_metadata", "read_metadata", "assign", "write_assignment", "read_assignment")
-    for instead, text in ((fail, "failed: .*mine"), (refuse, "failed: .*no such bytes"), (give(None), "gave None"))
+    for instead, text in ((fail, "failed: .*mine"), (refuse, "failed: .*no such bytes"), (give(None), "returned None"))
 ] + [
-    ("join_metadata", give(u"text"), "gave .*not bytes"),
-    ("write_assignment", give({}), "gave {}: not bytes"),
+    ("join_metadata", give(u"text"), "returned .*expected bytes"),
+    ("write_assignment", give({}), "returned {}: expected bytes"),
     ("read_metadata", give({"topics": ["t"]}), "expected a Subscription"),
-    ("read_metadata", give(Subscription(None)), "gave Subscription"),
+    ("read_metadata", give(Subscription(None)), "returned Subscription"),
     ("read_metadata", give(Subscription("t")), "topics must be a list"),
     ("read_metadata", give(Subscription([1])), "1 is not a topic"),
     ("read_metadata", give(Subscription(["t"], owned=[("t", "0")])), "'0' is not a partition"),
-    ("read_metadata", give(Subscription(["t"], owned=[5])), "gave Subscription"),
-    ("assign", give({u"member-1": [("t", 0)]}), "gave {"),
-    ("assign", give({u"member-1": {"t": 2}}), "gave {"),
+    ("read_metadata", give(Subscription(["t"], owned=[5])), "returned Subscription"),
+    ("assign", give({u"member-1": [("t", 0)]}), "returned {"),
+    ("assign", give({u"member-1": {"t": 2}}), "returned {"),
     ("assign", give({u"member-1": {"t": [[0]]}}), "is not a partition"),
     ("assign", give({u"member-1": {None: [0]}}), "None is not a topic"),
-    ("read_assignment", give([("t", 0)]), "gave "),
+    ("read_assignment", give([("t", 0)]), "returned "),
     ("read_assignment", give({"t": ["0"]}), "'0' is not a partition"),
-    ("read_assignment", give({"t": None}), "gave "),
+    ("read_assignment", give({"t": None}), "returned "),
 ]
 
 
@@ -103,7 +103,7 @@ def call(protocol, method):
 def test_what_went_wrong_is_said(method, instead, text):
     with pytest.raises(AllocationError) as caught:
         call(Faulty(method, instead), method)
-    assert str(caught.value).startswith("protocol faulty: %s " % method)
+    assert str(caught.value).startswith("assignor faulty: %s " % method)
     assert re.search(text, str(caught.value), re.S)
 
 
@@ -134,7 +134,7 @@ def test_a_fault_in_a_step_is_told_as_any_other():
             yield None
             fail()
 
-    with pytest.raises(AllocationError, match="protocol range: assign failed: ValueError"):
+    with pytest.raises(AllocationError, match="assignor range: assign failed: ValueError"):
         finish(CheckedAssignor(Failing()).assign({}, {}))
 
 
@@ -146,7 +146,7 @@ def test_what_a_protocol_does_wrong_is_told_and_tried_again(method):
         app = Bearing((yield member_of(cluster, membership_protocol=protocol)))
         yield until(lambda: app.told, 1)
         assert isinstance(app.told[0], AllocationError)
-        assert "protocol faulty: %s failed: ValueError" % method in str(app.told[0])
+        assert "assignor faulty: %s failed: ValueError" % method in str(app.told[0])
         # As long as it does, it isn't asked all the time; afterwards all is well.
         yield gen.sleep(0.3)
         assert protocol.calls.count(method) == 1 and len(app.told) == 1
@@ -173,7 +173,7 @@ def test_a_member_who_keeps_its_share_reads_what_the_others_want():
         cluster.brokers[0].on("join_group", skip)
         app = Bearing((yield member_of(cluster, membership_protocol=protocol)))
         yield until(lambda: app.told, 1)
-        assert "protocol faulty: read_metadata failed" in str(app.told[0])
+        assert "assignor faulty: read_metadata failed" in str(app.told[0])
         protocol.mend()
         cluster.brokers[0].on("join_group", None)
         append(cluster, 0, 6)

@@ -88,9 +88,9 @@ def test_a_cooperative_protocol_leaves_out_what_moves_and_nothing_else():
     members = {"a": Subscription(["t", "u"], owned=[("t", 2)]), "b": Subscription(["t"])}
     moving = {"a": {"t": [0], "u": [0]}, "b": {"t": [1]}}
     assert read(share(Given(moving, is_cooperative=True), members, PARTITIONS)) == moving
-    with pytest.raises(AllocationError, match=r"so: t\[2\] \(unassigned\)$"):
+    with pytest.raises(AllocationError, match=r"assignment: t\[2\] \(unassigned\)$"):
         share(Given(moving), members, PARTITIONS)
-    with pytest.raises(AllocationError, match=r"so: t\[1\] \(unassigned\)$"):
+    with pytest.raises(AllocationError, match=r"assignment: t\[1\] \(unassigned\)$"):
         share(Given({"a": WHOLE["a"]}, is_cooperative=True), members, PARTITIONS)
 
 
