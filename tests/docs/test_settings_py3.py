@@ -75,7 +75,7 @@ def test_who_knows_other_clients_names_is_told_ours():
     for title, name, other in others_names():
         typed = other.replace(".", "_")
         if typed not in in_code(SECTIONS[title]):
-            with pytest.raises(kiel.UnknownSettingError, match="is it %s" % name):
+            with pytest.raises(kiel.UnknownSettingError, match="did you mean %s" % name):
                 settings.refuse_unknown(SECTIONS[title], {typed: 1})
             asked += 1
     assert asked > 20
