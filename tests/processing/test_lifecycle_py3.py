@@ -1,9 +1,11 @@
 """process() can be cancelled, or its consumer closed, at any moment without losing a record or leaving a task."""
 import asyncio
+from unittest import mock
 
 import pytest
 from tornado.testing import bind_unused_port
 
+from kiel.processing.intake import Intake
 from tests.support.handling import member, sent, until
 
 pytestmark = pytest.mark.embedded
@@ -65,14 +67,12 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
     asyncio.run(asyncio.wait_for(scene(), 60))
 
 
-def test_close_while_backpressure_pauses_a_partition(orders):
-    async def scene():
-        await sent(orders, 1000, keys=None)
-        consumer, release = member(orders), asyncio.Event()
-        processing = consumer.process(lambda record: release.wait(), concurrency=500)
-        await until(lambda: consumer.health()["processing"]["running"] == 500 and consumer.paused("orders"))
-        release.set()
-        await consumer.close()
-        assert await processing is None
-
-    asyncio.run(scene())
+@pytest.mark.parametrize("closing", [False, True])
+def test_partitions_resume_only_while_consumer_is_open(closing):
+    """resume() raises ClosedError between close() and the revocation, when handlers may still finish."""
+    consumer = mock.Mock(closing=False)
+    intake = Intake(consumer, mock.Mock(), None, None, 1000, None, None, None, None)
+    intake._pause(("orders", 0))
+    consumer.closing = closing
+    intake.go_on()
+    assert consumer.resume.called != closing
