@@ -204,7 +204,10 @@ class PartitionAllocator(object):
             while not self._is_stopping and session_id is not None and session_id == self.link.session_id:
                 if (yield self._try(self.owners.release, asked)):
                     break
-                yield self._news.wait(AGAIN_SECONDS)
+                yield self._retry_pause()
+
+    def _retry_pause(self):
+        return self._news.wait(0 if self._is_stopping else AGAIN_SECONDS)
 
     def want(self, topics):
         """Replace this member's subscription with `topics`; None subscribes to all."""
@@ -266,7 +269,7 @@ class PartitionAllocator(object):
                 log.debug(
                     "group %s: could not update the partition list in ZooKeeper; retrying: %r", self.group_name, error
                 )
-                yield self._news.wait(AGAIN_SECONDS)
+                yield self._retry_pause()
 
     # -- looking at what ZooKeeper has
 

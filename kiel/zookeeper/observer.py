@@ -6,7 +6,7 @@ from kazoo.exceptions import KazooException, NoNodeError
 from tornado import gen
 
 from kiel import clock, futures
-from kiel.exc import ConfigurationError, ZooKeeperError
+from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.checks import check_hosts, check_name, invalid_options
 
@@ -17,6 +17,12 @@ SESSION_SECONDS = 10.0
 
 # While it connects it looks so often whether ZooKeeper is there at all.
 LOOK_AGAIN_SECONDS = 0.1
+
+
+def _all(requests):
+    # type: (List[Any]) -> Any
+    """Raise only the first error: concurrent requests fail for the same reason."""
+    return gen.multi(requests, quiet_exceptions=KielError)
 
 
 class Observer(object):
@@ -31,6 +37,7 @@ class Observer(object):
         self._hosts, chroot = check_hosts(zk_hosts)
         self._root, self._seconds = chroot + "/kiel/groups", timeout_ms / 1000.0
         self._news, self._is_connected, self._is_started = futures.Bell(), False, False
+        self._is_stopped = False
         try:
             self._bridge = Bridge(self._hosts, SESSION_SECONDS, dict(zk_options or {}), self._state_changed)
         except Exception as error:
@@ -57,11 +64,11 @@ class Observer(object):
         except ConfigurationError:
             # Kafka has groups with names that no node can have.
             raise gen.Return({})
-        names, topics = yield [self._children(root + "/members"), self._children(root + "/owners")]
+        names, topics = yield _all([self._children(root + "/members"), self._children(root + "/owners")])
         found = {name: {} for name in names}  # type: Dict[str, Dict[str, List[int]]]
         for topic in sorted(topics):
             numbers = yield self._children("%s/owners/%s" % (root, topic))
-            owners = yield [self._owner("%s/owners/%s/%s" % (root, topic, number)) for number in numbers]
+            owners = yield _all([self._owner("%s/owners/%s/%s" % (root, topic, number)) for number in numbers])
             for owner, number in sorted(zip(owners, map(int, numbers))):
                 if owner in found:
                     found[owner].setdefault(topic, []).append(number)
@@ -89,6 +96,7 @@ class Observer(object):
     @gen.coroutine
     def _ask(self, method, path):
         # type: (str, str) -> Any
+        self._check_running()
         if not self._is_connected:
             yield self._connect()
         try:
@@ -117,6 +125,12 @@ class Observer(object):
             if why is not None:
                 raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, why))
             yield self._news.wait(LOOK_AGAIN_SECONDS)
+            self._check_running()
+
+    def _check_running(self):
+        # type: () -> None
+        if self._is_stopped:
+            raise ClosedError("cannot query ZooKeeper at %s: the client is closed" % self._hosts)
 
     def abandon(self):
         # type: () -> None
@@ -127,4 +141,6 @@ class Observer(object):
     def stop(self):
         # type: () -> Any
         """A Future of the session's end."""
+        self._is_stopped = True
+        self._news.ring()
         return self._bridge.stop() if self._is_started else futures.resolved(None)
