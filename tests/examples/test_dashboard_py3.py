@@ -8,7 +8,7 @@ import sys
 import time
 
 import pytest
-from tornado import httpclient
+from tornado import httpclient, tcpclient
 from tornado.testing import bind_unused_port
 
 import kiel
@@ -235,9 +235,14 @@ async def add_by_keyboard(page, cluster):
     await until(lambda: page.airlines.get("Virgin America") == 2)
 
 
-async def read_by_server(port):
-    answer = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/metrics" % port)
-    return sum(float(each) for each in re.findall(rb"\nmessaging_client_consumed_messages_total{.*} (.*)", answer.body))
+async def wait_for_event(port, count):
+    """Wait until the server streams flight number `count`. Its metrics count a record before browsers can get it."""
+    stream = await tcpclient.TCPClient().connect("127.0.0.1", port)
+    try:
+        await stream.write(b"GET /events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+        await asyncio.wait_for(stream.read_until(b'"count": %d,' % count), 30)
+    finally:
+        stream.close()
 
 
 async def miss_many(page, producer, relay, port):
@@ -246,8 +251,7 @@ async def miss_many(page, producer, relay, port):
     await relay.close()
     await until(lambda: page.text("#connection") == "Reconnecting")
     await producer.produce_many("flights", [{"carrier": "HA"}] * 11000)
-    while await read_by_server(port) < before + 11000:
-        await asyncio.sleep(0.05)
+    await wait_for_event(port, before + 11000)
     relay = Relay(port, relay.port)
     await until(lambda: page.count == before + 11000)
     assert page.text("#missed").endswith(": 1,000") and page.airlines == {"Hawaiian": 1000}
