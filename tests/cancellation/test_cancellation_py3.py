@@ -1,0 +1,172 @@
+"""Every public awaitable can be cancelled, and its client closed, after 0, 1, 2, ... iterations of the event loop.
+
+No record is lost, nothing unexpected is logged, and no group member, socket, task, timer or thread remains.
+To save time, the cancellation methods take turns, and most scenarios skip iterations (see their stride).
+Set KIEL_EXHAUSTIVE=1 to run every method at every iteration.
+"""
+import ast
+import asyncio
+import contextlib
+import gc
+import inspect
+import itertools
+import os
+import pathlib
+import re
+
+import pytest
+from kazoo.client import KazooClient
+from tornado import gen, ioloop
+
+import kiel
+import kiel.web
+from tests.cancellation.interruptions_py3 import CANCELLATIONS, SteppedLoop
+from tests.cancellation.scenarios_py3 import SCENARIOS, TOPIC
+from tests.cancellation.trial_py3 import CLOSE, Trial
+from tests.support.embedded import embedded_cluster
+
+EXHAUSTIVE = bool(os.environ.get("KIEL_EXHAUSTIVE"))
+# The methods differ in how they treat a call that has not started, or has just finished. So all of them run at
+# iteration 0, and in the LAST iterations of the calls whose result must not be dropped.
+RETURNABLE = {"consume", "consume_records", "records", "begin"}
+LAST = 3
+
+
+@pytest.fixture(scope="module", autouse=True)
+def fast_garbage_collection():
+    gc.freeze()
+    yield
+    gc.unfreeze()
+
+
+@pytest.fixture(scope="module")
+def kazoo(running_zookeeper):
+    running_zookeeper.heal()
+    client = KazooClient(running_zookeeper.address)
+    client.start()
+    yield client
+    client.stop()
+    client.close()
+
+
+@pytest.fixture(scope="session")
+def kafka_with_topic(kafka):
+    async def create_group():
+        async with kiel.Admin(kafka.bootstrap) as admin:
+            await admin.reset_offsets(TOPIC, TOPIC, to=admin.END)
+
+    kafka.create_topic(TOPIC)
+    asyncio.run(create_group())
+    return kafka
+
+
+@pytest.fixture
+def servers(request, scenario):
+    found = {}
+    if "kafka" in scenario.servers:
+        found["kafka"] = request.getfixturevalue("kafka_with_topic")
+    if "zookeeper" in scenario.servers:
+        found.update((name, request.getfixturevalue(name)) for name in ("zookeeper", "kazoo"))
+    return found
+
+
+@contextlib.contextmanager
+def stepped_loop():
+    async def current():
+        return ioloop.IOLoop.current()
+
+    loop = SteppedLoop()
+    with contextlib.closing(loop.run_until_complete(current())):
+        yield loop
+
+
+@pytest.mark.parametrize("interruption", ["cancel", CLOSE])
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        pytest.param(each, id="%s.%s" % (each.kind, each.name), marks=[pytest.mark.kafka] if each.servers else [])
+        for each in SCENARIOS
+    ],
+)
+def test_interrupted_call_loses_and_leaks_nothing(scenario, interruption, servers, logbook):
+    methods, too_late = [CLOSE] if interruption == CLOSE else list(CANCELLATIONS), {}
+
+    def run(method, iterations):
+        if (method, iterations) not in too_late:
+            print("%s after %d iterations" % (method, iterations))
+            trial = Trial(scenario.kind, method, iterations, servers)
+            loop.run_until_complete(trial.run(scenario.run))
+            if scenario.name == "process_in_transactions" and method != CLOSE:
+                logbook.allow("outcome of the final transaction is unknown")
+            assert logbook.lines() == []
+            too_late[method, iterations] = trial.was_too_late
+        return too_late[method, iterations]
+
+    with stepped_loop() as loop:
+        counts = itertools.count(0, 1 if EXHAUSTIVE else scenario.stride)
+        end = next(count for count, method in zip(counts, itertools.cycle(methods)) if run(method, count))
+        assert end > 0, "the scenario interrupts nothing"
+        edges = [0]
+        if interruption != CLOSE and scenario.name in RETURNABLE and not scenario.servers:
+            while run(methods[0], end - 1):
+                end -= 1
+            edges += range(max(0, end - LAST), end + 1)
+        for method, count in itertools.product(methods, range(end + 1) if EXHAUSTIVE else edges):
+            run(method, count)
+    # asyncio logs an exception that nobody retrieved when it collects the Future.
+    gc.collect()
+
+
+@pytest.mark.embedded
+def test_asyncio_run_waits_for_cancelled_close():
+    async def main():
+        producer = kiel.Producer(cluster.bootstrap)
+        await producer.connect()
+        sent = producer.produce("out", 0)
+        producer.close().cancel()
+        return sent
+
+    with embedded_cluster() as cluster:
+        cluster.create_topic("out")
+        assert asyncio.run(main()).result().offset == 0
+
+
+def stub_return_types():
+    """{method name: its declared return types} from the .pyi files."""
+    found = {}
+    for path in pathlib.Path(kiel.__file__).parent.rglob("*.pyi"):
+        source = path.read_text()
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
+                outermost = node.returns.value if isinstance(node.returns, ast.Subscript) else node.returns
+                name = "Coroutine" if isinstance(node, ast.AsyncFunctionDef) else getattr(outermost, "id", "")
+                found.setdefault(node.name, []).append(name)
+    return found
+
+
+def public_functions():
+    """Yield (class name or "kiel", function name, function) for everything that kiel and kiel.web export."""
+    for module in kiel, kiel.web:
+        for name in module.__all__:
+            exported = getattr(module, name)
+            if not inspect.isclass(exported):
+                yield "kiel", name, exported
+            elif not issubclass(exported, (Exception, kiel.GroupMembershipProtocol)):
+                for method, function in inspect.getmembers(exported, inspect.isfunction):
+                    if function.__module__.startswith("kiel") and not re.match(r"_(?!_a)|handle_.*_response", method):
+                        yield name, method, function
+
+
+def test_every_public_awaitable_has_a_scenario():
+    """A function counts as awaitable unless its declared return type rules that out."""
+    stubs, awaitables = stub_return_types(), set()
+    for kind, name, function in public_functions():
+        annotation = function.__annotations__.get("return")
+        declared = [str(annotation)] if annotation else stubs.get(name, ["Any"])
+        is_coroutine = inspect.iscoroutinefunction(function) or gen.is_coroutine_function(function)
+        if is_coroutine or any(re.search(r"^Any$|Future|Task|Awaitable|Coroutine|Async", each) for each in declared):
+            awaitables.add((kind, name))
+    assert {("Producer", "produce"), ("Admin", "lag"), ("Transaction", "__aenter__")} <= awaitables
+    # finish() returns Tornado's own Future. abandon() is internal and synchronous.
+    awaitables -= {("ProducingMixin", "finish"), ("PartitionAllocator", "abandon")}
+    assert awaitables - {(each.kind, name) for each in SCENARIOS for name in each.covers} == set()

@@ -1,0 +1,158 @@
+"""One interrupted call: its clients and cluster, and the check that nothing is left behind."""
+import asyncio
+import contextlib
+import os
+import stat
+import threading
+import time
+import uuid
+
+import kiel
+import kiel.web
+from tests.cancellation.interruptions_py3 import CANCELLATIONS
+from tests.support.batches import batch
+from tests.support.transactional import scripted
+
+CLOSE = "close"
+INTERRUPTED = object()
+
+# The topic "in" holds VALUES; "out" starts empty.
+VALUES = [0, 1, 2, 3]
+# Shorter than kiel's default timeouts, so that a call which ends only by timing out fails the test.
+HANG_SECONDS = 20
+
+CLIENT = dict(retry_backoff_ms=1, retry_backoff_max_ms=20, reconnect_backoff_ms=1)
+CONSUMER = dict(CLIENT, auto_offset_reset="earliest", max_wait_time=20)
+
+
+async def until_empty(find, what):
+    """Wait until find() returns nothing."""
+    deadline, attempts = time.monotonic() + HANG_SECONDS, 0
+    while find():
+        assert time.monotonic() < deadline, "%s: %r" % (what, find())
+        attempts += 1
+        await asyncio.sleep(0 if attempts < 10 else 0.002)
+
+
+def open_sockets():
+    found = set()
+    for descriptor in map(int, os.listdir("/dev/fd")):
+        with contextlib.suppress(OSError):  # closed since the listing
+            if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
+                found.add(descriptor)
+    return found
+
+
+def close(client):
+    return client.stop() if isinstance(client, kiel.PartitionAllocator) else client.close()
+
+
+class Trial:
+    """Interrupts a call of the class named `kind` by `method`, after `iterations` of the event loop.
+
+    `servers` has the fixtures that the scenario asked for. ``was_too_late`` is set if the call ended first.
+    """
+
+    def __init__(self, kind, method, iterations, servers):
+        self.kind, self.method, self.iterations, self.servers = kind, method, iterations, servers
+        self.cluster, self.group = scripted(), "cancel-" + uuid.uuid4().hex
+        self.chroot = "/cancellation/" + self.group
+        self.cluster.topics = {name: {0: 1} for name in ("in", "out", "dlq.%s.in" % self.group)}
+        self.cluster.append("in", 0, batch([b"%d" % value for value in VALUES]))
+        self.clients, self.was_too_late, self.has_closed = [], True, False
+
+    def new(self, kind=None, **options):
+        """Return an unconnected client, which is closed after the scenario unless it is removed from ``clients``."""
+        brokers = self.servers["kafka"].bootstrap if "kafka" in self.servers else self.cluster.addresses
+        zk_hosts = self.servers["zookeeper"].address + self.chroot if "zookeeper" in self.servers else None
+        factory, arguments, defaults = {
+            "Producer": (kiel.Producer, [brokers], CLIENT),
+            "TransactionalProducer": (kiel.Producer, [brokers], dict(CLIENT, transactional_id=self.group)),
+            "SingleConsumer": (kiel.SingleConsumer, [brokers], CONSUMER),
+            "ManagedConsumer": (kiel.ManagedConsumer, [brokers, self.group, ["in"]], CONSUMER),
+            "GroupedConsumer": (kiel.GroupedConsumer, [brokers, self.group, zk_hosts], dict(CONSUMER, topics=["in"])),
+            "PartitionAllocator": (kiel.PartitionAllocator, [zk_hosts, self.group, "member"], {}),
+            "Admin": (kiel.Admin, [brokers, zk_hosts], {}),
+            "TopicStream": (kiel.web.TopicStream, [brokers, "in"], CLIENT),
+        }[kind or self.kind]
+        self.clients.append(factory(*arguments, **dict(defaults, **options)))
+        return self.clients[-1]
+
+    async def connected(self, kind=None, **options):
+        client = self.new(kind, **options)
+        await client.connect()
+        return client
+
+    @property
+    def committed(self):
+        """The group's committed offset in "in"."""
+        return self.cluster.group(self.group).offsets.get(("in", 0), (0,))[0]
+
+    async def interrupt(self, client, start):
+        """Call start() and cancel it, or close `client`. Return what the caller received, or INTERRUPTED."""
+        loop, received, closing = asyncio.get_running_loop(), [], []
+
+        def arm(cancel):
+            def fire():
+                if received or caller.done():
+                    return
+                self.was_too_late = False
+                if self.method == CLOSE:
+                    self.has_closed = True
+                    closing.append(asyncio.ensure_future(close(client)))
+                else:
+                    cancel()
+
+            if self.iterations:
+                loop.after_iterations(self.iterations, fire)
+            else:
+                fire()
+
+        method = CANCELLATIONS["cancel" if self.method == CLOSE else self.method]
+        caller = asyncio.ensure_future(method(start, received, arm))
+        await asyncio.wait([caller])
+        loop.after_iterations(0, None)
+        await asyncio.gather(*closing)
+        expected = kiel.KielError if self.has_closed else (asyncio.CancelledError, asyncio.TimeoutError)
+        try:
+            caller.result()
+        except expected:
+            if self.was_too_late:
+                raise
+        return received[0] if received else INTERRUPTED
+
+    async def run(self, scenario):
+        loop = asyncio.get_running_loop()
+        sockets, threads, tasks = open_sockets(), set(threading.enumerate()), asyncio.all_tasks()
+
+        def new_threads():
+            # The loop's executor, which resolves host names, keeps its threads.
+            started = set(threading.enumerate()) - threads
+            return [each for each in started if not each.name.startswith(("asyncio", "ThreadPoolExecutor"))]
+
+        with self.cluster:
+            running = asyncio.ensure_future(self._run_and_close(scenario))
+            await asyncio.wait([running], timeout=HANG_SECONDS)
+            assert running.done(), "a call hangs: %r" % running
+            running.result()
+            await until_empty(loop.ready_callbacks, "callbacks remain")
+            await until_empty(lambda: self.cluster.brokers[0].open_connections, "connections remain")
+            assert not self.cluster.group(self.group).members, "a group member remains"
+            assert self.cluster.transactional(self.group).state != "ongoing", "a transaction remains open"
+        self.cluster.changed.notify_all()  # ends the broker's long polls
+        await until_empty(lambda: asyncio.all_tasks() - tasks, "tasks remain")
+        await until_empty(loop.ready_callbacks, "callbacks remain")
+        # The probe for event-loop lag belongs to the loop, not to a client.
+        await until_empty(lambda: [t for t in loop.pending_timers() if "LoopDelay" not in repr(t)], "timers remain")
+        await until_empty(new_threads, "threads remain")
+        await until_empty(lambda: open_sockets() - sockets, "sockets remain")
+        if "zookeeper" in self.servers:
+            kazoo, path = self.servers["kazoo"], "%s/kiel/groups/%s/members" % (self.chroot, self.group)
+            assert not (kazoo.exists(path) and kazoo.get_children(path)), "a member remains in ZooKeeper"
+
+    async def _run_and_close(self, scenario):
+        try:
+            await scenario(self)
+        finally:
+            for client in reversed(self.clients):
+                await close(client)
