@@ -1,4 +1,4 @@
-"""Every error that kiel raises; all of them are a :class:`KielError`."""
+"""kiel's exceptions. All of them derive from :class:`KielError`."""
 import pickle
 import struct
 
@@ -157,7 +157,7 @@ class DeadlineError(KielError):
 
 
 class UncertainError(KielError):
-    """A change was requested but no response arrived, so it may have been applied or may still be.
+    """A change was requested but no response arrived, so the outcome is unknown.
 
     Check the cluster's state before you retry. ``cause`` is the underlying error.
     """

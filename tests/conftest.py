@@ -76,7 +76,7 @@ def logbook(request):
         book.allow("was first consumed with")
     if request.function.__name__ != "test_the_same_failure_is_logged_once_and_counted":
         # (The first of them was expected.)
-        book.allow("that failed as well")
+        book.allow("more records failed")
     assert book.lines() == []
     assert book.secrets == []
 

@@ -152,7 +152,7 @@ class GroupConsumer(Committing):
         self._group.ownership.begin_anew([(topic, partition) for partition in self._fetcher.readers[topic]])
 
     def seek(self, topic, partition, offset):
-        """Resume the partition at `offset`, which also replaces its acknowledged offset."""
+        """Set the partition's position and acknowledged offset to `offset`."""
         super(GroupConsumer, self).seek(topic, partition, offset)
         self._in_hand.get(topic, {}).pop(partition, None)
         self._assignment.uncommitted.come_again((topic, partition), offset)

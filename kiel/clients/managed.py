@@ -32,7 +32,7 @@ class ManagedConsumer(GroupConsumer):
         `auto_commit_interval_ms`, and always before partitions are revoked and on close
     :param heartbeat_interval_ms: maximum interval between heartbeats
     :param session_timeout_ms: the coordinator reassigns this member's partitions after this long without a heartbeat
-    :param rebalance_check_ms: heartbeat interval for one minute after a rebalance, since more often follow, as in a
+    :param rebalance_check_ms: heartbeat interval for one minute after a rebalance, since more tend to follow, as in a
         rolling deploy. Members learn of a rebalance only from heartbeat responses, and moving partitions are stalled
         until all members know
     :param max_poll_interval_ms: maximum time between ``consume`` calls before this member leaves the group

@@ -94,7 +94,7 @@ def explain(error, host, is_secured=False):
     if code in _FOR_ANOTHER_HOST or (isinstance(error, ssl.CertificateError) and code is None):
         return "its certificate is not valid for %s; use a hostname that it lists, or reissue it" % host, True
     if code in _EXPIRED:
-        return "the broker needs a new certificate: %s" % error.verify_message, True
+        return "its certificate is outside its validity period (%s); renew it" % error.verify_message, True
     if code:
         return _UNTRUSTED % error.verify_message, True
     if "CERTIFICATE_VERIFY_FAILED" in text:

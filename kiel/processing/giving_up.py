@@ -97,7 +97,7 @@ class GivingUp:
             lambda metadata: self._put_off(task, delay, metadata.offset),
         )  # fmt: skip
         if error is not None:
-            log.warning("%s failed and was sent to the retry topic for %g s: %s", what, delay / 1000.0, told(error))
+            log.warning("%s failed and was sent to the retry topic (delay %g s): %s", what, delay / 1000.0, told(error))
         self._reporter.tell(reporting.PUT_OFF, task, error)
 
     async def _give_up(self, task: Task, error: BaseException, what: str) -> None:

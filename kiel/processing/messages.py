@@ -34,7 +34,7 @@ def given(answer: Any, serialize: Callable[[Any], Any]) -> List[Message]:
     """What a handler has given, a Message, a list of them or None, with values as they are sent."""
     messages = [] if answer is None else [answer] if isinstance(answer, Message) else answer
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
-        text = "a transactional handler must return kiel.Message(topic, value), a list of them or None, not a %s"
+        text = "a transactional handler must return kiel.Message(topic, message), a list of them or None, not a %s"
         raise NotSentError(text % type(answer).__name__)
     try:
         return [each if each.message is None else each._replace(message=serialize(each.message)) for each in messages]

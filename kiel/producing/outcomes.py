@@ -135,14 +135,14 @@ class Outcomes(object):
         if len(self._said) > MOST_SAID:
             self._said.popitem(last=False)
         since = ", plus %d since the last warning" % more if more else ""
-        log.warning("records for %s that %s: %d%s: %s", said[0], what, count, since, said[1])
+        log.warning("%s: %d records %s%s: %s", said[0], count, what, since, said[1])
 
     def say_rest(self):
         """Log what was only counted so far."""
         for (name, failure), (again_at, more) in list(self._said.items()):
             if more:
                 self._said[name, failure] = again_at, 0
-                log.warning("further records for %s that failed as well: %d: %s", name, more, failure)
+                log.warning("%s: %d more records failed: %s", name, more, failure)
 
     def reject(self, waiters, topic, partition, cause, is_record_at_fault, were_sent=True):
         if self.on_failure is not None:

@@ -46,7 +46,7 @@ class PrefixedMessage(Message):
             raise ProtocolError(cut_off("a version", _version.size, 0, len(data)).reason, cls.api, None, 0)
         version = _version.unpack_from(data)[0]
         if version < cls.versions[0]:
-            raise ProtocolError("there is no version %d" % version, cls.api, None, 0)
+            raise ProtocolError("invalid version %d" % version, cls.api, None, 0)
         return read_leniently(cls, data, min(version, cls.versions[1]), _version.size)
 
 

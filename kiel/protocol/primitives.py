@@ -57,7 +57,7 @@ class Span(object):
 
 def cut_off(what, needed, at, end):
     """The error for something that goes on past the end."""
-    return ProtocolError("%s takes %d bytes, %d are left" % (what, needed, end - at), position=at)
+    return ProtocolError("%s requires %d bytes, but %d remain" % (what, needed, end - at), position=at)
 
 
 def mistyped(label, kind, value):
@@ -81,7 +81,7 @@ def read_uvarint(data, at, end):
         if shift > 28:
             break
     else:
-        raise ProtocolError("a varint is cut off", position=at)
+        raise ProtocolError("truncated varint", position=at)
     raise ProtocolError("a varint has more than 32 bits", position=at)
 
 
@@ -125,7 +125,7 @@ def length_reader(what, compact, nullable, short=False):
         if length >= 0:
             return length, after
         if length != -1:
-            raise ProtocolError("%s has the length %d" % (what, length), position=at)
+            raise ProtocolError("%s has invalid length %d" % (what, length), position=at)
         if not nullable:
             raise ProtocolError("%s is null" % what, position=at)
         return None, after

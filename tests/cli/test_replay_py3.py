@@ -39,11 +39,11 @@ def test_dead_letters_come_again_once(kafka, tmpdir, logbook):
         first = {record.value: record for record in seen}
         seen.clear()
         is_bad = False
-        assert await run("--dry-run") == "dlq.shop.baskets: 4 records would be sent to retry.shop.baskets.0s\n"
-        assert await run("--error", "KeyError") == "dlq.shop.baskets: 2 records sent to retry.shop.baskets.0s\n"
+        assert await run("--dry-run") == "dlq.shop.baskets: 4 records would be replayed to retry.shop.baskets.0s\n"
+        assert await run("--error", "KeyError") == "dlq.shop.baskets: 2 records replayed to retry.shop.baskets.0s\n"
         told = json.loads(await run("--json"))
         assert (told["sent"], told["sent_before"], told["no_dead_letters"]) == (2, 2, 0)
-        assert (await run()).endswith("0 records sent to retry.shop.baskets.0s; 4 already replayed\n")
+        assert (await run()).endswith("0 records replayed to retry.shop.baskets.0s; 4 already replayed\n")
         await until(lambda: len(seen) == 4, 30)
         await consumer.close()
         await processing
@@ -60,7 +60,7 @@ def test_what_is_no_dead_letter(tmpdir):
         cluster.create_topic("dlq.shop.baskets")
         cluster.create_topic("retry.shop.baskets.0s")
         commands.fill(cluster, "dlq.shop.baskets", [{"message": b"\x1b[31m"}])
-        said = "dlq.shop.baskets: 0 records sent to retry.shop.baskets.0s; 1 skipped (not dead-letter records)\n"
+        said = "dlq.shop.baskets: 0 records replayed to retry.shop.baskets.0s; 1 skipped (not dead-letter records)\n"
         assert replayed(tmpdir, cluster) == said
         for topic, problem in (("orders", "not a dead-letter topic"), ("dlq.shop.none", "topic dlq.shop.none")):
             status, _, said = commands.run(tmpdir, commands.line_of(cluster, "replay", topic))

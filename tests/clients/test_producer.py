@@ -665,7 +665,7 @@ def test_close_tells_all_that_they_have_failed(logbook):
         futures = [producer.produce("t", b"x") for _ in range(5000)]
         error = yield failure(producer.close(timeout_ms=100))
         assert isinstance(error, exc.DeadlineError) and all(future.done() for future in futures)
-        (line,) = logbook.expect("not acknowledged: 5000")
+        (line,) = logbook.expect("5000 records were not acknowledged")
         assert isinstance((yield failure(futures[-1])), exc.ProduceError)
 
 
@@ -678,7 +678,7 @@ def test_records_that_fail_together_take_one_line_of_the_log(logbook):
         for future in futures:
             assert isinstance((yield failure(future)).cause, exc.AuthorizationError)
         (line,) = logbook.expect("not acknowledged")
-        assert "not acknowledged: 200: topic t: TOPIC_AUTHORIZATION_FAILED" in line
+        assert "200 records were not acknowledged: topic t: TOPIC_AUTHORIZATION_FAILED" in line
         yield producer.close()
 
 
@@ -990,11 +990,11 @@ def test_the_same_failure_is_logged_once_and_counted(logbook):
         producer = yield connected(cluster)
         for _ in range(5):
             yield failure(producer.produce("secret", b"x"))
-        (line,) = logbook.expect("not acknowledged: 1: topic secret: TOPIC_AUTHORIZATION_FAILED")
+        (line,) = logbook.expect(" 1 records were not acknowledged: topic secret: TOPIC_AUTHORIZATION_FAILED")
         yield failure(producer.produce("secret", b"x"))
         assert logbook.lines() == []
         yield producer.close()
-        logbook.expect("records for secret that failed as well: 5: topic secret: TOPIC_AUTHORIZATION_FAILED")
+        logbook.expect("secret: 5 more records failed: topic secret: TOPIC_AUTHORIZATION_FAILED")
 
 
 @pytest.mark.parametrize("settings, record, said", [
@@ -1014,7 +1014,7 @@ def test_what_is_wrong_with_a_record_is_named(logbook, settings, record, said):
         producer = yield connected(cluster, **dict({"serializer": None}, **settings))
         error = yield failure(producer.produce("t", **dict({"message": {"a": 1}}, **record)))
         assert str(error).startswith("record for t cannot be sent: " + said)
-        logbook.expect("records for t that cannot be sent: 1: " + said)
+        logbook.expect("t: 1 records cannot be sent: " + said)
         yield producer.close()
 
 

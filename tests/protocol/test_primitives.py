@@ -165,7 +165,7 @@ def test_varints(value, encoded):
     assert primitives.uvarint(value) == encoded
     assert primitives.read_uvarint(b"x" + encoded + b"y", 1, len(encoded) + 2) == (value, len(encoded) + 1)
     for length in range(len(encoded)):
-        with pytest.raises(ProtocolError, match="cut off"):
+        with pytest.raises(ProtocolError, match="truncated"):
             primitives.read_uvarint(encoded, 0, length)
 
 

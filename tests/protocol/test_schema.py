@@ -184,8 +184,8 @@ def test_unknown_tagged_fields_are_skipped():
     "tags, reason",
     [
         (b"\x01\x00\x05\x00\x00\x00\x06\x00", "tagged field 0 has 1 bytes left over"),
-        (b"\x01\x00\x03\x00\x00\x06", "takes 4 bytes, 3 are left"),
-        (b"\x01\x02\x05abc", "tagged field 2 takes 5 bytes, 3 are left"),
+        (b"\x01\x00\x03\x00\x00\x06", "requires 4 bytes, but 3 remain"),
+        (b"\x01\x02\x05abc", "tagged field 2 requires 5 bytes, but 3 remain"),
         (b"\x7f\x02\x01a", "127 tagged fields cannot fit in 3 bytes"),
         (b"\xff\xff\xff\xff\xff", "32 bits"),
     ],

@@ -103,7 +103,7 @@ class Replay:
             output.show_json(dict(told, topic=self._target, dry_run=self._is_dry))
             return
         text = "%s: %d records %s to %s" % (
-            self._topic, self._sent, "would be sent" if self._is_dry else "sent", self._target
+            self._topic, self._sent, "would be replayed" if self._is_dry else "replayed", self._target
         )  # fmt: skip
         if self._sent_before:
             text += "; %d already replayed" % self._sent_before
