@@ -20,6 +20,18 @@ def brokers(kiel_cluster):
     return kiel_cluster.brokers
 
 
+@pytest.fixture
+def unclosed(brokers):
+    """A consumer that the test leaves open; its sockets are released afterwards."""
+    consumer = member(brokers)
+    yield consumer
+
+    async def close():
+        await consumer.close()
+
+    asyncio.run(close())
+
+
 def test_partitions_that_come_and_go_leave_no_place_taken():
     books = Bookkeeping(5, 3, float)
     for _ in range(100):
@@ -176,7 +188,7 @@ def test_on_event_hears_of_each_attempt_and_ends_nothing(brokers, logbook):
     logbook.expect("dead-letter topic")
 
 
-def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, logbook):
+def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, unclosed, logbook):
     """asyncio.run() cancels all tasks once, and waits for them."""
     tried = []
 
@@ -186,7 +198,7 @@ def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, logbook):
 
     async def scene():
         await sent(brokers, 1)
-        member(brokers).process(lambda record: 1 / 0, max_attempts=1, on_failure=keep, **SOON)
+        unclosed.process(lambda record: 1 / 0, max_attempts=1, on_failure=keep, **SOON)
         await until(lambda: len(tried) > 1)
         raise RuntimeError("over")
 
@@ -196,7 +208,7 @@ def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, logbook):
     logbook.allow("wasn't closed")
 
 
-def test_the_end_of_a_program_is_no_failure_of_its_handlers(brokers):
+def test_the_end_of_a_program_is_no_failure_of_its_handlers(brokers, unclosed):
     """asyncio.run() cancels them along with all else, before anybody has closed the consumer."""
     handled = []
 
@@ -205,9 +217,8 @@ def test_the_end_of_a_program_is_no_failure_of_its_handlers(brokers):
 
     async def scene():
         await sent(brokers, 40, keys=None)
-        consumer = member(brokers)
-        consumer.process(handle, max_attempts=1, on_failure="skip")
-        await until(lambda: consumer.health()["processing"]["running"] == 40)
+        unclosed.process(handle, max_attempts=1, on_failure="skip")
+        await until(lambda: unclosed.health()["processing"]["running"] == 40)
 
     async def again():
         consumer = member(brokers)

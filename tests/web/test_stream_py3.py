@@ -761,6 +761,7 @@ def test_who_comes_after_its_end_is_sent_away(brokers):
         assert ended and page.code == 200  # with another one a browser doesn't try again
         browser = await websocket.websocket_connect("ws://" + site.address)
         assert await asyncio.wait_for(browser.read_message(), 5) is None and browser.close_code == 1001
+        browser.close()
         assert not stream.spectator_count
 
     asyncio.run(scene())
