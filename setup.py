@@ -40,7 +40,7 @@ def extensions():
 
 # What Python 2.7 can't read
 PYTHON3 = ["kiel.clients.admin", "kiel.clients.processing", "kiel.cli.commands", "kiel.cli.commands.*"]
-PYTHON3 += ["kiel.processing", "kiel.web"]
+PYTHON3 += ["kiel.processing", "kiel.web", "kiel.web.*"]
 
 TESTING = ["confluent-kafka>=2.6; python_version >= '3'"]
 PROMETHEUS = ["prometheus-client>=0.17; python_version >= '3'"]

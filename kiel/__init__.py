@@ -24,7 +24,7 @@ if six.PY2:
 # What few programs use, and takes long to import
 _WHEN_ASKED_FOR = {
     "Acl": "kiel.clients.admin", "Admin": "kiel.clients.admin", "Message": "kiel.processing.messages",
-    "ProcessingEvent": "kiel.processing.reporting", "run_until_stopped": "kiel.web.stopping",
+    "ProcessingEvent": "kiel.processing.events", "run_until_stopped": "kiel.web.stopping",
 }  # fmt: skip
 
 __all__ = ["Acl", "Admin", "GroupedConsumer", "ManagedConsumer", "Message", "PartitionAllocator", "ProcessingEvent"]

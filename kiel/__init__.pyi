@@ -55,8 +55,8 @@ from kiel.groups import RangeProtocol as RangeProtocol
 from kiel.groups import RoundRobinProtocol as RoundRobinProtocol
 from kiel.groups import StickyProtocol as StickyProtocol
 from kiel.groups import Subscription as Subscription
+from kiel.processing.events import ProcessingEvent as ProcessingEvent
 from kiel.processing.messages import Message as Message
-from kiel.processing.reporting import ProcessingEvent as ProcessingEvent
 from kiel.sasl import Mechanism
 from kiel.web.stopping import run_until_stopped as run_until_stopped
 from kiel.zookeeper import PartitionAllocator as PartitionAllocator

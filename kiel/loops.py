@@ -29,7 +29,7 @@ else:
         return ioloop.IOLoop.current(instance=False)
 
 
-class Home(object):
+class LoopAffinity(object):
     """The loop and the thread where it was made; ``loop`` is the IOLoop."""
 
     def __init__(self):

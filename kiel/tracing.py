@@ -7,7 +7,7 @@ import logging
 import sys
 
 from kiel import __version__, exc, libraries
-from kiel.durations import error_name
+from kiel.metrics.durations import error_name
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401

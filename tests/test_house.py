@@ -9,22 +9,21 @@ import kiel
 
 ROOT = os.path.dirname(os.path.abspath(kiel.__file__))
 # bytes in, bytes out; events in, actions out: time, chance and the network come from outside
-PURE = ("protocol", "compression", "groups") + tuple(
+PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_counts.py")) + tuple(
     os.path.join("producing", name + ".py")
     for name in (
-        "availability", "batch", "batching", "leader_checks", "numbering", "partitioner", "sent_counts", "size_limits",
-        "sticky",
-        "transaction_requests", "transactions",
+        "broker_availability", "batch", "batching", "leader_checks", "sequences", "partitioner", "size_limits",
+        "sticky_partitioner", "transaction_requests", "transaction_state",
     )  # fmt: skip
 )
 if six.PY3:
-    names = "batches", "bookkeeping", "lines", "outage", "partition", "progress"
+    names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
 # From top to bottom: what is imported stands further down, or in the same room.
 FLOORS = ["cli", "web", "clients", "processing", "coordination", "consuming", "producing", "cluster", "connection"]
-FLOORS += ["groups", "zookeeper", "protocol", "sasl", "compression", "the ground"]
+FLOORS += ["groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
-GROUND |= {"__version__", "durations", "loop_delay", "tracing", "callbacks"}
+GROUND |= {"__version__", "tracing", "callbacks"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += ("processing", "web")
@@ -58,6 +57,7 @@ def test_the_rooms_are_found():
     assert os.path.join("protocol", "schema.py") in found
     assert os.path.join("protocol", "records", "__init__.py") in found
     assert len(found) > 10
+    assert [each for each in PURE if not os.path.exists(os.path.join(ROOT, each))] == []
 
 
 @pytest.mark.parametrize("module", sorted(modules()))

@@ -43,7 +43,7 @@ async def produce_many(job, meter):
 
 async def produce_futures(job, meter):
     producer = await _producer(job)
-    futures = window.Window()
+    futures = window.StreamBuffer()
     for value in meter.values():
         await futures.add(await producer.send(job.topics[0], value))
     await futures.end()

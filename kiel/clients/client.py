@@ -7,14 +7,15 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import __version__, backoff, futures, loop_delay, loops, process, settings
+from kiel import __version__, backoff, futures, loops, process, settings
 from kiel.clients import unclosed
-from kiel.clients.sending import Answer, Sending, send_when_open
+from kiel.clients.dispatch import Dispatch, PendingResponse, send_when_open
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
 from kiel.consuming.handover import Handover
-from kiel.durations import REQUEST, Durations
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
+from kiel.metrics import loop_delay
+from kiel.metrics.durations import REQUEST, Durations
 from kiel.protocol.records import chosen
 from kiel.sasl import Mechanism
 from kiel.tasks import Tasks
@@ -134,7 +135,7 @@ class Client(object):
         """All that it takes until the client can be used."""
         if self.closing:
             raise ClosedError("this %s is closed" % type(self).__name__)
-        self._home, self._process = loops.Home(), process.current_id()
+        self._home, self._process = loops.LoopAffinity(), process.current_id()
         self.loop = self._home.loop
         cluster = Cluster(
             self.brokers,
@@ -321,7 +322,7 @@ class Client(object):
         :raises UnhandledResponseError: the client has no handler for the request
         :raises UsageError: called before connect(), after close() or in a forked child
         """
-        sending = Sending(self, requests, lane)
+        sending = Dispatch(self, requests, lane)
         try:
             self._check_connected()
             handlers = [self._handler(request) for request in requests.values()]
@@ -329,7 +330,7 @@ class Client(object):
             futures.reject(sending.ended, error)
             return sending.ended
         for handler, (broker_id, request) in zip(handlers, requests.items()):
-            answer = Answer(sending, broker_id, request, handler)
+            answer = PendingResponse(sending, broker_id, request, handler)
             connection = self.cluster.connected(broker_id, lane)
             if connection is not None:
                 connection.send(request, timeout_ms, answer)

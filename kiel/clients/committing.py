@@ -12,7 +12,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Iterable, Optional, Set, Union  # noqa: F401
 
 
-class Committing(BaseConsumer):
+class CommittingConsumer(BaseConsumer):
     """A consumer whose group has offsets; ``_group.offsets`` are its GroupOffsets, None before it is connected."""
 
     autocommit = True  # whether it commits without being asked

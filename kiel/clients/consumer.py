@@ -8,12 +8,12 @@ from tornado import gen
 
 from kiel import clock, constants, futures, settings
 from kiel.clients.json_values import from_json
-from kiel.clients.reading import Reading
+from kiel.clients.seeking import SeekableConsumer
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.delivery import Delivery, as_records, as_values
 from kiel.consuming.handover import Handover, Returnable
 from kiel.consuming.iterator import RecordIterator
-from kiel.consuming.patience import Awaited, Patience
+from kiel.consuming.wait_policy import Awaited, WaitPolicy
 from kiel.exc import ClosedError, UsageError
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 
@@ -32,7 +32,7 @@ class _Call(object):
         self.asked, self.work, self.patience, self.delivery, self.in_hand = Handover(), None, None, delivery, None
 
 
-class BaseConsumer(Reading):
+class BaseConsumer(SeekableConsumer):
     """Base class of all consumers. Delivers the records of the assigned partitions in batches.
 
     :param brokers: the bootstrap servers. See :class:`~kiel.clients.client.Client` for this and the other client
@@ -245,7 +245,7 @@ class BaseConsumer(Reading):
         call.asked.give_back = lambda: self._give_back(topic, call.delivery, call.in_hand)
         call.asked.on_cancel = lambda: self._cancelled(topic, call)
         if before is None and self._is_prepared(topic, start):
-            call.patience = Patience(self.max_wait_time)
+            call.patience = WaitPolicy(self.max_wait_time)
             self._look(topic, call, self._in_next_round)
         else:
             self._have_done(topic, call, self._prepare_and_take(topic, start, call, before))
@@ -296,7 +296,7 @@ class BaseConsumer(Reading):
         if before is not None:
             yield futures.ended([before.work])
         awaited = None if topic in self._assignment.begun else self._awaited(topic)
-        call.patience = Patience(self.max_wait_time, awaited)
+        call.patience = WaitPolicy(self.max_wait_time, awaited)
         yield self._prepare(topic, start, call.patience.deadline)
         call.patience.looked_up()
         if not call.asked.done():

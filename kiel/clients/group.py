@@ -9,16 +9,16 @@ from tornado import gen
 
 from kiel import clock, futures, settings
 from kiel.clients.client import Client
-from kiel.clients.committing import Committing
+from kiel.clients.committing import CommittingConsumer
 from kiel.clients.consumer import BaseConsumer
 from kiel.cluster import coordinator
-from kiel.consuming.patience import Awaited
-from kiel.consuming.taken import Uncommitted
+from kiel.consuming.delivered_offsets import Uncommitted
+from kiel.consuming.wait_policy import Awaited
 from kiel.coordination.any_topic import AnyTopic
-from kiel.coordination.group import Group
+from kiel.coordination.group_context import GroupContext
 from kiel.coordination.subscription import MISSING_SECONDS, Subscription
-from kiel.durations import COMMIT, HANDLER
 from kiel.exc import ConfigurationError, DeadlineError, NoOffsetsError, UsageError
+from kiel.metrics.durations import COMMIT, HANDLER
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ PARTING_SECONDS = 3.0
 MOST_COMMIT_INTERVAL_MS = 30000
 
 
-class GroupConsumer(Committing):
+class GroupConsumer(CommittingConsumer):
     """Consumes the partitions that are its share, and commits offsets for its group.
 
     :param group: the group's name
@@ -81,7 +81,7 @@ class GroupConsumer(Committing):
         self._processing_failed = None  # the error that the last call ended with, and when
         self.post_rebalance_callback = settings.function("post_rebalance_callback", post_rebalance_callback)
         self.pre_rebalance_callback = settings.function("pre_rebalance_callback", pre_rebalance_callback)
-        self._group = Group(self, self._tasks, self._assignment, self._subscription)
+        self._group = GroupContext(self, self._tasks, self._assignment, self._subscription)
         self._assignment.uncommitted = Uncommitted()
         self._any = AnyTopic(self._group, self._consume_one, Awaited(self._readers, self._has_share))
         self._assignment.on_start.append(self._started)

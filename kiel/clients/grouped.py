@@ -6,7 +6,7 @@ from tornado import gen
 
 from kiel import settings
 from kiel.clients.group import GroupConsumer
-from kiel.cluster.absences import GONE_SECONDS, Absences
+from kiel.cluster.deletion_tracker import GONE_SECONDS, DeletionTracker
 from kiel.coordination.group_offsets import LANE
 from kiel.coordination.zookeeper_member import ZookeeperMember
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ZooKeeperError
@@ -110,7 +110,7 @@ class GroupedConsumer(GroupConsumer):
         )
         self._assignment.on_topic_gone.append(self._share_out_no_more)
         self._assignment.on_topic_made_again.append(self._share_out_anew)
-        self._absences = Absences()  # of (topic, partition) that are shared out, but aren't in the metadata
+        self._absences = DeletionTracker()  # of (topic, partition) that are shared out, but aren't in the metadata
         self._compared = None  # what was shared out when this was looked at last
         self._is_making_sure = False
 

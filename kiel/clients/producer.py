@@ -19,20 +19,20 @@ from kiel.clients.json_values import to_json
 from kiel.clients.record import RecordMetadata
 from kiel.clients.serializing import serialized
 from kiel.clients.times import milliseconds
-from kiel.clients.transaction import Transaction, Turn
+from kiel.clients.transaction import Transaction, TransactionSlot
 from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
+from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_requests
 from kiel.producing import partitioner as partitioning
-from kiel.producing.availability import Availability
+from kiel.producing.broker_availability import Availability
 from kiel.producing.intake import Intake
-from kiel.producing.numbering import Numbering, TransactionalNumbering
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.produce_many import ProduceMany
-from kiel.producing.sent_counts import SentCounts
+from kiel.producing.sequences import Sequences, TransactionalSequences
 from kiel.producing.spans import Traced, future_to_produce
-from kiel.producing.sticky import Turns
-from kiel.producing.transactor import Transactor
+from kiel.producing.sticky_partitioner import StickyPartitioner
+from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
 
@@ -144,11 +144,11 @@ class Producer(Client):
             self._numbering(),
         )  # fmt: skip
         self._close_timeout_ms = None
-        self._turns = Turns(
+        self._turns = StickyPartitioner(
             self._accumulator, Availability(self.partitioner_availability_timeout_ms / 1000.0),
             lambda *tp: self.cluster.leader(*tp), self.linger_ms / 1000.0, random.random,
         )  # fmt: skip
-        self._sent_counts = SentCounts()
+        self._sent_counts = ProducerCounts()
         self._outcomes = Outcomes(self, RecordMetadata, self._sent_counts)
         self._intake = Intake(self, self._tasks, self._accumulator, self._turns, self._outcomes)
         self._intake.sender = self._sender = sender.Sender(
@@ -158,12 +158,12 @@ class Producer(Client):
         )  # fmt: skip
         self._transactor = self._turn = None
         if transactional_id is not None:
-            self._transactor = self._sender.transactor = Transactor(
+            self._transactor = self._sender.transactor = TransactionManager(
                 self, self._tasks, self._accumulator.numbering, self._sender, lambda: self._flush(None),
                 transactional_id, transaction_timeout_ms,
             )  # fmt: skip
             self._outcomes.on_failure = self._transactor.record_failed
-            self._turn = Turn(self, self._transactor, self._tasks)
+            self._turn = TransactionSlot(self, self._transactor, self._tasks)
 
     def _check_transactional(self, required_acks):
         if not settings.text("transactional_id", self.transactional_id):
@@ -175,9 +175,9 @@ class Producer(Client):
 
     def _numbering(self):
         if self.transactional_id is not None:
-            return TransactionalNumbering()
+            return TransactionalSequences()
         is_on = self.required_acks == -1 and self.enable_idempotence is not False
-        return Numbering(is_on, is_needed=bool(self.enable_idempotence))
+        return Sequences(is_on, is_needed=bool(self.enable_idempotence))
 
     def _new_builder(self, topic, partition):
         """For the message format that the leader takes, as far as it is connected."""

@@ -24,4 +24,4 @@ class run_until_stopped(_Python3):  # noqa: N801
 
 
 class ProcessingEvent(_Python3):
-    """See kiel.processing.reporting."""
+    """See kiel.processing.events."""

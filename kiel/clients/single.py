@@ -7,7 +7,7 @@ from tornado import gen
 from kiel import clock, futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.times import ago, milliseconds
-from kiel.consuming import newcomers
+from kiel.consuming import new_partitions
 from kiel.coordination.error_pacing import AGAIN_SECONDS
 from kiel.exc import (
     BrokerError,
@@ -136,7 +136,7 @@ class SingleConsumer(BaseConsumer):
         self.check_usable()
         _check_start(start)
         timestamp = _timestamp(start)
-        since = newcomers.moment() if timestamp == LATEST else timestamp
+        since = new_partitions.moment() if timestamp == LATEST else timestamp
         partitions = yield self._partitions(topic, since)
         tps = [(topic, partition) for partition in partitions]
         # Where nothing is as late as `start`, it begins at the end. What comes while that is found out lies behind it.
@@ -196,7 +196,7 @@ class SingleConsumer(BaseConsumer):
 
         attempt = 0
         while unbegun() and not self.closing:
-            is_refused = yield newcomers.begin(self, self._assignment, unbegun(), since, unbegun)
+            is_refused = yield new_partitions.begin(self, self._assignment, unbegun(), since, unbegun)
             if unbegun():
                 pause = AGAIN_SECONDS if is_refused else self._tasks.backoff(attempt)
                 yield self._tasks.sleep_unless_closing(pause)

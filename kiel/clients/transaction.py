@@ -7,7 +7,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import futures, settings
-from kiel.clients.committing import Committing
+from kiel.clients.committing import CommittingConsumer
 from kiel.consuming.batch_owners import Owner
 from kiel.consuming.handover import Handover
 from kiel.coordination import arguments
@@ -25,8 +25,8 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
+    from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
     from kiel.producing.transaction_scope import Block  # noqa: F401
-    from kiel.producing.transactor import Transactor  # noqa: F401
 
 if sys.version_info >= (3,):
     from asyncio import CancelledError  # only ``async with`` needs it
@@ -37,14 +37,14 @@ _GIVEN_UP = "the application cancelled or aborted it before begin() finished"
 _WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed: %s"
 
 
-class Turn(object):
+class TransactionSlot(object):
     """Whose turn a producer's transactor is: ``transaction`` is the Transaction that isn't over, or None.
 
     :param tasks: the producer's Tasks
     """
 
     def __init__(self, producer, transactor, tasks):
-        # type: (Any, Transactor, Any) -> None
+        # type: (Any, TransactionManager, Any) -> None
         self.producer, self.transactor, self.tasks = producer, transactor, tasks
         self.scope = TransactionScope(producer.transactional_id)
         self.transaction = None  # type: Optional[Transaction]
@@ -80,7 +80,7 @@ class Transaction(object):
     """
 
     def __init__(self, turn, consumer, topics=None):
-        # type: (Turn, Optional[Committing], Optional[Iterable[str]]) -> None
+        # type: (TransactionSlot, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
         self._turn, self._transactor = turn, turn.transactor
         # Consumers whose records come again if it is aborted, {id of the consumer: its input}, in order
         self._inputs = {}  # type: Dict[int, TransactionInput]
@@ -461,7 +461,7 @@ def _checked_topics(consumer, topics):
 def _check_consumer(consumer):
     # type: (Any) -> None
     """Raise what says why its offsets can't be committed by a transaction."""
-    if not isinstance(consumer, Committing):
+    if not isinstance(consumer, CommittingConsumer):
         text = "a transaction requires a consumer in a group (ManagedConsumer or GroupedConsumer), not a %s"
         raise ConfigurationError(text % type(consumer).__name__)
     consumer.check_usable()

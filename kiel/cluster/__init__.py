@@ -1,5 +1,5 @@
 """The cluster: which brokers there are, who leads what, and the connections to them."""
 from kiel.cluster.cluster import REFRESHES_PER_SECOND, Broker, Cluster
-from kiel.cluster.topics import Partition
+from kiel.cluster.topic_metadata import Partition
 
 __all__ = ["REFRESHES_PER_SECOND", "Broker", "Cluster", "Partition"]

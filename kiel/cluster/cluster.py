@@ -6,9 +6,9 @@ import random
 from tornado import gen, ioloop
 
 from kiel import clock, futures
-from kiel.cluster.reach import Reach, no_brokers
-from kiel.cluster.topics import API, Topics, read_partitions
-from kiel.cluster.turns import Turns
+from kiel.cluster.broker_rotation import BrokerRotation
+from kiel.cluster.reachability import Reachability, no_brokers
+from kiel.cluster.topic_metadata import API, TopicMetadataCache, read_partitions
 from kiel.connection.attempts import Attempts
 from kiel.exc import (
     LONGEST_TOPIC,
@@ -55,8 +55,8 @@ class Cluster(object):
     asked for by name; ``has_listed_all`` says that all of them were told since.
     If ``auto_create`` says so, brokers may create topics that don't exist: those that a ``topic()`` waits for, and
     those in the set that the function ``needed`` gives.
-    ``topics``, ``topic_errors``, ``topic_ids``, ``current_ids`` and ``topic_names`` are what kiel.cluster.topics has of
-    them.
+    ``topics``, ``topic_errors``, ``topic_ids``, ``current_ids`` and ``topic_names`` come from the
+    TopicMetadataCache.
 
     :param addresses: [(host, port)] to start from; they are used again whenever no known broker answers
     :param settings: what each connection needs (kiel.connection.Settings)
@@ -67,7 +67,7 @@ class Cluster(object):
 
     def __init__(self, addresses, settings, reconnect_delay, retry_delay, max_age):
         self.brokers = {}
-        self._topics = Topics()
+        self._topics = TopicMetadataCache()
         self.topics, self.topic_errors = self._topics.known, self._topics.errors
         self.topic_ids, self.current_ids = self._topics.ids, self._topics.current_ids
         self.topic_names = self._topics.names
@@ -88,8 +88,8 @@ class Cluster(object):
         self._connections = {}
         self._attempts = Attempts(settings)
         self._opening = {}
-        self._reach = Reach(reconnect_delay)
-        self._turns = collections.defaultdict(Turns)
+        self._reach = Reachability(reconnect_delay)
+        self._turns = collections.defaultdict(BrokerRotation)
         self._source = None  # the address that metadata came from last
         self._refreshing = None
         self._refreshes = collections.deque(maxlen=REFRESHES_PER_SECOND)

@@ -12,12 +12,12 @@ from tornado import gen, ioloop, iostream
 from tornado.concurrent import Future, future_add_done_callback
 
 from kiel import clock, constants, futures
-from kiel.connection import endings, handshake, reaching, tls
-from kiel.connection.idleness import Idleness
-from kiel.connection.incoming import Incoming
+from kiel.connection import disconnect_errors, handshake, reaching, tls
+from kiel.connection.idle_timeout import IdleTimeout
+from kiel.connection.pending_requests import PendingRequest, PendingRequests
+from kiel.connection.read_buffer import ReadBuffer
 from kiel.connection.reauthentication import Reauthentication
 from kiel.connection.stream import TLSBrokerStream
-from kiel.connection.waiting import Requests, Waiting
 from kiel.exc import (
     BrokerConnectionError,
     KielError,
@@ -84,9 +84,9 @@ class Connection(object):
         self._stream = None
         self._awaited = None
         self._conversation = Conversation(settings.client_id)
-        self._requests = Requests(self._loop, self._overdue, self._held_up)
+        self._requests = PendingRequests(self._loop, self._overdue, self._held_up)
         self._reauthentication = Reauthentication(self._loop, self._renew)
-        self._idleness = Idleness(self._loop, settings.max_idle, self._is_idle, self._end_idle)
+        self._idleness = IdleTimeout(self._loop, settings.max_idle, self._is_idle, self._end_idle)
         self._is_served = False
 
     def __repr__(self):
@@ -131,7 +131,7 @@ class Connection(object):
             if self.settings.ssl is not None:
                 yield self._secure(deadline)
             self._move("secured")
-            self._stream.start_reading(Incoming(self._conversation), self._came, self._hung_up)
+            self._stream.start_reading(ReadBuffer(self._conversation), self._came, self._hung_up)
             self.versions = yield futures.within(deadline - clock.now(), self._unless_it_fails(probe(self)))
             self._move("agreed")
             if self.settings.sasl is not None:
@@ -237,7 +237,7 @@ class Connection(object):
         if self._reauthentication.is_over_at(max(now, self._requests.unread_until)):
             self._renew()
         if self._requests.held or now < self._requests.held_until or self.state == "renewing":
-            return self._send_later(Waiting(future, deadline, request, version))
+            return self._send_later(PendingRequest(future, deadline, request, version))
         return self.transmit(request, version, deadline, future)
 
     def _deadline(self, timeout_ms=None):
@@ -303,7 +303,7 @@ class Connection(object):
         except ProtocolError as error:
             future.set_exception(error)
             return future
-        waiting = Waiting(future, deadline or self._deadline(), request, version)
+        waiting = PendingRequest(future, deadline or self._deadline(), request, version)
         return self._write(correlation_id, data, waiting)
 
     def transmit_token(self, token):
@@ -311,7 +311,7 @@ class Connection(object):
         request = SaslAuthenticateRequest(auth_bytes=token)
         request.answered = not isinstance(token, LastToken)
         correlation_id, data = self._conversation.send_token(token, request.answered)
-        return self._write(correlation_id, data, Waiting(Future(), self._deadline(), request, 0))
+        return self._write(correlation_id, data, PendingRequest(Future(), self._deadline(), request, 0))
 
     def _write(self, correlation_id, data, waiting):
         self._requests.add(correlation_id, waiting)
@@ -356,7 +356,7 @@ class Connection(object):
         except ProtocolError as error:
             if self.state == "ready":
                 log.warning("broker at %s: %s; the connection is closed", self.address, error)
-            self._fail(endings.foreign(self, self._conversation.spoken) or error)
+            self._fail(disconnect_errors.foreign(self, self._conversation.spoken) or error)
         except Exception as error:
             log.exception("broker at %s: a response could not be read; the connection is closed", self.address)
             self._fail(BrokerConnectionError(self.address, "read", "a response could not be read: %r" % error))
@@ -386,7 +386,9 @@ class Connection(object):
     def _hung_up(self, error):
         """The socket has ended with a StreamClosedError."""
         if self.state != "broken":
-            self._fail(endings.hung_up(self, error, self._stage, self._conversation.awaits_token, self._is_served))
+            self._fail(
+                disconnect_errors.hung_up(self, error, self._stage, self._conversation.awaits_token, self._is_served)
+            )
 
     def _overdue(self, waiting):
         if waiting.request.answered:

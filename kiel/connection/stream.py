@@ -13,7 +13,7 @@ from tornado import ioloop, iostream
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Optional  # noqa: F401
 
-    from kiel.connection.incoming import Incoming  # noqa: F401
+    from kiel.connection.read_buffer import ReadBuffer  # noqa: F401
 
 _WOULD_BLOCK = (errno.EAGAIN, errno.EWOULDBLOCK, errno.EINTR)
 _TLS_WOULD_BLOCK = (ssl.SSL_ERROR_WANT_READ, ssl.SSL_ERROR_WANT_WRITE)
@@ -24,14 +24,14 @@ class BrokerStream(iostream.IOStream):
 
     def __init__(self, sock, **options):
         # type: (Any, **Any) -> None
-        # IOStream allocates a chunk for every read, but Incoming supplies the buffers here.
+        # IOStream allocates a chunk for every read, but ReadBuffer supplies the buffers here.
         super(BrokerStream, self).__init__(sock, read_chunk_size=1, **options)
         self._is_paused = True
         self._on_close = None  # type: Optional[Callable[[Exception], None]]
         self._write_error = None  # type: Optional[Exception]
 
     def start_reading(self, incoming, on_data, on_close):
-        # type: (Incoming, Callable[[bytes], None], Callable[[Exception], None]) -> None
+        # type: (ReadBuffer, Callable[[bytes], None], Callable[[Exception], None]) -> None
         """Call `on_data` with the bytes that `incoming` reads, and `on_close` once with a StreamClosedError."""
         self._incoming, self._on_data, self._on_close = incoming, on_data, on_close
         # This read stays pending until the stream closes. It keeps IOStream polling, also while a write is blocked.

@@ -5,7 +5,7 @@ from kiel.consuming.fetcher import Fetcher
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Collection, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
-    from kiel.consuming.taken import Taken, Uncommitted  # noqa: F401
+    from kiel.consuming.delivered_offsets import DeliveredOffsets, Uncommitted  # noqa: F401
 
     TP = Tuple[str, int]
 
@@ -26,7 +26,7 @@ class Assignment(object):
       they aren't this consumer's any more
     - ``runs`` is {topic: where the records of its last batch are from, as a Delivery has it}
     - ``acknowledged`` is {topic: {partition: offset of the next record}}
-    - ``taken`` is the Taken of a transaction that this consumer takes part in, or None
+    - ``taken`` is the DeliveredOffsets of a transaction that this consumer takes part in, or None
     - ``uncommitted`` is the Uncommitted of a consumer in a group, or None; it has nothing while that commits by itself
 
     Whoever has to hear of it adds a function to one of these lists:
@@ -45,7 +45,7 @@ class Assignment(object):
         self.gone_from_hand = set()  # type: Set[TP]
         self.runs = {}  # type: Dict[str, Any]
         self.acknowledged = {}  # type: Dict[str, Dict[int, int]]
-        self.taken = None  # type: Optional[Taken]
+        self.taken = None  # type: Optional[DeliveredOffsets]
         self.uncommitted = None  # type: Optional[Uncommitted]
         self.on_start = []  # type: List[Callable[[TP, int, Optional[int]], None]]
         self.on_topic_gone = []  # type: List[Callable[[str, Exception], None]]

@@ -7,8 +7,8 @@ from tornado.concurrent import Future
 from tornado.ioloop import IOLoop
 
 from kiel import callbacks, constants, futures
+from kiel.consuming.deserializer_holds import Hold
 from kiel.consuming.deserializing import RunningCallback, deserialize, is_transient
-from kiel.consuming.holds import Hold
 from kiel.consuming.partition import WORKING
 from kiel.exc import DeserializationError, UsageError
 

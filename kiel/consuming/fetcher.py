@@ -10,19 +10,19 @@ import logging
 from tornado import gen
 
 from kiel import clock, futures
-from kiel.cluster.absences import Absences
+from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.consuming import delivery
-from kiel.consuming.bells import Bells
 from kiel.consuming.broker_loop import BrokerLoop
-from kiel.consuming.ends import Ends
-from kiel.consuming.holds import Holds
-from kiel.consuming.open_batches import OpenBatches
+from kiel.consuming.decompression_budget import OpenBatches
+from kiel.consuming.deserializer_holds import Holds
+from kiel.consuming.end_offsets import EndOffsets
 from kiel.consuming.partition import Gate, PartitionReader
-from kiel.consuming.read_counts import ReadCounts
 from kiel.consuming.ready_partitions import ReadyPartitions
 from kiel.consuming.topic_warnings import TopicWarnings
-from kiel.durations import HANDLER
+from kiel.consuming.wakeups import TopicWakeups
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
+from kiel.metrics.consumer_counts import ConsumerCounts
+from kiel.metrics.durations import HANDLER
 from kiel.protocol.list_offsets import EARLIEST
 from kiel.protocol.primitives import NO_UUID
 
@@ -65,12 +65,12 @@ class Fetcher(object):
         self.holds, self.skip_warnings = Holds(client, tasks, self), TopicWarnings(delivery.log)
         self._leaderless = set()
         self._no_rack_until = 0
-        self.bells = Bells()
-        self.read_counts = ReadCounts()
+        self.bells = TopicWakeups()
+        self.read_counts = ConsumerCounts()
         self._stale = False
         self._tending = futures.Bell()
-        self._absences = Absences()  # of topics
-        self._ends = Ends(client, tasks, self)
+        self._absences = DeletionTracker()  # of topics
+        self._ends = EndOffsets(client, tasks, self)
         self._topic_ids = {}
 
     def start(self):

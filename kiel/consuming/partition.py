@@ -3,9 +3,9 @@ import collections
 import operator
 import struct
 
+from kiel.consuming.decompression_budget import OpenBatches
 from kiel.consuming.epochs import UNKNOWN, Epochs
-from kiel.consuming.open_batches import OpenBatches
-from kiel.consuming.patience import FETCHES, POSITIONS
+from kiel.consuming.wait_policy import FETCHES, POSITIONS
 from kiel.exc import (
     CorruptRecordError,
     MissingDependencyError,

@@ -10,7 +10,7 @@ import logging
 from tornado import gen
 
 from kiel import clock, futures
-from kiel.consuming import offsets, refusals
+from kiel.consuming import offsets, partition_errors
 from kiel.consuming.epochs import UNKNOWN
 from kiel.exc import BrokerConnectionError, KielError, NoOffsetsError, UnsupportedVersionError
 from kiel.protocol import errors
@@ -62,7 +62,7 @@ class Positions(object):
         if isinstance(result, BrokerConnectionError) and not result.permanent:
             return
         if isinstance(result, KielError):
-            if refusals.passes(result):
+            if partition_errors.passes(result):
                 self._fetcher.put_off(reader, result)
             else:
                 self._fetcher.fail(reader, result)
@@ -118,7 +118,7 @@ class Positions(object):
         if code:
             error = errors.exception(code, about="%s[%d]" % (reader.topic, reader.partition))
             log.debug("log truncation check (OffsetForLeaderEpoch) failed: %s", error)
-            if refusals.passes(error):
+            if partition_errors.passes(error):
                 self._fetcher.put_off(reader, error)
                 self._fetcher.heal()
             else:

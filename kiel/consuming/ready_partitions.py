@@ -1,7 +1,7 @@
 """What a consumer's readers have for the application, known without going through all of them."""
 import collections
 
-from kiel.consuming.open_batches import OpenBatches
+from kiel.consuming.decompression_budget import OpenBatches
 
 
 class ReadyPartitions(object):

@@ -3,7 +3,7 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.consuming.handover import Handover
-from kiel.consuming.patience import Patience
+from kiel.consuming.wait_policy import WaitPolicy
 from kiel.exc import ClosedError, UsageError
 
 # While a topic is refused, and there is nothing else to hand out, that is told so often.
@@ -15,7 +15,7 @@ class AnyTopic(object):
 
     :param group: the consumer's Group
     :param consume: (topic, most records) -> a Future of its next Records
-    :param awaits: for the first call, as Patience has it
+    :param awaits: for the first call, as WaitPolicy has it
     """
 
     def __init__(self, group, consume, awaits=None):
@@ -32,7 +32,7 @@ class AnyTopic(object):
         asked = self._under_way = Handover()
         # If it was cancelled, it has to see that.
         asked.add_done_callback(lambda _: self._assignment.fetcher.bells.ring(None))
-        self._start(asked, max_records, Patience(self._consumer.max_wait_time, self._awaits))
+        self._start(asked, max_records, WaitPolicy(self._consumer.max_wait_time, self._awaits))
         return asked
 
     def _start(self, asked, max_records, patience):

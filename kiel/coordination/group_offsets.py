@@ -7,8 +7,7 @@ from tornado import gen, locks
 from kiel import clock, futures
 from kiel.consuming.epochs import UNKNOWN
 from kiel.coordination.commits import Commits, Committed, is_passing
-from kiel.coordination.refresh import Refresh
-from kiel.durations import COMMIT
+from kiel.coordination.offset_refresh import OffsetRefresher
 from kiel.exc import (
     BrokerConnectionError,
     BrokerError,
@@ -19,6 +18,7 @@ from kiel.exc import (
 )
 from kiel.groups import verdict
 from kiel.groups.protocol import by_topic, committed_by_topic
+from kiel.metrics.durations import COMMIT
 from kiel.protocol import errors
 from kiel.protocol.offset_commit import (
     OffsetCommitRequest,
@@ -89,7 +89,7 @@ class GroupOffsets(object):
     def __init__(self, group, in_zookeeper):
         client = group.client
         self.commits = Commits(client.auto_commit_interval_ms / 1000.0, group.tasks.backoff)
-        self.refresh = Refresh(client, group.tasks, self, client.offset_refresh_ms / 1000.0)
+        self.refresh = OffsetRefresher(client, group.tasks, self, client.offset_refresh_ms / 1000.0)
         # What is kept along with a committed offset, unless something else is asked for
         self.default_metadata = u"committed by %s" % client.name
         # How many characters the shortest text had that a broker has found too long; None if none has

@@ -2,9 +2,9 @@
 from tornado import gen
 
 from kiel import futures
-from kiel.cluster.absences import Absences
+from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.coordination import sharing
-from kiel.protocol.steps import finish
+from kiel.protocol.incremental import finish
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Collection, Dict, Iterable, List  # noqa: F401
@@ -25,7 +25,7 @@ class Leader(object):
         # type: (Any, Dict[str, CheckedAssignor]) -> None
         self._client, self._tasks, self._protocols = group.client, group.tasks, protocols
         self._shared = {}  # type: Dict[str, List[int]]  # {topic: its partitions} that it has shared out, or goes by
-        self._absences = Absences()  # of these topics
+        self._absences = DeletionTracker()  # of these topics
 
     @property
     def topics(self):

@@ -6,13 +6,13 @@ import types
 from tornado import gen
 
 from kiel import callbacks, clock, futures, settings
-from kiel.consuming import newcomers
+from kiel.consuming import new_partitions
 from kiel.consuming.offsets import RESETS
 from kiel.exc import ConfigurationError, KielError, NoOffsetsError, UsageError
 from kiel.groups import verdict
 from kiel.groups.protocol import by_topic
+from kiel.protocol.incremental import finish
 from kiel.protocol.list_offsets import LATEST
-from kiel.protocol.steps import finish
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ class Ownership(object):
         self._adopted = []  # sets of tps that are adopted, but not begun with
         self._announced = frozenset()  # what the application was told last
         self.rebalances = 0  # how often it was
-        self._began = newcomers.moment()
+        self._began = new_partitions.moment()
 
     @gen.coroutine
     def finished(self):
@@ -256,7 +256,7 @@ class Ownership(object):
         # (Some may have been lost while the others had their turn, or the application has said where to begin.)
         self._tell_to_seek(self._unbegun(nowhere, tenures))
         if new:
-            is_refused = yield newcomers.begin(
+            is_refused = yield new_partitions.begin(
                 self._consumer, self._assignment, new, self._began, lambda: set(self._unbegun(new, tenures))
             )
             may_pass = may_pass or not is_refused

@@ -1,7 +1,7 @@
 """What a transaction takes of a consumer in a group: its offsets are committed with it, or its records come again."""
 import logging
 
-from kiel.consuming.taken import Taken
+from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
 from kiel.producing.transaction_requests import CommittingMember
 
@@ -33,7 +33,7 @@ class TransactionInput(object):
         self._number, self._tenures = None, {}  # type: Optional[int], Dict[TP, int]
         self._generation = None  # type: Any
         self._asked = set()  # type: Set[TP]
-        self._taken = None  # type: Optional[Taken]
+        self._taken = None  # type: Optional[DeliveredOffsets]
         self._owner, self._topics = None, None  # type: Optional[Owner], Optional[Collection[str]]
         self._is_late, self._rewound = False, set()  # type: bool, Set[str]
         # The topics whose batches the transaction has claimed; no more are added once it is sealed
@@ -92,7 +92,7 @@ class TransactionInput(object):
         if self._assignment.taken is not None:
             text = "group %s: the consumer is already in another transaction; commit or abort that one first"
             raise UsageError(text % self.group_name)
-        taken, uncommitted = Taken(), self._assignment.uncommitted
+        taken, uncommitted = DeliveredOffsets(), self._assignment.uncommitted
         self._taken = self._assignment.taken = taken
         self._is_late, self._rewound = is_late, set(uncommitted.rewound)
         if is_late:
@@ -222,7 +222,7 @@ class TransactionInput(object):
         return first
 
     def _end(self):
-        # type: () -> Optional[Taken]
+        # type: () -> Optional[DeliveredOffsets]
         self.seal()
         taken, self._taken = self._taken, None
         if taken is not None:

@@ -10,7 +10,7 @@ from kiel.protocol.consumer_protocol import (
     ConsumerProtocolSubscription,
     OwnedTopicPartitions,
 )
-from kiel.protocol.steps import finish
+from kiel.protocol.incremental import finish
 
 NO_GENERATION = -1
 

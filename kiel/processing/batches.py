@@ -1,13 +1,13 @@
 """Puts records that may be handled now into lists, for handlers that take many at a time.
 
-As the Bookkeeping this knows no clock: `now` (seconds) is handed in.
+As the OffsetTracker this knows no clock: `now` (seconds) is handed in.
 """
 from __future__ import annotations
 
 import collections
 from typing import Callable, Deque, List, Optional, Tuple
 
-from kiel.processing.bookkeeping import Bookkeeping
+from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import Task
 
 
@@ -17,7 +17,7 @@ class Batches:
     :param is_by_partition: whether a list has records of one partition that follow each other, and not any
     """
 
-    def __init__(self, books: Bookkeeping, size: int, wait: float, is_by_partition: bool) -> None:
+    def __init__(self, books: OffsetTracker, size: int, wait: float, is_by_partition: bool) -> None:
         self._books, self._size, self._wait = books, size, wait
         self._gather: Callable[[float], List[Task]] = self._of_one if is_by_partition else self._of_all
         self._alone: Deque[Task] = collections.deque()

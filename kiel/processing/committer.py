@@ -1,4 +1,4 @@
-"""Commits what the Bookkeeping says, whenever there is something new."""
+"""Commits what the OffsetTracker says, whenever there is something new."""
 from __future__ import annotations
 
 import asyncio
@@ -7,8 +7,8 @@ from typing import Any, Callable, Dict, Optional, Set
 
 from kiel import clock, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
-from kiel.processing import progress
-from kiel.processing.bookkeeping import Bookkeeping
+from kiel.processing import commit_metadata
+from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.outbox import Outbox
 from kiel.processing.partition import TP, Commit
 from kiel.processing.waiting import until_set
@@ -35,7 +35,7 @@ class Committer:
     :param group: its Group
     """
 
-    def __init__(self, consumer: Any, group: Any, books: Bookkeeping) -> None:
+    def __init__(self, consumer: Any, group: Any, books: OffsetTracker) -> None:
         self._consumer, self._group, self._books = consumer, group, books
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
@@ -117,7 +117,7 @@ class TransactionalCommitter(Committer):
     which shows how much brokers take.
     """
 
-    def __init__(self, consumer: Any, group: Any, books: Bookkeeping, outbox: Outbox) -> None:
+    def __init__(self, consumer: Any, group: Any, books: OffsetTracker, outbox: Outbox) -> None:
         super().__init__(consumer, group, books)
         self._outbox = outbox
         self._hurried = asyncio.Event()
@@ -170,7 +170,7 @@ class TransactionalCommitter(Committer):
         """The same, but for one text that says no more, and is as long as may be."""
         longer = dict(made)
         for tp, (offset, text) in list(made.items())[:1]:
-            longer[tp] = Commit(offset, progress.padded(offset, text, self._books.most_characters))
+            longer[tp] = Commit(offset, commit_metadata.padded(offset, text, self._books.most_characters))
         return longer
 
     def _is_shorter_now(self, longest: int) -> bool:

@@ -7,9 +7,9 @@ from typing import Any, Dict, List, Optional, Tuple
 
 from kiel.exc import ProduceError, RecordTooLargeError
 from kiel.processing import retry_topics
+from kiel.processing.events import message_of
+from kiel.processing.failure_topics import DEAD_LETTERS, FailureTopics, name_of
 from kiel.processing.partition import Partition
-from kiel.processing.reporting import message_of
-from kiel.processing.side_topics import DEAD_LETTERS, SideTopics, name_of
 
 # So much of an error's text is kept, and of its traceback: the end.
 ERROR_CHARACTERS = 4096
@@ -69,7 +69,7 @@ def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
 class DeadLetters:
     """:param group: the group's name"""
 
-    def __init__(self, group: str, topics: SideTopics) -> None:
+    def __init__(self, group: str, topics: FailureTopics) -> None:
         self._group, self._topics = group, topics
 
     async def prepare(self, topics: List[str]) -> None:

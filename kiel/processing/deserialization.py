@@ -13,9 +13,9 @@ from tornado import gen
 from kiel import callbacks, clock, futures
 from kiel.consuming.deserializing import is_transient
 from kiel.exc import DeserializationError
-from kiel.processing.bookkeeping import Bookkeeping
+from kiel.processing.events import said, told
+from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import Hold, Task
-from kiel.processing.reporting import said, told
 from kiel.protocol.records import Record
 
 log = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ class Deserialization:
     """
 
     def __init__(
-        self, group: str, deserialize: Callable[[bytes], Any], books: Bookkeeping,
+        self, group: str, deserialize: Callable[[bytes], Any], books: OffsetTracker,
         delay: Callable[[int, Exception], float], changed: Callable[[], None],
     ) -> None:  # fmt: skip
         self._group, self._deserialize, self._books = group, deserialize, books

@@ -8,7 +8,7 @@ from typing import Any, Callable, Collection, Deque, Dict, List, Optional, Set, 
 from kiel.processing.partition import TP
 
 
-class Due:
+class DelayQueue:
     """Of each partition the first one is due first. ``size`` is the total of all records, in bytes."""
 
     def __init__(self) -> None:

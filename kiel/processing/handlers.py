@@ -8,10 +8,10 @@ from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
 
 from kiel import clock
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
+from kiel.processing.callback_results import is_work, resolve
 from kiel.processing.deserialization import Deserialization
 from kiel.processing.messages import NotSentError, are_any
 from kiel.processing.partition import Task
-from kiel.processing.results import is_work, resolve
 from kiel.processing.spans import Spans
 
 # One that was cancelled has so long to end before it is gone on without it.

@@ -4,7 +4,7 @@ from __future__ import annotations
 from typing import Any, Callable, List, NamedTuple, Optional
 
 from kiel.exc import ConfigurationError, UsageError
-from kiel.processing.results import RefusedResultError
+from kiel.processing.callback_results import RefusedResultError
 
 
 class Message(NamedTuple):

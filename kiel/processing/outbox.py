@@ -22,10 +22,10 @@ from kiel.exc import (
     UncertainError,
     UnknownTopicError,
 )
-from kiel.processing.bookkeeping import Bookkeeping
+from kiel.processing.failure_topics import FailureTopics
 from kiel.processing.messages import Message
+from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP, Commit, Partition
-from kiel.processing.side_topics import SideTopics
 from kiel.producing.batching import may_pass
 
 log = logging.getLogger(__name__)
@@ -328,11 +328,11 @@ class Sending(NamedTuple):
     of the Outbox, and ``serialize`` for what handlers give.
     """
 
-    topics: SideTopics
+    topics: FailureTopics
     send_offsets: Callable[[Any, Dict[TP, Commit], Set[TP]], Any]
     serialize: Callable[[Any], Any]
 
-    def outbox(self, books: Bookkeeping, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
+    def outbox(self, books: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
         """The Outbox, by which all goes from now on that is put into other topics."""
         made = Outbox(self.topics.producer, self.send_offsets, books.source_of, wake, stop)
 

@@ -5,8 +5,8 @@ import collections
 import itertools
 from typing import Any, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
 
-from kiel.processing.lines import Lines
-from kiel.processing.progress import Progress, most_bytes
+from kiel.processing.commit_metadata import CommitMetadata, most_bytes
+from kiel.processing.key_queues import KeyQueues
 
 TP = Tuple[str, int]
 
@@ -92,7 +92,9 @@ class Partition:
     ``may_have_elders``: older ones, of retry topics, may wait for some that are ready.
     """
 
-    def __init__(self, tp: TP, earlier: Progress, concurrency: int, lines: Lines, source: TP, delay: int) -> None:
+    def __init__(
+        self, tp: TP, earlier: CommitMetadata, concurrency: int, lines: KeyQueues, source: TP, delay: int
+    ) -> None:
         self.tp, self.position, self.lines, self.source, self.delay = tp, earlier.offset, lines, source, delay
         self.tasks: collections.OrderedDict[int, Task] = collections.OrderedDict()
         self.ready: Deque[Task] = collections.deque()
@@ -145,7 +147,7 @@ class Partition:
         # (What comes next may have been done before.)
         return next((behind for first, behind in self._done if first <= self.position < behind), self.position)
 
-    def progress(self) -> Progress:
+    def progress(self) -> CommitMetadata:
         """What lies between two records that aren't done is told as done if anything is there."""
         done, attempts, at, number = [], {}, self.offset, self.came_in_all
         for offset, task in self.tasks.items():
@@ -159,7 +161,7 @@ class Partition:
         if self._done:
             done = _joined(done + [(max(first, self.position, self.offset), behind) for first, behind in self._done])
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= self.position)
-        return Progress(self.offset, self.begun, done, attempts)
+        return CommitMetadata(self.offset, self.begun, done, attempts)
 
     def look_again(self) -> None:
         """What ``look`` has said doesn't hold any more."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
+from kiel.processing.failure_topics import DEAD_LETTERS, RETRIES, FailureTopics, name_of
 from kiel.processing.partition import Partition
-from kiel.processing.side_topics import DEAD_LETTERS, RETRIES, SideTopics, name_of
 
 # Which record it was: its topic, offset and timestamp, and how often it has failed since it was read there
 TOPIC, OFFSET = "kiel.record.topic", "kiel.record.offset"
@@ -89,7 +89,7 @@ class RetryTopics:
     :param delays: of those that records are put off to, in ms, the shortest first
     """
 
-    def __init__(self, group: str, topics: SideTopics, delays: Sequence[int]) -> None:
+    def __init__(self, group: str, topics: FailureTopics, delays: Sequence[int]) -> None:
         self._group, self._topics, self._delays = group, topics, delays
         self._names: Dict[str, Dict[str, int]] = {}
 

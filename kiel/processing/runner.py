@@ -1,4 +1,4 @@
-"""Runs a handler for each record, many side by side: what the Bookkeeping says is done here."""
+"""Runs a handler for each record, many side by side: what the OffsetTracker says is done here."""
 from __future__ import annotations
 
 import asyncio
@@ -8,24 +8,24 @@ import logging
 from typing import Any, Callable, Collection, Dict, List, NamedTuple, Optional, Sequence, Set, Tuple, Type, Union
 
 from kiel import clock, futures
-from kiel.consuming.holds import retry_delay
+from kiel.consuming.deserializer_holds import retry_delay
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry
-from kiel.processing import reporting
+from kiel.processing import events
 from kiel.processing.batches import Batches
-from kiel.processing.bookkeeping import Bookkeeping
+from kiel.processing.callback_results import RefusedResultError
+from kiel.processing.circuit_breaker import MOST_FAILURES_IN_A_ROW
 from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.deserialization import Deserialization
-from kiel.processing.giving_up import GivingUp
+from kiel.processing.events import said, told
+from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handlers import CANCELLED_SECONDS, Handlers
-from kiel.processing.intake import AGAIN_SECONDS, FINAL, Intake
-from kiel.processing.later import Later
 from kiel.processing.messages import NotSentError, given
-from kiel.processing.outage import MOST_FAILURES_IN_A_ROW
+from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.outbox import Sending
 from kiel.processing.partition import RUNNING, TO_FOLLOW, TP, Task
-from kiel.processing.reporting import said, told
-from kiel.processing.results import RefusedResultError
+from kiel.processing.record_feeder import AGAIN_SECONDS, FINAL, RecordFeeder
+from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
 
@@ -51,7 +51,7 @@ class Options(NamedTuple):
     retry_later: Sequence[int]
     batch_size: Optional[int]
     batch_wait: float
-    on_event: Optional[Callable[[reporting.ProcessingEvent], Any]]
+    on_event: Optional[Callable[[events.ProcessingEvent], Any]]
     drain: float
 
 
@@ -73,14 +73,14 @@ class Runner:
         self._consumer, self._group, self._options, self._retries = consumer, group, options, retries
         at_work = options.concurrency * (options.batch_size or 1)
         most = max(RECORDS_AT_LEAST, 2 * at_work)
-        self._books = books = Bookkeeping(
+        self._books = books = OffsetTracker(
             at_work, options.max_attempts, options.backoff, is_exact=transactions is not None
         )  # fmt: skip
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
             self._batches = Batches(books, options.batch_size, options.batch_wait, is_by_partition)
-        self._reporter = reporting.Reporter(options.on_event, consumer._durations, self._start_soon)
+        self._reporter = events.Reporter(options.on_event, consumer._durations, self._start_soon)
         self._committer, self._outbox = Committer(consumer, group, books), None
         if transactions is not None:
             self._serialize = transactions.serialize
@@ -95,14 +95,14 @@ class Runner:
             Spans(group.name, consumer.client_id, self._batches is not None), self._ended,
             self._send if transactions is not None else None,
         )  # fmt: skip
-        self._giving_up = GivingUp(
+        self._giving_up = FailurePolicy(
             group.name, options.on_failure, dead_letters, retries, options.backoff, self._reporter,
             self._given_up, self._put_off, self._stop,
         )  # fmt: skip
-        self._later = Later(
+        self._later = RetryConsumer(
             retries, reader, group, books, most, self._is_mine, self._add_original, self._end_at_once
         )  # fmt: skip
-        self.intake = Intake(
+        self.intake = RecordFeeder(
             consumer, group, take, books, most, self._key_of, self._later.has,
             lambda tp: self._end_at_once([tp]), self._start_soon,
         )  # fmt: skip
@@ -244,7 +244,7 @@ class Runner:
         elif error is None:
             for task in tasks:
                 if not task.partition.is_over:
-                    self._reporter.tell(reporting.DONE, task, None, seconds)
+                    self._reporter.tell(events.DONE, task, None, seconds)
                 self._books.done(task)
             self._is_outage = False
         elif isinstance(error, asyncio.CancelledError):
@@ -264,7 +264,7 @@ class Runner:
         record, task.error = task.record, said(error)
         is_given_up = self._books.failed(task, clock.now(), _pause_of(error), is_final)
         self._reporter.tell(
-            reporting.TIMED_OUT if isinstance(error, HandlerTimeoutError) else reporting.FAILED, task, error, seconds
+            events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
         )
         if is_given_up:
             self._give_up(task, error, is_final)
@@ -441,14 +441,14 @@ class Runner:
             is_outage=self._books.outage.is_on,
             held=self._deserialization.health(),
             events=self._reporter.counts(),
-            partitions=reporting.partitions(self._books),
+            partitions=events.partitions(self._books),
         )
 
 
 # What there is to see before it has begun
 NOTHING_YET = dict(
     dict.fromkeys(("running", "waiting", "retrying", "stuck", "given_up"), 0),
-    stuck_at=[], is_outage=False, held={}, events=dict.fromkeys(reporting.KINDS, 0), partitions={},
+    stuck_at=[], is_outage=False, held={}, events=dict.fromkeys(events.KINDS, 0), partitions={},
 )  # fmt: skip
 
 

@@ -6,7 +6,7 @@ import contextvars
 from typing import Any, Callable, Dict, Iterator, List, Optional
 
 from kiel import futures, tracing
-from kiel.processing.reporting import message_of
+from kiel.processing.events import message_of
 
 
 class Spans:

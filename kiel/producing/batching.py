@@ -24,7 +24,7 @@ from kiel.exc import (
 from kiel.producing.batch import NO_SEQUENCE, Batch, Queue, needed, parted
 from kiel.producing.size_limits import SizeLimit
 from kiel.protocol import errors, records
-from kiel.protocol.steps import finish
+from kiel.protocol.incremental import finish
 
 log = logging.getLogger(__name__)
 

@@ -6,7 +6,7 @@ from tornado import gen
 from kiel import backoff, clock
 from kiel.cluster import coordinator
 from kiel.exc import BrokerError, DeadlineError, KielError
-from kiel.producing import transactions
+from kiel.producing import transaction_state
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
@@ -54,10 +54,10 @@ class Coordinators(object):
                 raise gen.Return(result)
             if not isinstance(result, BrokerError):
                 unanswered = result
-            word = transactions.verdict(result)
-            if word == transactions.LOOK_UP:
+            word = transaction_state.verdict(result)
+            if word == transaction_state.LOOK_UP:
                 self._known.pop((kind, key), None)
-            elif word != transactions.RETRY:
+            elif word != transaction_state.RETRY:
                 raise result
             pause = self._pause(result, attempt)
             attempt += 1

@@ -7,10 +7,10 @@ from tornado import gen
 from kiel import callbacks, clock, constants
 from kiel.exc import DeadlineError, KielError, RecordTooLargeError
 from kiel.producing import batching, partitioner
-from kiel.producing.sticky import Turn
+from kiel.producing.sticky_partitioner import StickyState
 
 
-class Topic(object):
+class TopicState(object):
     """A topic's sorted ``partitions`` (None until they are known), and in ``line`` who waits for them.
 
     ``led`` are those with a leader, ``turn`` says which one gets records without a key, and ``used_at`` is when any
@@ -20,7 +20,7 @@ class Topic(object):
     __slots__ = ("name", "partitions", "led", "turn", "line", "used_at")
 
     def __init__(self, name):
-        self.name, self.partitions, self.turn, self.used_at = name, None, Turn(), 0
+        self.name, self.partitions, self.turn, self.used_at = name, None, StickyState(), 0
         self.led = []
         self.line = collections.deque()
 
@@ -43,7 +43,7 @@ class Intake(object):
     """A record goes to the accumulator at once if its topic is known and there is room.
 
     Else it waits in a line: its topic's until that is known, then the one for room, so that the order of calls is kept.
-    ``sender`` is the producer's Sender. ``topics`` is {name: Topic}, and ``waiting_bytes`` what those take that wait.
+    ``sender`` is the producer's Sender. ``topics`` is {name: TopicState}, and ``waiting_bytes`` the size of the queue.
 
     :param client: the producer
     :param tasks: its Tasks
@@ -78,7 +78,7 @@ class Intake(object):
             return
         known = self.topics.get(topic)
         if known is None:
-            known = self.topics[topic] = Topic(topic)
+            known = self.topics[topic] = TopicState(topic)
         generation = self._accumulator.generation
         self._outcomes.unsent[generation] += 1
         known.used_at = clock.now()

@@ -3,8 +3,8 @@ import collections
 import logging
 
 from kiel import clock, futures
-from kiel.durations import error_name
 from kiel.exc import ProduceError, TransactionAbortedError, partition_name, text_of
+from kiel.metrics.durations import error_name
 
 log = logging.getLogger(__name__)
 

@@ -3,7 +3,7 @@ import collections
 
 from kiel.exc import UnsupportedVersionError, UsageError
 from kiel.groups.protocol import by_topic, committed_by_topic
-from kiel.producing import transactions
+from kiel.producing import transaction_state
 from kiel.producing.batch import NO_IDENTITY
 from kiel.protocol import errors
 from kiel.protocol.add_offsets_to_txn import AddOffsetsToTxnRequest
@@ -197,7 +197,7 @@ def read_offsets(response):
     # type: (Any) -> Optional[KielError]
     """The decisive error of a TxnOffsetCommitResponse, or None."""
     group = response.request.group_id
-    return transactions.decisive(
+    return transaction_state.decisive(
         errors.exception(each.error_code, about="group %s, %s[%d]" % (group, topic.name, each.partition_index))
         for topic in response.topics
         for each in topic.partitions

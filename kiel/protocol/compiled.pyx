@@ -1,7 +1,7 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, initializedcheck=False, cdivision=True
 """Reads and writes structs as ``codec`` does, compiled, for as long as all is as usual.
 
-``quick`` says what a struct consists of. Whatever is unusual (a value of another type, data that is cut off) is left to
+``codec_selection`` describes a struct. Whatever is unusual (a value of another type, data that is cut off) is left to
 codec's functions, from the beginning of the struct: they can do it, or say what is wrong.
 """
 

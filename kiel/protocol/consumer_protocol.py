@@ -9,8 +9,8 @@ import struct
 import six
 
 from kiel.exc import ProtocolError
+from kiel.protocol.codec_selection import compile_plan
 from kiel.protocol.primitives import Array, Bytes, Int32, Nullable, String, cut_off
-from kiel.protocol.quick import compile_plan
 from kiel.protocol.schema import Field, Message, Struct
 
 _version = struct.Struct(">h")

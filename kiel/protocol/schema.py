@@ -20,9 +20,9 @@ decoding.
 import six
 
 from kiel.exc import ProtocolError
+from kiel.protocol.codec_selection import compile_plan
+from kiel.protocol.incremental import compile_steps
 from kiel.protocol.primitives import Array, Bytes, Nullable, Records
-from kiel.protocol.quick import compile_plan
-from kiel.protocol.steps import compile_steps
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Optional, Tuple  # noqa: F401

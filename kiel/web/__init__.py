@@ -1,11 +1,11 @@
 """What web applications on Tornado need around Kafka (Python 3.8 and later)."""
-from kiel.web.handler import TopicStreamHandler
 from kiel.web.health import HealthHandler
-from kiel.web.instruments import instrument
+from kiel.web.otel_metrics import instrument
 from kiel.web.producing import ProducingMixin
 from kiel.web.prometheus import MetricsHandler
 from kiel.web.stopping import run_until_stopped
-from kiel.web.stream import TopicStream
+from kiel.web.stream.handler import TopicStreamHandler
+from kiel.web.stream.topic_stream import TopicStream
 
 __all__ = [
     "HealthHandler", "MetricsHandler", "ProducingMixin", "TopicStream", "TopicStreamHandler", "instrument",

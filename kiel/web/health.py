@@ -11,7 +11,7 @@ from kiel.clients.client import Client
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
 from kiel.processing.partition import RUNNING, WAITING
-from kiel.web.stream import TopicStream
+from kiel.web.stream.topic_stream import TopicStream
 
 # What is asked: whether the process should be started anew, and whether it should get work
 ALIVE, READY = "alive", "ready"

@@ -8,8 +8,8 @@ from tornado import web
 
 from kiel import clock, constants, futures, libraries, settings
 from kiel.exc import ConfigurationError
-from kiel.web import measurements
-from kiel.web.measurements import COUNTER, HISTOGRAM, Instrument, Sample
+from kiel.web import metric_definitions
+from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
 
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}
 
@@ -44,8 +44,8 @@ class MetricsHandler(web.RequestHandler):
         self.write(library.generate_latest(registry))
         since = clock.now()
         named: Dict[str, Any] = {}
-        measurements.add_names(named, self._clients)
-        for text in texts(library, await futures.in_slices(measurements.gather(named, self._by_partition))):
+        metric_definitions.add_names(named, self._clients)
+        for text in texts(library, await futures.in_slices(metric_definitions.gather(named, self._by_partition))):
             self.write(text)
             if clock.now() - since > constants.SLICE_SECONDS:
                 # (The whole of it would be looked through for an ETag.)

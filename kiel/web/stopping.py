@@ -15,8 +15,8 @@ from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.exc import ClosedError, ConfigurationError, KielError
-from kiel.web.requests import Requests
-from kiel.web.stream import TopicStream
+from kiel.web.active_requests import ActiveRequests
+from kiel.web.stream.topic_stream import TopicStream
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
     if len(clients) + len(streams) + len(awaited) < len(parts):
         text = "run_until_stopped() accepts a server, kiel clients, TopicStreams and Futures; got %s"
         raise ConfigurationError(text % ", ".join(type(each).__name__ for each in parts))
-    requests = Requests(server) if server is not None else None
+    requests = ActiveRequests(server) if server is not None else None
     try:
         await _wait_and_end(server, requests, streams, clients, awaited, timeout_ms / 1000.0)
     except asyncio.CancelledError:
@@ -75,7 +75,7 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
 
 
 async def _wait_and_end(
-    server: Optional[HTTPServer], requests: Optional[Requests], streams: List[TopicStream], clients: List[Any],
+    server: Optional[HTTPServer], requests: Optional[ActiveRequests], streams: List[TopicStream], clients: List[Any],
     awaited: List[asyncio.Future[Any]], seconds: float,
 ) -> None:  # fmt: skip
     why = await _Signals().wait(awaited)
@@ -104,7 +104,7 @@ def _raise_error(first: List[asyncio.Future[Any]], awaited: List[asyncio.Future[
 
 
 async def _end(
-    server: Optional[HTTPServer], requests: Optional[Requests], streams: List[TopicStream], clients: List[Any],
+    server: Optional[HTTPServer], requests: Optional[ActiveRequests], streams: List[TopicStream], clients: List[Any],
     parts: List[asyncio.Future[Any]], seconds: float,
 ) -> None:  # fmt: skip
     began, is_asked = clock.now(), not any(each.done() for each in parts)

@@ -17,11 +17,11 @@ from tornado import gen
 from kiel import callbacks, clock, futures, settings
 from kiel.exc import ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shares
-from kiel.zookeeper.checks import check_hosts, check_name, invalid_options
 from kiel.zookeeper.link import Link
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
 from kiel.zookeeper.shared_set import SharedSet
+from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from tornado import gen
 from kiel import clock, futures
 from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.zookeeper.bridge import Bridge
-from kiel.zookeeper.checks import check_hosts, check_name, invalid_options
+from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, List, Optional  # noqa: F401

@@ -8,7 +8,7 @@ from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, N
 from tornado import gen
 
 from kiel import futures
-from kiel.zookeeper.sizes import Writer
+from kiel.zookeeper.znode_limits import Writer
 
 # No node gets to it.
 NO_VERSION = 2 ** 31 - 1

@@ -8,7 +8,7 @@ from tornado import gen
 from kiel import futures
 from kiel.exc import ZooKeeperError
 from kiel.zookeeper import shares
-from kiel.zookeeper.sizes import Writer
+from kiel.zookeeper.znode_limits import Writer
 
 # So many partitions are looked at in one step.
 AT_A_TIME = 500

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from kiel.cli.commands.files import input, lines, tables
+from kiel.cli.commands.files import csv_format, format_detection, text_decoding
 from kiel.exc import ConfigurationError, UsageError
 
 ANN, BOB = {"id": "1", "name": "Ann"}, {"id": "2", "name": "Bob"}
@@ -14,9 +14,9 @@ TABLE = "id,name\n1,Ann\n2,Bob\n"
 def read(data, name="standard input", step=None, **settings):
     """([value], [key], [line], [(line, cause)]) of a file that is read `step` bytes at a time."""
     data = data.encode("utf-8") if isinstance(data, str) else data
-    known = input.Settings(**settings)
-    input.check(known)
-    reader = input.Reader(name, known)
+    known = format_detection.Settings(**settings)
+    format_detection.check(known)
+    reader = format_detection.Reader(name, known)
     size = step or len(data) or 1
     pieces = [data[begin : begin + size] for begin in range(0, len(data), size)]
     made = [reader.read(piece, False) for piece in pieces] + [reader.read(b"", True)]
@@ -70,7 +70,7 @@ def test_other_separators_are_part_of_a_line():
 
 
 def test_a_short_line_of_a_live_pipe_does_not_wait():
-    reader = input.Reader("standard input", input.Settings())
+    reader = format_detection.Reader("standard input", format_detection.Settings())
     assert reader.read(b"a\n", False).values == [b"a"]
     assert reader.read(b"b\nc", False).values == [b"b"]
     assert reader.read(b"\n", False).values == [b"c"]
@@ -243,7 +243,7 @@ def test_a_quote_that_is_not_closed_costs_its_own_line_alone():
 
 
 def test_a_quote_that_is_never_closed_ends_somewhere(monkeypatch):
-    monkeypatch.setattr(tables, "LONGEST_CELL", 100)
+    monkeypatch.setattr(csv_format, "LONGEST_CELL", 100)
     text = 'id,name\n1,"Ann\n' + "2,Bob\n" * 100
     found = read(text, "people.csv", 50)
     assert len(found[0]) == 100 and [line for line, _ in found[3]] == [2]
@@ -279,7 +279,7 @@ def test_a_header_that_is_not_there():
 
 
 def test_rows_of_a_live_pipe_do_not_wait():
-    reader = input.Reader("standard input", input.Settings(format="csv"))
+    reader = format_detection.Reader("standard input", format_detection.Settings(format="csv"))
     assert reader.read(b"id,name\n", False).values == ()
     assert reader.read(b"1,Ann\n", False).values == [b'{"id": "1", "name": "Ann"}']
     assert reader.read(b"2,Bob\n", False).values == [b'{"id": "2", "name": "Bob"}']
@@ -302,7 +302,7 @@ def test_an_encoding_that_the_file_denies():
 
 
 def test_a_line_without_an_end(monkeypatch):
-    monkeypatch.setattr(lines, "LONGEST_LINE", 1000)
+    monkeypatch.setattr(text_decoding, "LONGEST_LINE", 1000)
     assert "line 1 is longer" in failure(b"a" * 3000, step=100)
     assert "line 2 is longer" in failure(b"a\n" + b"a" * 3000, step=100)
 

@@ -3,7 +3,7 @@ import datetime
 
 import pytest
 
-from kiel.cli.commands.records.places import BEGINNING, END, Place, parse, parse_until
+from kiel.cli.commands.records.offset_bounds import BEGINNING, END, OffsetBound, parse, parse_until
 from kiel.exc import ConfigurationError
 
 UTC = datetime.timezone.utc
@@ -12,15 +12,15 @@ UTC = datetime.timezone.utc
 @pytest.mark.parametrize(
     "text, place",
     [
-        ("beginning", Place(BEGINNING)),
-        ("end", Place(END)),
-        ("0", Place(offsets=0)),
-        ("20240501", Place(offsets=20240501)),
-        ("-10", Place(offsets=-10)),
-        ("0=5,12=7", Place(offsets={0: 5, 12: 7})),
-        ("2024-05-01T12:00:00Z", Place(datetime.datetime(2024, 5, 1, 12, tzinfo=UTC))),
-        ("2024-05-01 12:00+02:00", Place(datetime.datetime(2024, 5, 1, 10, tzinfo=UTC))),
-        ("1969-12-31T23:00Z", Place(datetime.datetime(1969, 12, 31, 23, tzinfo=UTC))),
+        ("beginning", OffsetBound(BEGINNING)),
+        ("end", OffsetBound(END)),
+        ("0", OffsetBound(offsets=0)),
+        ("20240501", OffsetBound(offsets=20240501)),
+        ("-10", OffsetBound(offsets=-10)),
+        ("0=5,12=7", OffsetBound(offsets={0: 5, 12: 7})),
+        ("2024-05-01T12:00:00Z", OffsetBound(datetime.datetime(2024, 5, 1, 12, tzinfo=UTC))),
+        ("2024-05-01 12:00+02:00", OffsetBound(datetime.datetime(2024, 5, 1, 10, tzinfo=UTC))),
+        ("1969-12-31T23:00Z", OffsetBound(datetime.datetime(1969, 12, 31, 23, tzinfo=UTC))),
     ],
 )
 def test_places(text, place):

@@ -7,8 +7,8 @@ from tornado import gen
 
 import kiel
 from kiel.clients.client import Client
+from kiel.protocol.incremental import finish
 from kiel.protocol.metadata import MetadataRequest
-from kiel.protocol.steps import finish
 from kiel.zookeeper import shares
 from tests.support.clients import GROUP, member_of
 from tests.support.group_scripts import committed, scripted_group

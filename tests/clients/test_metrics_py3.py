@@ -6,7 +6,8 @@ from unittest.mock import ANY
 import pytest
 
 import kiel
-from kiel import loop_delay, settings
+from kiel import settings
+from kiel.metrics import loop_delay
 from tests.support.clients import QUICK
 from tests.support.handling import TIMES, member, until
 

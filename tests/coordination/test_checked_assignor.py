@@ -8,8 +8,8 @@ from kiel import RangeProtocol
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.exc import AllocationError, ProtocolError
 from kiel.groups import Subscription
+from kiel.protocol.incremental import finish
 from kiel.protocol.join_group import JoinGroupResponse
-from kiel.protocol.steps import finish
 from tests.support.clients import member_of
 from tests.support.group_scripts import Bearing, append, scripted_group
 from tests.support.loop import on_loop

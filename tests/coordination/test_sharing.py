@@ -6,8 +6,8 @@ from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.exc import AllocationError
 from kiel.groups import RangeProtocol, StickyProtocol
 from kiel.groups.protocol import GroupMembershipProtocol, Subscription
+from kiel.protocol.incremental import finish
 from kiel.protocol.join_group import JoinGroupResponseMember
-from kiel.protocol.steps import finish
 
 MEMBERS = {"a": Subscription(["t", "u"]), "b": Subscription(["t"])}
 PARTITIONS = {"t": [0, 1, 2], "u": [0]}

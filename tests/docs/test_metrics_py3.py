@@ -9,7 +9,7 @@ import pytest
 from tornado import httpclient
 
 import kiel
-from kiel.web import measurements, prometheus
+from kiel.web import metric_definitions, prometheus
 from tests.docs import blocks
 from tests.docs.web_application import WebApplication
 from tests.support import process
@@ -69,8 +69,8 @@ async def send_until(brokers, has_come):
 
 
 def names_for_prometheus():
-    endings = {measurements.COUNTER: ["_total"], measurements.GAUGE: [""]}
-    for each in measurements.INSTRUMENTS:
+    endings = {metric_definitions.COUNTER: ["_total"], metric_definitions.GAUGE: [""]}
+    for each in metric_definitions.INSTRUMENTS:
         for ending in endings.get(each.kind, ["_bucket", "_count", "_sum"]):
             yield prometheus.name_of(each) + ending
 
@@ -89,4 +89,4 @@ def test_the_dashboard_asks_for_what_there_is():
 
 def test_the_page_names_each_metric():
     page = blocks.page("docs/metrics.rst")
-    assert [each.name for each in measurements.INSTRUMENTS if "``%s``" % each.name not in page] == []
+    assert [each.name for each in metric_definitions.INSTRUMENTS if "``%s``" % each.name not in page] == []

@@ -4,7 +4,7 @@ import asyncio
 import pytest
 
 from kiel import Producer
-from kiel.producing import transactor
+from kiel.producing import transaction_manager
 from kiel.protocol import errors
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered
@@ -33,7 +33,7 @@ class Asking(Producer):
     (0, None, 0, 0),
 ])  # fmt: skip
 def test_in_a_row(kafka, monkeypatch, seconds, refusal, least, most):
-    monkeypatch.setattr(transactor, "COMPLETION_SECONDS", seconds)
+    monkeypatch.setattr(transaction_manager, "COMPLETION_SECONDS", seconds)
     topic = "in-a-row-%d-%d" % (seconds, most)
     kafka.create_topic(topic)
 

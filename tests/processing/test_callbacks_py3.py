@@ -6,9 +6,9 @@ import pytest
 
 import kiel
 from kiel.clients.serializing import serialized
-from kiel.processing import reporting
+from kiel.processing import events
+from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.messages import given
-from kiel.processing.results import RefusedResultError, resolve
 from tests.support.handling import SOON, committed, member, sent, until
 
 pytestmark = pytest.mark.embedded
@@ -91,7 +91,7 @@ def test_executor_futures_of_other_callbacks_are_awaited(orders, pool, logbook):
 
 
 def test_async_on_event_runs_with_backpressure(orders, monkeypatch):
-    monkeypatch.setattr(reporting, "MAX_PENDING_EVENTS", 3)
+    monkeypatch.setattr(events, "MAX_PENDING_EVENTS", 3)
 
     async def scene():
         await sent(orders, 20)

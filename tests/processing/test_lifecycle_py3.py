@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 from tornado.testing import bind_unused_port
 
-from kiel.processing.intake import Intake
+from kiel.processing.record_feeder import RecordFeeder
 from tests.support.handling import member, sent, until
 
 pytestmark = pytest.mark.embedded
@@ -71,7 +71,7 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
 def test_partitions_resume_only_while_consumer_is_open(closing):
     """resume() raises ClosedError between close() and the revocation, when handlers may still finish."""
     consumer = mock.Mock(closing=False)
-    intake = Intake(consumer, mock.Mock(), None, None, 1000, None, None, None, None)
+    intake = RecordFeeder(consumer, mock.Mock(), None, None, 1000, None, None, None, None)
     intake._pause(("orders", 0))
     consumer.closing = closing
     intake.go_on()

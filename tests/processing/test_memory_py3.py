@@ -4,7 +4,7 @@ import asyncio
 import pytest
 
 import kiel
-from kiel.processing.due import Due
+from kiel.processing.due import DelayQueue
 from tests.support.handling import member, until
 
 pytestmark = pytest.mark.embedded
@@ -32,7 +32,7 @@ def test_compressed_records_respect_prefetch_bytes(orders, record):
 
 
 def test_size_of_waiting_retries_is_tracked():
-    due = Due()
+    due = DelayQueue()
     for partition, size in enumerate([1, 10, 100]):
         due.add(("retry", partition), partition, None, size)
     due.take(0, lambda tp: True, lambda tp, record: None)

@@ -9,9 +9,9 @@ import pytest
 
 from kiel.exc import KielError, ProduceError, TransactionAbortedError, UnknownTopicError
 from kiel.processing import outbox
-from kiel.processing.bookkeeping import Bookkeeping
 from kiel.processing.committer import TransactionalCommitter
 from kiel.processing.messages import Message
+from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.outbox import Outbox
 from kiel.protocol import errors
 from tests.support.transactional_producer import Producer
@@ -34,11 +34,11 @@ class World:
 
 
 class Member:
-    """Handles records by a Bookkeeping and an Outbox, and commits now and then."""
+    """Handles records by a OffsetTracker and an Outbox, and commits now and then."""
 
     def __init__(self, world, tps=TPS):
         self.world, self.jobs = world, []
-        self.books = Bookkeeping(8, 5, lambda attempts: 0.001, is_exact=True)
+        self.books = OffsetTracker(8, 5, lambda attempts: 0.001, is_exact=True)
         self.outbox = Outbox(
             world.producer, lambda transaction, made, _: transaction.send_offsets(made), self.books.source_of,
             lambda: None, world.stopped.append,

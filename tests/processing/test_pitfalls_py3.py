@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 import kiel
-from kiel.processing import progress
-from kiel.processing.bookkeeping import Bookkeeping
+from kiel.processing import commit_metadata
+from kiel.processing.offset_tracker import OffsetTracker
 from tests.support.handling import SOON, TIMES, committed, dead_letters, member, sent, until
 from tests.support.kafka import KafkaServers
 
@@ -33,7 +33,7 @@ def unclosed(brokers):
 
 
 def test_partitions_that_come_and_go_leave_no_place_taken():
-    books = Bookkeeping(5, 3, float)
+    books = OffsetTracker(5, 3, float)
     for _ in range(100):
         books.begin(TP, 0, "", 10)
         for tp, commit in books.commits().items():
@@ -140,7 +140,7 @@ def test_a_broker_that_takes_less_text_holds_up_nothing(logbook):
         consumer = kiel.ManagedConsumer(brokers, "short", ["orders"], **TIMES)
         processing = consumer.process(handle, concurrency=500, on_failure="skip")
         await until(lambda: len(done) > 800)
-        while not (await text())[TP].metadata.startswith(progress.MARK):
+        while not (await text())[TP].metadata.startswith(commit_metadata.MARK):
             await asyncio.sleep(0.1)
         may_end.set()
         await until(lambda: len(done) == 1000)

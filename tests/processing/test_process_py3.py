@@ -10,7 +10,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.processing import progress
+from kiel.processing import commit_metadata
 from tests.support.clients import SCRIPTED
 from tests.support.handling import SOON, TIMES, committed, dead_letters, member, places, sent, until
 from tests.support.transactional import ended, scripted
@@ -277,7 +277,7 @@ def test_records_that_may_have_ended_processes_run_one_by_one(brokers):
     async def scene():
         await sent(brokers, 6, keys=1)
         (place,) = await places(brokers)
-        text = progress.write(progress.Progress(0, 5, [(2, 3)], {1: 5}))
+        text = commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [(2, 3)], {1: 5}))
         async with member(brokers) as consumer:
             await consumer.consume("orders")
             await consumer.commit_offsets({"orders": {place: 0}}, metadata=text)

@@ -5,7 +5,7 @@ import pytest
 from tornado import gen
 
 from kiel.clients.producer import Producer
-from kiel.producing import sent_counts
+from kiel.metrics import producer_counts
 from kiel.producing.batch import Identity
 from tests.producing.test_batching import accumulator, answered, content, only_batch, put
 from tests.support.logs import numbers_in, values_in
@@ -40,7 +40,7 @@ def names_in(thing):
 @on_loop(timeout=20)
 def test_nothing_is_kept_of_topics_that_are_no_longer_used(acks, monkeypatch):
     """(But for what metrics() tells of the last ones.)"""
-    monkeypatch.setattr(sent_counts, "MOST_IDLE", 0)
+    monkeypatch.setattr(producer_counts, "MOST_IDLE", 0)
     with ScriptedCluster() as cluster:
         cluster.auto_create = 2
         producer = Producer(

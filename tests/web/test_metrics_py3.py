@@ -21,7 +21,7 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel.exc import ConfigurationError
-from kiel.web import MetricsHandler, TopicStream, instrument, instruments, prometheus
+from kiel.web import MetricsHandler, TopicStream, instrument, otel_metrics, prometheus
 from tests.support.clients import QUICK
 from tests.support.scripted import ScriptedCluster
 
@@ -245,8 +245,8 @@ def test_a_counter_goes_on_where_another_client_has_the_name(kiel_cluster):
 
 
 def test_a_sum_never_shrinks_and_old_ones_are_forgotten(monkeypatch):
-    monkeypatch.setattr(instruments, "MOST_PAST", 2)
-    total, crowd = instruments.Total(), object()
+    monkeypatch.setattr(otel_metrics, "MOST_PAST", 2)
+    total, crowd = otel_metrics.Total(), object()
 
     def samples(counts):
         return [({"messaging.client.id": name}, count) for name, count in counts.items()]

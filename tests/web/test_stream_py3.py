@@ -11,8 +11,9 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel.web import TopicStream, TopicStreamHandler, past
-from kiel.web import stream as web_stream
+from kiel.web import TopicStream, TopicStreamHandler
+from kiel.web.stream import backfill
+from kiel.web.stream import topic_stream as web_stream
 from tests.support import batches
 from tests.support.handling import until
 from tests.support.scripted import Late, ScriptedCluster
@@ -183,7 +184,7 @@ def test_it_begins_with_the_latest_of_all_partitions_and_reads_little_more(broke
 
 
 def test_what_comes_while_older_records_are_read_in_vain_is_shown(monkeypatch, logbook):
-    monkeypatch.setattr(past, "MORE_SECONDS", 0.5)
+    monkeypatch.setattr(backfill, "MORE_SECONDS", 0.5)
 
     async def scene():
         with ScriptedCluster(brokers=2) as cluster:

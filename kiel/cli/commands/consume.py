@@ -9,10 +9,10 @@ from typing import Any, Dict, List, Optional
 
 from kiel import Admin, ManagedConsumer, SingleConsumer, settings
 from kiel.cli import options
-from kiel.cli.commands import running, stopping
-from kiel.cli.commands.records import filters, formats, places
-from kiel.cli.commands.records.printing import Printer
-from kiel.cli.commands.records.stretch import LOOK_MS, Stretch
+from kiel.cli.commands import running, signals
+from kiel.cli.commands.records import filters, formats, offset_bounds
+from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader
+from kiel.cli.commands.records.stdout_writer import Printer
 from kiel.exc import ConfigurationError
 
 DESCRIPTION = """\
@@ -25,7 +25,7 @@ def add_to(commands: Any) -> None:
         "consume", help="print the records of a topic", description=DESCRIPTION
     )
     parser.add_argument("topic", metavar="TOPIC")
-    places.add_to(parser, "end", "never")
+    offset_bounds.add_to(parser, "end", "never")
     parser.add_argument("--count", type=int, metavar="N", help="stop after N records")
     parser.add_argument(
         "--format",
@@ -57,7 +57,7 @@ def run(chosen: Any) -> int:
     if chosen.count is not None:
         settings.whole("--count", chosen.count, 1)
     printout = Printout(chosen, options.client_settings(chosen))
-    return running.run(lambda: stopping.until_stopped(printout.run()), says_warnings=False)
+    return running.run(lambda: signals.until_stopped(printout.run()), says_warnings=False)
 
 
 class Printout:
@@ -67,8 +67,8 @@ class Printout:
         self._topic, self._left, self._numbers = chosen.topic, chosen.count, chosen.partition or ()
         self._settings, self._timeout_ms, self._group = client_settings, chosen.timeout_ms, chosen.group
         self._is_committed = chosen.isolation == "read_committed"
-        self._begin = places.parse("--from", chosen.begin or "end")
-        self._until = None if chosen.until is None else places.parse_until(chosen.until)
+        self._begin = offset_bounds.parse("--from", chosen.begin or "end")
+        self._until = None if chosen.until is None else offset_bounds.parse_until(chosen.until)
         self._filters = filters.of(chosen)
         self._show = formats.shown_on(sys.stdout.isatty())
         self._rows = formats.rows(chosen.format, self._show)
@@ -89,18 +89,21 @@ class Printout:
     def _member(self, chosen: Any, common: Dict[str, Any]) -> Any:
         if self._numbers:
             raise ConfigurationError("cannot combine --partition with --group: the consumer group assigns partitions")
-        if self._begin not in (places.Place(places.BEGINNING), places.Place(places.END)):
+        if self._begin not in (
+            offset_bounds.OffsetBound(offset_bounds.BEGINNING),
+            offset_bounds.OffsetBound(offset_bounds.END),
+        ):
             raise ConfigurationError(
                 "with --group, --from must be beginning or end, not %s; use `kiel groups reset` to change the "
                 "committed offsets" % chosen.begin
             )
-        common["auto_offset_reset"] = "earliest" if self._begin.time == places.BEGINNING else "latest"
+        common["auto_offset_reset"] = "earliest" if self._begin.time == offset_bounds.BEGINNING else "latest"
         return ManagedConsumer(group=chosen.group, topics=[self._topic], **common)
 
     async def run(self) -> None:
         if self._group is not None:
             async with Admin(**self._settings) as admin:
-                await places.partitions_of(admin, self._topic)
+                await offset_bounds.partitions_of(admin, self._topic)
                 if await admin.committed(self._group, self._topic):
                     # What was empty when the group began has no offset yet: all that came since is to be printed.
                     self._consumer.auto_offset_reset = "earliest"
@@ -112,12 +115,12 @@ class Printout:
         finally:
             await self._consumer.close(timeout_ms=self._timeout_ms)
 
-    async def _found(self) -> Stretch:
+    async def _found(self) -> RangeReader:
         """Where to read, with the consumer at its beginning."""
         topic, ends, begin = self._topic, None, None
-        numbers = await places.partitions_of(self._consumer, topic, self._numbers)
+        numbers = await offset_bounds.partitions_of(self._consumer, topic, self._numbers)
         if self._until is not None or self._begin.offsets is not None:
-            async with places.Surveyor(self._is_committed, **self._settings) as surveyor:
+            async with offset_bounds.BoundResolver(self._is_committed, **self._settings) as surveyor:
                 if self._until is not None:
                     ends = await surveyor.find(topic, numbers, self._until)
                 if self._begin.offsets is not None:
@@ -126,9 +129,9 @@ class Printout:
             await self._consumer.determine_offsets(topic, self._begin.time)
             for number, offset in (begin or {}).items():
                 self._consumer.seek(topic, number, offset)
-        return Stretch(self._consumer, topic, ends)
+        return RangeReader(self._consumer, topic, ends)
 
-    async def _print(self, stretch: Stretch) -> None:
+    async def _print(self, stretch: RangeReader) -> None:
         printer = Printer(sys.stdout.fileno())
         while not (stretch.is_over or self._left == 0):
             data = await self._values(stretch) if self._takes_values else None
@@ -144,7 +147,7 @@ class Printout:
                 if printer.is_done:
                     stretch.handled(self._unhandled)
 
-    async def _values(self, stretch: Stretch) -> Optional[bytes]:
+    async def _values(self, stretch: RangeReader) -> Optional[bytes]:
         values = await stretch.values(self._left)
         if values is None:
             return None
@@ -152,7 +155,7 @@ class Printout:
             self._left -= len(values)
         return formats.lines(values, self._show)
 
-    async def _records(self, stretch: Stretch) -> bytes:
+    async def _records(self, stretch: RangeReader) -> bytes:
         records = await stretch.records(None if self._filters else self._left)
         chosen = list(range(len(records)))
         for holds in self._filters:

@@ -11,9 +11,9 @@ from typing import Any, Deque, Dict, List, Sequence, Tuple
 
 from kiel import Producer, Record, SingleConsumer, clock, constants, settings
 from kiel.cli import options
-from kiel.cli.commands import output, running, stopping
-from kiel.cli.commands.records import places
-from kiel.cli.commands.records.stretch import LOOK_MS, Stretch, begin
+from kiel.cli.commands import output, running, signals
+from kiel.cli.commands.records import offset_bounds
+from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, begin
 from kiel.exc import DeadlineError, KielError, UsageError
 
 DESCRIPTION = """\
@@ -32,7 +32,7 @@ def add_to(commands: Any) -> None:
     )
     parser.add_argument("source", metavar="SOURCE", help="topic to read")
     parser.add_argument("target", metavar="TARGET", help="topic to write")
-    places.add_to(parser, "beginning", "end")
+    offset_bounds.add_to(parser, "beginning", "end")
     parser.add_argument(
         "--any-partition",
         action="store_true",
@@ -62,7 +62,7 @@ def run(chosen: Any) -> int:
         raise _onto_itself(chosen.source)
     here = options.client_settings(chosen)
     copy = Copy(chosen, here, _there(chosen) if is_elsewhere else here)
-    return running.run(lambda: stopping.until_stopped(copy.run()), says_warnings=False)
+    return running.run(lambda: signals.until_stopped(copy.run()), says_warnings=False)
 
 
 def _there(chosen: Any) -> Dict[str, Any]:
@@ -83,8 +83,8 @@ class Copy:
     def __init__(self, chosen: Any, here: Dict[str, Any], there: Dict[str, Any]) -> None:
         self._source, self._target, self._here = chosen.source, chosen.target, here
         self._numbers, self._keeps_partitions = chosen.partition or (), not chosen.any_partition
-        self._begin = places.parse("--from", chosen.begin or "beginning")
-        self._until = places.parse_until(chosen.until or "end")
+        self._begin = offset_bounds.parse("--from", chosen.begin or "beginning")
+        self._until = offset_bounds.parse_until(chosen.until or "end")
         self._is_committed, self._is_json, self._timeout_ms = (
             chosen.isolation == "read_committed", chosen.json, chosen.timeout_ms
         )  # fmt: skip
@@ -130,9 +130,9 @@ class Copy:
         else:
             output.show("%s: %d records copied to %s" % (self._source, self._count, self._target))
 
-    async def _found(self) -> Tuple[Stretch, int]:
+    async def _found(self) -> Tuple[RangeReader, int]:
         """What to read, with the consumer at its beginning, and how many offsets that are."""
-        numbers = await places.partitions_of(self._consumer, self._source, self._numbers)
+        numbers = await offset_bounds.partitions_of(self._consumer, self._source, self._numbers)
         await self._check_target(numbers)
         found, self._copied, total = await begin(
             self._consumer, self._source, numbers, self._begin, self._until, self._is_committed, self._here
@@ -146,7 +146,7 @@ class Copy:
             raise _onto_itself(self._source)
         # It is to be there: one that came up by itself would have the cluster's number of partitions.
         self._producer.cluster.auto_create = False
-        there = await places.partitions_of(self._producer, self._target)
+        there = await offset_bounds.partitions_of(self._producer, self._target)
         if self._keeps_partitions and not set(numbers) <= set(there):
             raise UsageError(
                 "target topic %s has too few partitions (%d): copying %s requires %d; run `kiel topics "
@@ -156,9 +156,9 @@ class Copy:
 
     # -- copying
 
-    async def _copy(self, found: Tuple[Stretch, int]) -> None:
+    async def _copy(self, found: Tuple[RangeReader, int]) -> None:
         stretch, total = found
-        progress, said_at = output.Progress(), clock.now()
+        progress, said_at = output.ProgressLine(), clock.now()
         sent: Deque[_Sent] = collections.deque()
         try:
             while not stretch.is_over:

@@ -10,7 +10,7 @@ from typing import Any, Tuple
 
 from kiel import Admin
 from kiel.cli.commands import output, running
-from kiel.cli.commands.records import places
+from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin.groups import NOT_FOUND, GroupMember
 from kiel.exc import BrokerError, ConfigurationError
 
@@ -42,7 +42,7 @@ def add_to(commands: Any) -> None:
         help="topic to reset; repeatable (default: all with committed offsets)",
     )
     reset.add_argument("--partition", type=int, action="append", metavar="N", help="partition to reset; repeatable")
-    reset.add_argument("--to", metavar="POSITION", help=places.FORMS)
+    reset.add_argument("--to", metavar="POSITION", help=offset_bounds.FORMS)
     reset.add_argument("--by", type=int, metavar="N", help="shift offsets by N; a negative N rewinds")
     reset.add_argument("--dry-run", action="store_true", help="show the new offsets without committing them")
     running.add_yes(reset)
@@ -125,12 +125,12 @@ async def _reset(chosen: Any, admin: Admin) -> None:
 
 def _start(text: str) -> Any:
     """What Admin.reset_offsets takes."""
-    place = places.parse("--to", text)
+    place = offset_bounds.parse("--to", text)
     if place.offsets is None:
         return place.time
     if isinstance(place.offsets, int) and place.offsets >= 0:
         return place.offsets
-    raise ConfigurationError("--to must be %s, not %r" % (places.FORMS, text))
+    raise ConfigurationError("--to must be %s, not %r" % (offset_bounds.FORMS, text))
 
 
 async def _remove_members(chosen: Any, admin: Admin) -> None:

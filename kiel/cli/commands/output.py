@@ -60,7 +60,7 @@ def show_table(names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
         show("  ".join(cells).rstrip())
 
 
-class Progress:
+class ProgressLine:
     """A line on stderr that is written over; nothing where that is no terminal."""
 
     def __init__(self) -> None:

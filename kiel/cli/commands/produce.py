@@ -9,12 +9,12 @@ from typing import Any, BinaryIO, Optional
 
 from kiel import Producer, settings
 from kiel.cli import options
-from kiel.cli.commands import running, stopping
-from kiel.cli.commands.files import input
-from kiel.cli.commands.files.reading import STDIN, Reading, source
-from kiel.cli.commands.files.reporting import Report
-from kiel.cli.commands.files.sending import Delivery
-from kiel.cli.commands.records import places
+from kiel.cli.commands import running, signals
+from kiel.cli.commands.files import format_detection
+from kiel.cli.commands.files.background_reader import STDIN, BackgroundReader, source
+from kiel.cli.commands.files.produce_report import Report
+from kiel.cli.commands.files.record_sender import RecordSender
+from kiel.cli.commands.records import offset_bounds
 from kiel.exc import ConfigurationError, DeadlineError, KielError, text_of
 
 DESCRIPTION = """\
@@ -46,7 +46,7 @@ def add_to(commands: Any) -> None:
     records = parser.add_argument_group("records")
     records.add_argument(
         "--format",
-        choices=input.FORMATS,
+        choices=format_detection.FORMATS,
         help="input format (default: by file extension, .csv, .tsv, .json, .jsonl or .ndjson; otherwise json if the "
         "first line is a JSON object, else lines)",
     )
@@ -91,12 +91,12 @@ def run(chosen: Any) -> int:
         settings.whole("--partition", chosen.partition)
     if chosen.header_line is not None:
         settings.whole("--header-line", chosen.header_line, 1)
-    known = input.Settings(
+    known = format_detection.Settings(
         chosen.format, chosen.field, _unescaped(chosen.delimiter), chosen.header_line, chosen.encoding
     )
-    input.check(known)
-    producing = Producing(chosen, input.Reader(chosen.file or STDIN, known), source(chosen.file))
-    return running.run(lambda: stopping.until_stopped(producing.run()), says_warnings=False)
+    format_detection.check(known)
+    producing = Producing(chosen, format_detection.Reader(chosen.file or STDIN, known), source(chosen.file))
+    return running.run(lambda: signals.until_stopped(producing.run()), says_warnings=False)
 
 
 def _unescaped(text: Any) -> Any:
@@ -112,7 +112,7 @@ def _unescaped(text: Any) -> Any:
 class Producing:
     """One run of the command: all is checked when this is made, and ``run`` does it."""
 
-    def __init__(self, chosen: Any, reader: input.Reader, file: BinaryIO) -> None:
+    def __init__(self, chosen: Any, reader: format_detection.Reader, file: BinaryIO) -> None:
         self._chosen, self._reader, self._file = chosen, reader, file
         self._headers = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
         codec = None if chosen.compression == "none" else chosen.compression
@@ -129,15 +129,15 @@ class Producing:
                 logging.getLogger("kiel.producing.outcomes").setLevel(logging.CRITICAL)
                 # A name that was mistyped makes no topic.
                 self._producer.cluster.auto_create = False
-                await places.partitions_of(self._producer, topic, () if number is None else [number])
+                await offset_bounds.partitions_of(self._producer, topic, () if number is None else [number])
                 return await self._send(topic, number)
             finally:
                 await self._producer.close()
 
     async def _send(self, topic: str, number: Optional[int]) -> int:
         report = Report(topic, self._chosen.json)
-        reading = Reading(self._file, self._reader)
-        delivery = Delivery(self._producer, topic, number, self._headers, report.refuse, reading.stop)
+        reading = BackgroundReader(self._file, self._reader)
+        delivery = RecordSender(self._producer, topic, number, self._headers, report.refuse, reading.stop)
         if self._file.isatty():
             report.say("Type one record per line. Press Ctrl-D to finish.")
         else:
@@ -160,7 +160,7 @@ class Producing:
             raise error
         return 1 if report.refused else 0
 
-    async def _close_in_time(self, delivery: Delivery) -> None:
+    async def _close_in_time(self, delivery: RecordSender) -> None:
         """Have what was handed over acknowledged, if that doesn't take long."""
         try:
             await self._producer.close(self._chosen.timeout_ms)
@@ -170,7 +170,7 @@ class Producing:
         await delivery.finish()
 
 
-async def _feed(reading: Reading, delivery: Delivery, report: Report) -> Optional[KielError]:
+async def _feed(reading: BackgroundReader, delivery: RecordSender, report: Report) -> Optional[KielError]:
     """Send all that comes, and wait until it is acknowledged or has failed; gives why the rest can't be read, if so."""
     error = None
     try:

@@ -7,8 +7,8 @@ from typing import Any
 
 from kiel import settings
 from kiel.cli import options
-from kiel.cli.commands import running, stopping
-from kiel.cli.commands.records import filters, places
+from kiel.cli.commands import running, signals
+from kiel.cli.commands.records import filters, offset_bounds
 
 DESCRIPTION = """\
 Redeliver records from a dead-letter topic (DLQ) through the topic retry.GROUP.TOPIC.0s, so that only the consumer
@@ -20,7 +20,7 @@ def add_to(commands: Any) -> None:
         "replay", help="redeliver records from a dead-letter topic", description=DESCRIPTION
     )
     parser.add_argument("topic", metavar="TOPIC", help="dead-letter topic: dlq.GROUP.TOPIC")
-    places.add_to(parser, "beginning", "end")
+    offset_bounds.add_to(parser, "beginning", "end")
     filters.add_to(parser)
     parser.add_argument(
         "--error", action="append", default=[], metavar="TEXT", help="only records whose error contains TEXT"
@@ -35,7 +35,7 @@ def run(chosen: Any) -> int:
     """Send them; gives the exit status."""
     settings.check_topic(chosen.topic)
     # (What process() is made of takes long to import, and no other command needs it.)
-    from kiel.cli.commands.records.resending import Replay
+    from kiel.cli.commands.records.dead_letter_replay import Replay
 
     replay = Replay(chosen, options.client_settings(chosen))
-    return running.run(lambda: stopping.until_stopped(replay.run()), says_warnings=False)
+    return running.run(lambda: signals.until_stopped(replay.run()), says_warnings=False)

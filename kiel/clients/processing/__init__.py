@@ -10,18 +10,18 @@ from typing import Any, Awaitable, Callable, Collection, Dict, List, Optional, S
 from kiel import backoff, constants, futures, settings
 from kiel.clients.admin import Admin
 from kiel.clients.json_values import to_json
-from kiel.clients.processing.reader import SideReader
+from kiel.clients.processing.assigned_consumer import AssignedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.serializing import serialized
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ClosedError, ConfigurationError, KielError, UnsupportedVersionError
+from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
+from kiel.processing.failure_topics import DEAD_LETTERS, RETRIES, FailureTopics, name_of
 from kiel.processing.outbox import Sending
 from kiel.processing.partition import TP, Commit
-from kiel.processing.results import resolve
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import NOTHING_YET, Options, Runner
-from kiel.processing.side_topics import DEAD_LETTERS, RETRIES, SideTopics, name_of
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 
 log = logging.getLogger(__name__)
@@ -85,7 +85,7 @@ def _delays(given: Any, ordering: str) -> List[int]:
     return delays
 
 
-def side_topics(client_settings: Any, transactional_id: Optional[str] = None) -> SideTopics:
+def side_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
     """What keeps records in topics beside those that are read, however large they are."""
     # (What a broker takes in one record is for the topics to say.)
     largest = constants.MAX_FRAME_BYTES
@@ -93,7 +93,7 @@ def side_topics(client_settings: Any, transactional_id: Optional[str] = None) ->
         serializer=bytes, compression="gzip" if transactional_id is None else "lz4", max_request_bytes=largest,
         buffer_bytes=2 * largest, transactional_id=transactional_id, **client_settings
     )  # fmt: skip
-    return SideTopics(producer, Admin(**client_settings))
+    return FailureTopics(producer, Admin(**client_settings))
 
 
 class Processing:
@@ -126,7 +126,7 @@ class Processing:
         )  # fmt: skip
         runner = self._runner = Runner(
             consumer, self._group, self._take, self._set[1], self._handler, options, dead_letters, retries,
-            SideReader(**client_settings), transactions,
+            AssignedConsumer(**client_settings), transactions,
         )  # fmt: skip
         # Offsets are committed by what is done, and values read just before they are handled.
         consumer.autocommit, consumer.deserializer = False, bytes
@@ -153,7 +153,7 @@ class Processing:
                 assignment.fetcher.set_read_committed(was_read_committed)
             await topics.close()
 
-    async def _prepare(self, topics: SideTopics, dead_letters: Optional[DeadLetters]) -> None:
+    async def _prepare(self, topics: FailureTopics, dead_letters: Optional[DeadLetters]) -> None:
         """Connect the internal clients, and check that the cluster supports the chosen options."""
         await topics.connect()
         if self._transactional_id is not None:

@@ -1,0 +1,177 @@
+"""What lines of a file are as records: plain ones, and those that are JSON."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Callable, Iterable, List, NamedTuple, Optional, Sequence, Tuple, TypeVar
+
+from kiel.cli.commands.files.text_decoding import BINARY, unreadable
+from kiel.clients.json_values import from_json
+
+T = TypeVar("T")
+
+# So much of a value is shown with what is wrong with it.
+SHOWN = 60
+
+
+class Records(NamedTuple):
+    """What was made of some lines.
+
+    ``keys`` is None where there are none, and ``lines`` has the number of each record's line. ``refused`` is
+    [(number, cause)] of lines that are no record.
+    """
+
+    values: Sequence[bytes]
+    keys: Optional[Sequence[Optional[bytes]]]
+    lines: Sequence[int]
+    refused: Sequence[Tuple[int, str]]
+
+
+NOTHING = Records((), None, (), ())
+
+# (key, value) of a record
+Pair = Tuple[Optional[bytes], bytes]
+
+
+class Refused(Exception):
+    """A line is no record; the text says why."""
+
+
+def shown(text: str) -> str:
+    """A part of a file as it can be shown on a terminal."""
+    return repr(text if len(text) <= SHOWN else text[:SHOWN] + "...")
+
+
+def to_bytes(text: str, encoding: str) -> bytes:
+    """The text as UTF-8; `encoding` is what it was read as."""
+    try:
+        return text.encode("utf-8")
+    except UnicodeEncodeError as error:
+        raise Refused(unreadable(error, encoding))
+
+
+def records_of(items: Iterable[Tuple[int, T]], make: Callable[[T], Optional[Pair]], has_keys: bool) -> Records:
+    """What `make` gives for each (number of a line, item); None if that is nothing."""
+    values: List[bytes] = []
+    keys: List[Optional[bytes]] = []
+    lines: List[int] = []
+    refused: List[Tuple[int, str]] = []
+    for number, item in items:
+        try:
+            made = make(item)
+        except Refused as error:
+            refused.append((number, str(error)))
+            continue
+        if made is not None:
+            keys.append(made[0])
+            values.append(made[1])
+            lines.append(number)
+    return Records(values, keys if has_keys else None, lines, refused)
+
+
+class PlainLines:
+    """Each line is a value; with a `delimiter`, what stands before the first one is the key."""
+
+    def __init__(self, delimiter: Optional[str], encoding: str) -> None:
+        self._delimiter, self._encoding = delimiter, encoding
+        if delimiter and encoding == BINARY:
+            self._delimiter = delimiter.encode("utf-8").decode("latin-1")
+        self.kind = "plain lines"
+
+    def read(self, text: str, first: int, is_last: bool) -> Records:
+        """The records of whole lines; `first` is the number of the first one."""
+        if self._delimiter is None:
+            try:
+                values = text.encode("latin-1" if self._encoding == BINARY else "utf-8").split(b"\n")
+            except UnicodeEncodeError:
+                # Some can't be read: below is said which.
+                pass
+            else:
+                values.pop()
+                lines: Sequence[int] = range(first, first + len(values))
+                if not all(values):
+                    lines = [number for number, value in zip(lines, values) if value]
+                    values = [value for value in values if value]
+                return Records(values, None, lines, ())
+        return records_of(enumerate(text.split("\n"), first), self._make, self._delimiter is not None)
+
+    def _make(self, line: str) -> Optional[Pair]:
+        if not line:
+            return None
+        if self._delimiter is None:
+            return None, self._to_bytes(line)
+        key, found, value = line.partition(self._delimiter)
+        if not found:
+            raise Refused("missing the --delimiter between key and value: %s" % shown(line))
+        return self._to_bytes(key), self._to_bytes(value)
+
+    def _to_bytes(self, text: str) -> bytes:
+        if self._encoding == BINARY:
+            return text.encode("latin-1")
+        try:
+            return to_bytes(text, self._encoding)
+        except Refused as error:
+            raise Refused("%s, or binary to send the bytes unchanged" % error)
+
+
+class JsonLines:
+    """Each line is a JSON document, which is sent as it stands there; `key` names the field that has the key."""
+
+    def __init__(self, key: Optional[str], encoding: str) -> None:
+        self._key, self._encoding = key, encoding
+        self.kind = "JSON lines"
+
+    def read(self, text: str, first: int, is_last: bool) -> Records:
+        """The records of whole lines; `first` is the number of the first one."""
+        return records_of(enumerate(text.split("\n"), first), self._make, self._key is not None)
+
+    def _make(self, line: str) -> Optional[Pair]:
+        line = line.strip(" \t")
+        if not line:
+            return None
+        value = to_bytes(line, self._encoding)
+        try:
+            document = from_json(value)
+            if "NaN" in line or "Infinity" in line:
+                # Python takes them, and nobody else does.
+                json.loads(line, parse_constant=_refuse_constant)
+        except (ValueError, RecursionError) as error:
+            raise Refused("invalid JSON: %s: %s" % (error, shown(line)))
+        return None if self._key is None else self._key_of(document, line), value
+
+    def _key_of(self, document: Any, line: str) -> Optional[bytes]:
+        if not isinstance(document, dict) or self._key not in document:
+            raise Refused("missing the --key field: %s" % shown(line))
+        found = document[self._key]
+        if isinstance(found, float):
+            # The digits as they stand there.
+            found = _DIGITS.decode(line)[self._key]
+        if found is None:
+            return None
+        if isinstance(found, (dict, list)):
+            raise Refused("key field %r must be a string or number: %s" % (self._key, shown(line)))
+        try:
+            return (found if isinstance(found, str) else json.dumps(found)).encode("utf-8")
+        except UnicodeEncodeError:
+            raise Refused("key field %r contains an unpaired surrogate: %s" % (self._key, shown(line)))
+
+
+_DIGITS = json.JSONDecoder(parse_float=str)
+
+
+def _refuse_constant(name: str) -> None:
+    raise ValueError("%s is not a JSON number" % name)
+
+
+def nature(line: str) -> str:
+    """What JSON a first line is: an "object", a "list", the beginning of one that goes on ("begun"), or none ("")."""
+    line = line.strip()
+    if line[:1] not in ("{", "["):
+        return ""
+    try:
+        json.loads(line)
+    except json.JSONDecodeError as error:
+        return "begun" if error.pos >= len(line) else ""
+    except (ValueError, RecursionError):
+        return ""
+    return "object" if line[0] == "{" else "list"

@@ -1,0 +1,76 @@
+"""What ``kiel produce`` says: which lines were refused, how far it is, and in the end how many records were sent."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from typing import Any, Dict, List, Optional
+
+from kiel.cli.commands import output
+from kiel.cli.commands.files.background_reader import BackgroundReader
+from kiel.cli.commands.files.record_sender import RecordSender
+
+# So many refused lines are in the JSON document; stderr has all of them.
+MOST_LISTED = 10000
+
+
+class Report:
+    """Refused lines and progress go to stderr, the end to stdout."""
+
+    def __init__(self, topic: str, is_json: bool) -> None:
+        self._topic, self._is_json = topic, is_json
+        self._listed: List[Dict[str, Any]] = []
+        self._timer: Optional[asyncio.TimerHandle] = None
+        self._progress = output.ProgressLine()
+        self.refused = 0
+
+    def say(self, text: str) -> None:
+        """A line on stderr, in place of the progress."""
+        self._progress.clear()
+        sys.stderr.write(output.plain(text) + "\n")
+        sys.stderr.flush()
+
+    def refuse(self, line: int, cause: str) -> None:
+        """A line was refused."""
+        self.say("line %d: %s" % (line, cause))
+        self.refused += 1
+        if self._is_json and len(self._listed) < MOST_LISTED:
+            self._listed.append({"line": line, "error": cause})
+
+    def show_progress(self, delivery: RecordSender, reading: BackgroundReader) -> None:
+        """Say how far it is from now on, if somebody looks."""
+        if not sys.stderr.isatty():
+            return
+        text = "records sent: %s" % format(delivery.sent, ",")
+        if reading.size:
+            text += ", %d%% read" % (100 * reading.position // reading.size)
+        self._progress.show(text)
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(output.PROGRESS_SECONDS, self.show_progress, delivery, reading)
+
+    def end(self, delivery: RecordSender, kind: str, error: Optional[Exception], is_stopped: bool = False) -> None:
+        """Say what was sent; `kind` is how the file was read."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._progress.clear()
+        missing = delivery.taken - delivery.sent - delivery.refused
+        if self._is_json:
+            document: Dict[str, Any] = {"sent": delivery.sent, "refused": self._listed}
+            if self.refused > len(self._listed):
+                document["refused_count"] = self.refused
+            if missing:
+                document["not_acknowledged"] = missing
+            if error is not None:
+                document["error"] = str(error)
+            output.show_json(document)
+            return
+        text = "%d record%s sent to %s" % (delivery.sent, "" if delivery.sent == 1 else "s", self._topic)
+        if kind:
+            text += " (%s)" % kind
+        if self.refused:
+            text += ", %d rejected" % self.refused
+        if missing:
+            text += ", %d not acknowledged" % missing
+        if is_stopped and delivery.last_line:
+            text += "; stopped after line %d" % delivery.last_line
+        output.show(output.plain(text))

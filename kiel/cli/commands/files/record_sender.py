@@ -1,0 +1,158 @@
+"""Records on their way: handed to a producer in order, as many as there is room for, and counted when they end."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import itertools
+from typing import Any, Callable, Iterable, Iterator, List, Optional, Sequence, Set, Tuple
+
+from kiel import Producer
+from kiel.cli.commands.files.line_formats import Records
+from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
+
+# So many pieces are on their way at a time; a piece is what one read gave, or a part of it.
+MOST_PIECES = 16
+PIECE_RECORDS = 500
+
+# Where many small records come, one Future stands for all of them. A broker that refuses one that is larger than this
+# says so for each; smaller ones are refused together, if at all, as by a topic that wants keys.
+SMALL_BYTES = 4096
+
+# What a broker has against a record and not against others
+_OWN_FAULTS = "INVALID_RECORD", "INVALID_TIMESTAMP"
+
+
+class RecordSender:
+    """Has a producer send records to a topic.
+
+    Of those that were ``taken`` some are acknowledged (``sent``), and some ``refused``. ``last_line`` is that of the
+    last record taken. Where it can't go on, ``failure`` is (the first line whose record may be missing, what happened).
+
+    :param refuse: called with the number of a line and why its record was refused
+    :param fail: called when there is a ``failure``
+    """
+
+    def __init__(
+        self,
+        producer: Producer,
+        topic: str,
+        partition: Optional[int],
+        headers: Sequence[Tuple[str, str]],
+        refuse: Callable[[int, str], None],
+        fail: Callable[[], None],
+    ) -> None:
+        self._producer, self._topic, self._partition, self._headers = producer, topic, partition, headers or None
+        self._refuse, self._fail = refuse, fail
+        self._room = asyncio.Semaphore(MOST_PIECES)
+        self._flying: Set[Any] = set()
+        self._is_exact = False
+        self.taken = self.sent = self.refused = self.last_line = 0
+        self.failure: Optional[Tuple[int, Exception]] = None
+
+    async def send(self, records: Records) -> None:
+        """Hand over records, once there is room for them."""
+        values, keys, lines, _ = records
+        if not (self._is_exact or self._headers or len(values) < PIECE_RECORDS or max(map(len, values)) > SMALL_BYTES):
+            await self._room.acquire()
+            await self._send_many(values, keys, lines)
+            return
+        for begin in range(0, len(values), PIECE_RECORDS):
+            await self._room.acquire()
+            piece = slice(begin, begin + PIECE_RECORDS)
+            self._send_each(values[piece], itertools.repeat(None) if keys is None else keys[piece], lines[piece])
+
+    async def _send_many(
+        self, values: Sequence[bytes], keys: Optional[Sequence[Optional[bytes]]], lines: Sequence[int]
+    ) -> None:
+        next_key = None if keys is None else functools.partial(_next, iter(keys))
+        # What comes next may only be handed over when these are.
+        read = asyncio.get_running_loop().create_future()
+        all_of_them = itertools.chain(values, _tell(read))
+        sent = self._producer.produce_many(self._topic, all_of_them, key=next_key, partition=self._partition)
+        self._follow(sent, self._many_ended, lines)
+        await asyncio.wait([read, sent], return_when=asyncio.FIRST_COMPLETED)
+
+    def _send_each(self, values: Sequence[bytes], keys: Iterable[Optional[bytes]], lines: Sequence[int]) -> None:
+        futures = [
+            self._producer.produce(self._topic, value, key=key, partition=self._partition, headers=self._headers)
+            for value, key in zip(values, keys)
+        ]
+        self._follow(asyncio.gather(*futures, return_exceptions=True), self._each_ended, lines)
+
+    def _follow(self, ended: Any, take: Callable[[Sequence[int], Any], None], lines: Sequence[int]) -> None:
+        self.taken += len(lines)
+        self.last_line = lines[-1]
+        self._flying.add(ended)
+        ended.add_done_callback(functools.partial(self._ended, take, lines))
+
+    def _ended(self, take: Callable[[Sequence[int], Any], None], lines: Sequence[int], ended: Any) -> None:
+        self._flying.discard(ended)
+        self._room.release()
+        take(lines, ended)
+
+    async def finish(self) -> None:
+        """Wait until all that was handed over is acknowledged, or has failed."""
+        while self._flying:
+            await asyncio.wait(self._flying)
+
+    # -- what becomes of them
+
+    def _each_ended(self, lines: Sequence[int], ended: Any) -> None:
+        results: List[Any] = ended.result()
+        for line, result in zip(lines, results):
+            if isinstance(result, ProduceError) and _is_own_fault(result):
+                self.refused += 1
+                self._refuse(line, text_of(result.cause))
+            elif isinstance(result, Exception):
+                self._give_up(line, result)
+            else:
+                self.sent += 1
+
+    def _many_ended(self, lines: Sequence[int], ended: Any) -> None:
+        error = ended.exception()
+        if error is None:
+            self.sent += ended.result()
+            return
+        if not isinstance(error, ProduceError):
+            self._give_up(lines[0], error)
+            return
+        self.sent += error.acknowledged
+        if not _is_own_fault(error) or error.acknowledged + error.failed < len(lines):
+            self._give_up(lines[0], error)
+            return
+        self.refused += error.failed
+        cause = text_of(error.cause)
+        if error.failed == len(lines):
+            for line in lines:
+                self._refuse(line, cause)
+            return
+        # From now on it is known which.
+        self._is_exact = True
+        self._refuse(
+            lines[0], "between this line and line %d, %d records were rejected: %s" % (lines[-1], error.failed, cause)
+        )
+
+    def _give_up(self, line: int, error: Exception) -> None:
+        if self.failure is None or line < self.failure[0]:
+            self.failure = line, getattr(error, "cause", None) or error
+        self._fail()
+
+
+def _next(keys: Iterator[Optional[bytes]], value: bytes) -> Optional[bytes]:
+    """The key of the next value: it is asked for once for each, in their order."""
+    return next(keys)
+
+
+def _tell(read: Any) -> Iterator[Any]:
+    """Nothing, but `read` ends when it is asked for."""
+    if not read.done():
+        read.set_result(None)
+    nothing: List[Any] = []
+    yield from nothing
+
+
+def _is_own_fault(error: ProduceError) -> bool:
+    """Whether another record might have gone through in its place."""
+    cause = error.cause
+    return isinstance(cause, RecordTooLargeError) or (isinstance(cause, BrokerError) and cause.name in _OWN_FAULTS)

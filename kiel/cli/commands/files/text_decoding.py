@@ -1,0 +1,125 @@
+"""The bytes of a file as whole lines of text, whatever encoding and line ends it was saved with."""
+
+from __future__ import annotations
+
+import codecs
+import io
+import json
+from typing import Any, List, Optional
+
+from kiel.exc import ConfigurationError, UsageError
+
+# The encoding of plain lines that are sent byte for byte
+BINARY = "binary"
+
+# Without a line end in so many characters it is no text; no record may be as large.
+LONGEST_LINE = 32 * 1024 * 1024
+
+_MARKED = "utf-8-sig", "utf-16", "utf-32"
+_NOT_TEXT = {
+    b"\x1f\x8b": "the input is compressed; use gzip -dc FILE | kiel produce ...",
+    b"\x28\xb5\x2f\xfd": "the input is compressed; use zstd -dc FILE | kiel produce ...",
+    b"PK\x03\x04": "the input is a zip archive or spreadsheet; extract it, or save the sheet as CSV",
+}
+
+
+def _surrogate(error: Any) -> Any:
+    """Stand in for a byte that can't be read. No text has such a character, so that line can't be written as UTF-8."""
+    return chr(0xDC00 + error.object[error.start]), error.end
+
+
+codecs.register_error("kiel.surrogate", _surrogate)
+
+
+def unreadable(error: UnicodeEncodeError, encoding: str) -> str:
+    """What a line's .encode() has found: a surrogate from above."""
+    place = "byte 0x%02x after %r" % (ord(error.object[error.start]) & 0xFF, error.object[: error.start][-20:])
+    return "%s is not valid %s; set --encoding, such as cp1252" % (place, encoding)
+
+
+def check_encoding(name: Optional[str]) -> None:
+    """ConfigurationError unless Python can read text in it."""
+    try:
+        "".encode(name if name and name != BINARY else "utf-8")
+    except (LookupError, UnicodeError):
+        raise ConfigurationError(
+            "unknown --encoding; use a Python codec name such as utf-8, utf-16 or cp1252"
+        )
+
+
+class Decoder:
+    """Makes text of bytes; ``encoding`` is known once there is some."""
+
+    def __init__(self, encoding: Optional[str]) -> None:
+        self.encoding = encoding or ""
+        self._decoder: Any = None
+        self._begin, self._is_at_start = b"", True
+
+    def decode(self, data: bytes, is_last: bool) -> str:
+        if self._decoder is None:
+            data = self._begin = self._begin + data
+            if len(data) < 4 and not is_last and not _is_plain(data):
+                return ""
+            self._decoder = self._decoder_for(data)
+        text: str = self._decoder.decode(data, is_last)
+        if text and self._is_at_start:
+            self._is_at_start = False
+            return text[1:] if text[0] == "\ufeff" else text
+        return text
+
+    def _decoder_for(self, data: bytes) -> Any:
+        if self.encoding == BINARY:
+            # (It has a character for each byte.)
+            return codecs.getincrementaldecoder("latin-1")()
+        for begin, text in _NOT_TEXT.items():
+            if data.startswith(begin):
+                raise UsageError(text)
+        found = json.detect_encoding(data)
+        if self.encoding and found in _MARKED and codecs.lookup(self.encoding).name[:5] != found[:5]:
+            raise UsageError(
+                "the input has a %s byte-order mark; omit --encoding %s" % (found.replace("-sig", ""), self.encoding)
+            )
+        self.encoding = self.encoding or found.replace("-sig", "")
+        return codecs.getincrementaldecoder(self.encoding)("kiel.surrogate")
+
+
+def _is_plain(data: bytes) -> bool:
+    """Whether a few bytes can be nothing but a line of UTF-8, which must not wait for more."""
+    return data.endswith(b"\n") and b"\0" not in data and data[0] < 0xEF
+
+
+class LineSplitter:
+    """Cuts text where lines end, and keeps back what isn't a whole line yet.
+
+    Lines end in ``\\n`` or ``\\r\\n``, and in a lone ``\\r`` if `has_old_ends`. ``next`` is the number of the next one.
+    """
+
+    def __init__(self, has_old_ends: bool) -> None:
+        self._ends = io.IncrementalNewlineDecoder(None, True) if has_old_ends else None
+        self._rest: List[str] = []
+        self._size = 0
+        self.next = 1
+
+    def take(self, text: str, is_last: bool) -> str:
+        """All that are whole now, each with ``\\n`` at its end."""
+        if self._ends is not None:
+            text = self._ends.decode(text, is_last)
+        end = text.rfind("\n") + 1
+        if is_last and (text[end:] or not end and self._size):
+            # The last line has no end.
+            text += "\n"
+            end = len(text)
+        if not end:
+            self._keep(text)
+            return ""
+        whole = "".join(self._rest) + text[:end]
+        self._rest, self._size = [], 0
+        self._keep(text[end:])
+        self.next += whole.count("\n")
+        return whole.replace("\r\n", "\n") if self._ends is None and "\r" in whole else whole
+
+    def _keep(self, text: str) -> None:
+        self._rest.append(text)
+        self._size += len(text)
+        if self._size > LONGEST_LINE:
+            raise UsageError("line %d is longer than %d MiB" % (self.next, LONGEST_LINE >> 20))

@@ -1,0 +1,136 @@
+"""A call of ``Client.send``: requests that are on their way to brokers, and what comes of each."""
+import functools
+import sys
+
+from tornado import gen
+from tornado.concurrent import Future, future_set_exc_info
+
+from kiel import callbacks, clock, futures
+from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
+from kiel.metrics.durations import REQUEST
+
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Callable, Dict, Optional  # noqa: F401
+
+# Waiting for a coroutine handler ends with the handler or with the client; this only paces the timer.
+HANDLER_CHECK_SECONDS = 60
+
+
+class Dispatch(object):
+    """``ended`` is the Future of the results, ``waits_for`` the number of those to come."""
+
+    def __init__(self, client, requests, lane):
+        # type: (Any, Dict[int, Any], Optional[str]) -> None
+        self.ended = Future()  # type: Any
+        self.client, self.results, self.waits_for = client, dict.fromkeys(requests), len(requests)
+        self.exc_info = None  # type: Any
+        self._lane = lane
+
+    def end(self):
+        # type: () -> None
+        """All results are there: heal the cluster if that is needed."""
+        client = self.client
+        if self.exc_info is not None:
+            future_set_exc_info(self.ended, self.exc_info)
+        elif client.heal_cluster:
+            client.heal_cluster = False
+            healing = client.cluster.heal()
+            if self._lane is None:
+                healing.add_done_callback(lambda _: futures.resolve(self.ended, self.results))
+            else:
+                futures.resolve(self.ended, self.results)
+        else:
+            futures.resolve(self.ended, self.results)
+
+
+class PendingResponse(object):
+    """Stands in for the Future of a response, and has it handled at once: a Future takes a round of the loop for it.
+
+    It notes how long that took.
+    """
+
+    __slots__ = ("_sending", "_broker_id", "_request", "_handler", "_is_done", "_began")
+
+    def __init__(self, sending, broker_id, request, handler):
+        # type: (Dispatch, int, Any, Callable[[Any], Any]) -> None
+        self._sending, self._broker_id, self._request, self._handler = sending, broker_id, request, handler
+        self._is_done, self._began = False, clock.now()
+
+    def done(self):
+        # type: () -> bool
+        return self._is_done
+
+    def set_result(self, response):
+        # type: (Any) -> None
+        self._note(None)
+        result = None
+        if response is not None:
+            response.broker_id = self._broker_id
+            try:
+                result = self._handler(response)
+            except StopIteration:
+                # No Future can end with it.
+                error = RuntimeError("handle_%s_response raised StopIteration" % response.api)
+                self._sending.exc_info = futures.exc_info(error)
+            except Exception:  # an application's handlers may raise any
+                self._sending.exc_info = sys.exc_info()
+        if result is not None and callbacks.is_awaitable(result):
+            self._is_done = True
+            self._sending.client._tasks.spawn(self._await_handler(callbacks.as_future(result)))
+        else:
+            self._end(result)
+
+    @gen.coroutine
+    def _await_handler(self, handling):
+        # type: (Any) -> Any
+        """End with the result of an asynchronous handler. One that hangs does not block close()."""
+        client, name, result = self._sending.client, "handle_%s_response" % self._request.api, None
+        while not (handling.done() or client.cluster.stopped):
+            pause = client._tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)
+            handling.add_done_callback(functools.partial(futures.resolve, pause))
+            yield pause
+        if not handling.done():
+            handling.cancel()
+            result = ClosedError("this %s was closed before %s finished" % (type(client).__name__, name))
+        elif handling.cancelled():
+            self._sending.exc_info = futures.exc_info(UsageError("%s was cancelled before it finished" % name))
+        elif handling.exception() is not None:
+            self._sending.exc_info = futures.exc_info(handling.exception())
+        else:
+            result = handling.result()
+        self._end(result)
+
+    def set_exception(self, error):
+        # type: (BaseException) -> None
+        self._note(error)
+        if isinstance(error, (BrokerConnectionError, ProtocolError)):
+            self._sending.client.heal_cluster = True
+        elif not isinstance(error, KielError):
+            self._sending.exc_info = futures.exc_info(error)
+        self._end(error)
+
+    def _note(self, error):
+        # type: (Optional[BaseException]) -> None
+        client = self._sending.client
+        if client.closing and getattr(error, "stage", None) == "closed":
+            # (It isn't wanted any more, which is no failure of the broker's.)
+            return
+        which = self._broker_id, self._request.api
+        client._durations.add(REQUEST, which, clock.now() - self._began, error)
+
+    def _end(self, result):
+        # type: (Any) -> None
+        self._is_done = True
+        self._sending.results[self._broker_id] = result
+        self._sending.waits_for -= 1
+        if not self._sending.waits_for:
+            self._sending.end()
+
+
+def send_when_open(request, timeout_ms, answer, opening):
+    # type: (Any, Optional[float], PendingResponse, Any) -> None
+    """Send a request by the connection that the Future `opening` gives."""
+    if opening.exception() is not None:
+        answer.set_exception(opening.exception())
+    else:
+        opening.result().send(request, timeout_ms, answer)

@@ -1,0 +1,60 @@
+"""Reads the partitions that it is told to, from the offsets that it is told."""
+from __future__ import annotations
+
+from typing import Any, Dict, Iterable, Tuple
+
+from kiel.clients.consumer import BaseConsumer
+from kiel.protocol.list_offsets import EARLIEST, LATEST
+
+TP = Tuple[str, int]
+
+# There is little to read, and it may wait for long.
+PREFETCH_BYTES = 4 * 1024 * 1024
+
+
+class AssignedConsumer(BaseConsumer):
+    """A consumer of bytes, whose partitions somebody else looks after."""
+
+    def __init__(self, **client_settings: Any) -> None:
+        super().__init__(
+            deserializer=bytes, auto_offset_reset="earliest", prefetch_bytes=PREFETCH_BYTES,
+            isolation_level="read_committed", **client_settings
+        )  # fmt: skip
+
+    @property
+    def is_connected(self) -> bool:
+        return bool(self._is_connected)
+
+    async def determine_offsets(self, topic: str, start: Any = None) -> None:
+        """There is nothing to determine."""
+
+    async def _prepare(self, topic: str, start: Any, deadline: float) -> None:
+        """As little is there to prepare."""
+
+    async def extents(self, tps: Iterable[TP]) -> Dict[TP, Tuple[int, int]]:
+        """{(topic, partition): (its first offset, the one after its last record)} of those that have a leader."""
+        wanted = list(tps)
+        for topic in {topic for topic, _ in wanted}:
+            await self.cluster.topic(topic, self.api_timeout_ms)
+        there = [tp for tp in wanted if self.cluster.leader(*tp) is not None]
+        first = await self._find_offsets(dict.fromkeys(there, EARLIEST), in_part=True)
+        ends = await self._find_offsets(dict.fromkeys(there, LATEST), in_part=True)
+        return {tp: (first[tp].offset, ends[tp].offset) for tp in there if tp in first and tp in ends}
+
+    def end(self, tp: TP) -> float:
+        """The offset after its last record, as far as that is known."""
+        end = self._assignment.reader(tp).high_watermark
+        return float("inf") if end is None else end
+
+    def assign(self, tp: TP, offset: int) -> None:
+        """Read a partition from there on."""
+        self._assignment.add(tp[0], [tp[1]])
+        self._assignment.start_at(tp, offset)
+
+    def vanished(self, topic: str) -> bool:
+        """Whether no broker has known it for a while."""
+        return self._assignment.vanished(topic) is not None
+
+    def unassign(self, tps: Iterable[TP]) -> None:
+        """Read nothing more of these."""
+        self._assignment.drop(tps)

@@ -1,0 +1,55 @@
+"""The buffers that responses are read into."""
+from kiel.protocol import records
+
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Optional  # noqa: F401
+
+    from kiel.protocol.conversation import Conversation  # noqa: F401
+
+# A frame between these sizes gets its own buffer, which avoids copying it. A larger frame is not allocated before its
+# bytes arrive, because the announced length is untrusted.
+LARGE_BYTES = 64 * 1024
+MOST_BUFFERED_BYTES = 4 * 1024 * 1024
+
+# The maximum read per event-loop iteration.
+MOST_READ = 256 * 1024
+
+
+class ReadBuffer(object):
+    """Supplies buffers for the bytes that `conversation` needs next, like ``asyncio.BufferedProtocol``."""
+
+    def __init__(self, conversation):
+        # type: (Conversation) -> None
+        self._conversation = conversation
+        self._chunk = self._buffer = memoryview(bytearray(LARGE_BYTES))
+        self._frame = None  # type: Any
+
+    def get_buffer(self):
+        # type: () -> memoryview
+        """Return the buffer for the next read."""
+        if self._frame is None:
+            wanted = self._conversation.wanted
+            if wanted < LARGE_BYTES:
+                return self._buffer
+            if wanted > MOST_BUFFERED_BYTES:
+                self._buffer = memoryview(bytearray(MOST_READ))
+            else:
+                begun = self._conversation.give_back()
+                self._frame = records.Blank(self._conversation.wanted)
+                whole = memoryview(self._frame)
+                whole[: len(begun)] = begun
+                self._buffer = whole[len(begun) :]
+        return self._buffer[:MOST_READ]
+
+    def buffer_updated(self, count):
+        # type: (int) -> Optional[bytes]
+        """Return the bytes to decode after reading `count` bytes, or None while a large frame is incomplete."""
+        if self._frame is None:
+            data = self._buffer[:count].tobytes()
+        elif count < len(self._buffer):
+            self._buffer = self._buffer[count:]
+            return None
+        else:
+            data = self._frame.data
+        self._frame, self._buffer = None, self._chunk
+        return data

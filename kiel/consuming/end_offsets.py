@@ -1,0 +1,82 @@
+"""Where partitions end that aren't being fetched, for who asks how far behind a consumer is."""
+from tornado import gen
+
+from kiel import clock, futures
+from kiel.consuming import offsets
+from kiel.exc import KielError
+from kiel.protocol.list_offsets import LATEST
+
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Iterator  # noqa: F401
+
+# They are looked up so often, for so long after somebody has asked last.
+EVERY_SECONDS, KEEP_SECONDS = 1.0, 60.0
+
+# So many in one request.
+AT_A_TIME = 500
+
+# What was looked up counts for so long.
+FRESH_SECONDS = 2.0
+
+
+class EndOffsets(object):
+    """:param client: the consumer
+    :param tasks: its Tasks
+    :param fetcher: its Fetcher, which has the readers
+    """
+
+    def __init__(self, client, tasks, fetcher):
+        # type: (Any, Any, Any) -> None
+        self._client, self._tasks, self._fetcher = client, tasks, fetcher
+        self._wanted_until, self._is_running = float("-inf"), False
+
+    def are_wanted(self):
+        # type: () -> None
+        """Somebody asks."""
+        self._wanted_until = clock.now() + KEEP_SECONDS
+        if not self._is_running:
+            self._tasks.spawn(self._run())
+
+    @staticmethod
+    def is_fresh(reader):
+        # type: (Any) -> bool
+        return clock.now() < reader.end_known_at + FRESH_SECONDS
+
+    @gen.coroutine
+    def _run(self):
+        # type: () -> Any
+        self._is_running = True
+        try:
+            while clock.now() < self._wanted_until and not self._client.closing:
+                readers = yield futures.in_slices(self._unknown())
+                for start in range(0, len(readers), AT_A_TIME):
+                    some = readers[start : start + AT_A_TIME]
+                    yield self._look_up({(reader.topic, reader.partition): reader for reader in some})
+                yield self._tasks.sleep_unless_closing(EVERY_SECONDS)
+        finally:
+            self._is_running = False
+
+    def _unknown(self):
+        # type: () -> Iterator[Any]
+        """A generator of short steps to the readers whose end no fetch tells."""
+        found = []
+        for held in list(self._fetcher.readers.values()):
+            for reader in list(held.values()):
+                if reader.position is not None and reader.loop is not None and not reader.loop.knows_end(reader):
+                    found.append(reader)
+                yield None
+        yield found
+
+    @gen.coroutine
+    def _look_up(self, readers):
+        # type: (Any) -> Any
+        asked_at = clock.now()
+        try:
+            found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST))
+        except KielError:
+            # The client closes.
+            return
+        for tp, result in found.items():
+            if not isinstance(result, KielError) and readers[tp].loop is not None:
+                readers[tp].high_watermark = readers[tp].last_stable_offset = result.offset
+                readers[tp].end_known_at = asked_at

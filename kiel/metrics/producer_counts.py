@@ -1,0 +1,87 @@
+"""What has become of records and their batches, by partition, for ``metrics()``."""
+import collections
+
+if False:  # for type checkers alone: Python 2.7 has no such module
+    from typing import Any, Counter, Dict, Iterable, OrderedDict, Set, Tuple  # noqa: F401
+
+
+class _Partition(object):
+    __slots__ = ("records", "bytes", "batches", "retries", "queued_seconds", "errors")
+
+    def __init__(self):
+        # type: () -> None
+        self.records = self.bytes = self.batches = self.retries = 0
+        self.queued_seconds = 0.0
+        self.errors = collections.Counter()  # type: Counter[str]
+
+    def told(self):
+        # type: () -> Dict[str, Any]
+        found = {name: getattr(self, name) for name in self.__slots__}
+        return dict(found, errors=dict(self.errors))
+
+
+# So many topics are kept in mind that nothing was sent to for long.
+MOST_IDLE = 1000
+
+
+class ProducerCounts(object):
+    """Sums that only grow; but there may be no end of topics, so those that nobody uses any more are forgotten.
+
+    ``refused`` is {name of the error: number of records} of those that were never put into a batch.
+    """
+
+    def __init__(self):
+        # type: () -> None
+        self.refused = collections.Counter()  # type: Counter[str]
+        self._partitions = {}  # type: Dict[Tuple[str, int], _Partition]
+        self._idle = collections.OrderedDict()  # type: OrderedDict[str, None]
+
+    def _of(self, topic, partition):
+        # type: (str, int) -> _Partition
+        found = self._partitions.get((topic, partition))
+        if found is None:
+            found = self._partitions[topic, partition] = _Partition()
+        return found
+
+    def sent(self, batches, now):
+        # type: (Iterable[Any], float) -> None
+        """These Batches are on their way, for the first time or again."""
+        for batch in batches:
+            if self._idle:
+                self._idle.pop(batch.topic, None)
+            counts = self._of(batch.topic, batch.partition)
+            counts.bytes += batch.sent_bytes
+            if batch.was_sent:
+                counts.retries += 1
+            else:
+                # (A try that has found no connection sends nothing.)
+                batch.was_sent = True
+                counts.batches += 1
+                counts.queued_seconds += now - batch.created
+
+    def acknowledged(self, topic, partition, count):
+        # type: (str, int, int) -> None
+        self._of(topic, partition).records += count
+
+    def failed(self, topic, partition, count, error_name):
+        # type: (str, int, int, str) -> None
+        self._of(topic, partition).errors[error_name] += count
+
+    def rest(self, topics):
+        # type: (Set[str]) -> None
+        """Nothing was sent to these for long."""
+        for topic in topics:
+            self._idle[topic] = None
+        forgotten = set()  # type: Set[str]
+        while len(self._idle) > MOST_IDLE:
+            forgotten.add(self._idle.popitem(last=False)[0])
+        for tp in [tp for tp in self._partitions if tp[0] in forgotten] if forgotten else ():
+            del self._partitions[tp]
+
+    def told(self):
+        # type: () -> Dict[str, Dict[int, Dict[str, Any]]]
+        """{topic: {partition: {name: number}}}"""
+        found = {}  # type: Dict[str, Dict[int, Dict[str, Any]]]
+        for (topic, partition), counts in list(self._partitions.items()):
+            found.setdefault(topic, {})[partition] = counts.told()
+        return found

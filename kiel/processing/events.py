@@ -1,0 +1,173 @@
+"""Tells what becomes of records: counts of it, and a call of the application's function for each."""
+from __future__ import annotations
+
+import asyncio
+import collections
+import logging
+import os
+import sysconfig
+from traceback import walk_tb
+from typing import Any, Callable, Counter, Dict, List, NamedTuple, Optional, Set
+
+from tornado import gen
+
+from kiel import callbacks, clock
+from kiel.exc import text_of
+from kiel.metrics.durations import HANDLER, Durations
+from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.partition import Task
+
+log = logging.getLogger(__name__)
+
+DONE, FAILED, TIMED_OUT = "done", "failed", "timed_out"
+PUT_OFF, DEAD_LETTERED, SKIPPED = "put_off", "dead_lettered", "skipped"
+KINDS = DONE, FAILED, TIMED_OUT, PUT_OFF, DEAD_LETTERED, SKIPPED
+
+# No handler starts while this many on_event coroutines are running.
+MAX_PENDING_EVENTS = 1000
+
+# When process() ends, on_event coroutines get this long to finish.
+EVENT_DRAIN_SECONDS = 1.0
+
+# Where code lies that isn't the application's
+_KIEL = os.path.dirname(os.path.dirname(os.path.abspath(__file__))) + os.sep
+_LIBRARIES = tuple({sysconfig.get_path(name) + os.sep for name in ("stdlib", "platstdlib", "purelib", "platlib")})
+
+
+class ProcessingEvent(NamedTuple):
+    """The outcome of a record, or of one attempt at it, in ``process()``.
+
+    ``kind`` is "done"; "failed" or "timed_out" for an attempt; "put_off" when the record was sent to a retry topic;
+    "dead_lettered" when it was sent to the dead-letter topic; or "skipped" when `on_failure` is "skip" or a callback.
+
+    ``attempts`` is the number of failed attempts so far. ``seconds`` is the duration of this attempt, or None if the
+    event is not an attempt. ``error`` is the exception, or None.
+    """
+
+    kind: str
+    topic: str
+    partition: int
+    offset: int
+    attempts: int
+    seconds: Optional[float]
+    error: Optional[BaseException]
+
+
+class Reporter:
+    """:param on_event: the application's function of a ProcessingEvent, or None
+    :param durations: where it is noted how long handlers take
+    :param resume: called when ``is_backlogged`` may have become false
+    """
+
+    def __init__(
+        self, on_event: Optional[Callable[[ProcessingEvent], Any]], durations: Durations, resume: Callable[[], None]
+    ) -> None:
+        self._on_event, self._durations, self._resume = on_event, durations, resume
+        self._pending: Set[asyncio.Future[Any]] = set()
+        self._counts: Counter[str] = collections.Counter(dict.fromkeys(KINDS, 0))
+        self._has_failed = False
+
+    def time(self, tasks: List[Task], seconds: float, error: Optional[BaseException]) -> None:
+        """A handler has ended, which had the records of all of these; the topic is "" where that isn't the same."""
+        topic = tasks[0].record.topic
+        if len(tasks) > 1 and any(task.record.topic != topic for task in tasks):
+            topic = ""
+        self._durations.add(HANDLER, topic, seconds, error)
+
+    def tell(
+        self, kind: str, task: Task, error: Optional[BaseException] = None, seconds: Optional[float] = None
+    ) -> None:
+        self._counts[kind] += 1
+        if self._on_event is None:
+            return
+        record = task.record
+        event = ProcessingEvent(
+            kind, record.topic, record.partition, record.offset, task.all_attempts, seconds, error
+        )  # fmt: skip
+        try:
+            result = self._on_event(event)
+            if result is not None and callbacks.is_awaitable(callbacks.refuse_generator("on_event", result)):
+                future = callbacks.as_future(result)
+                future.add_done_callback(self._event_finished)
+                # A Future is already running and belongs to the application, so it is only watched for errors.
+                if not gen.is_future(result):
+                    self._pending.add(future)
+        except Exception as failure:  # it is the application's, and no record's fault
+            self._log_failure(failure)
+
+    def _event_finished(self, future: asyncio.Future[Any]) -> None:
+        if self.is_backlogged:
+            self._resume()
+        self._pending.discard(future)
+        if not future.cancelled() and future.exception() is not None:
+            self._log_failure(future.exception())
+
+    def _log_failure(self, error: Optional[BaseException]) -> None:
+        if not self._has_failed:
+            self._has_failed = True
+            log.error("on_event failed (further errors of this kind are not logged)", exc_info=error)
+
+    @property
+    def is_backlogged(self) -> bool:
+        """Whether handlers must wait for on_event to catch up."""
+        return len(self._pending) >= MAX_PENDING_EVENTS
+
+    async def close(self) -> None:
+        """Wait briefly for running on_event coroutines, then cancel them."""
+        try:
+            if self._pending:
+                await asyncio.wait(self._pending, timeout=EVENT_DRAIN_SECONDS)
+        finally:
+            if self._pending:
+                log.warning("cancelling %d on_event calls still running at the end of process()", len(self._pending))
+            for future in self._pending:
+                future.cancel()
+
+    def counts(self) -> Dict[str, int]:
+        """How often there was which kind of event."""
+        return dict(self._counts)
+
+
+def message_of(error: BaseException) -> str:
+    """What an error says; it may be the application's, and say nothing."""
+    try:
+        return text_of(error)
+    except Exception:  # its __str__ may raise any
+        return "(no message: str() failed)"
+
+
+def said(error: BaseException) -> str:
+    """An error in the log, with its kind."""
+    return "%s: %s" % (type(error).__name__, message_of(error))
+
+
+def told(error: BaseException) -> str:
+    """The same, with the line of the application's that it comes from."""
+    frames = [(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__)]
+    outside = [each for each in frames if not each[0].startswith(_KIEL)]
+    own = [each for each in outside if not each[0].startswith(_LIBRARIES)] or outside
+    if not own:
+        return said(error)
+    path, line, name = own[-1]
+    return "%s (%s:%d, in %s)" % (said(error), os.path.basename(path), line, name)
+
+
+def partitions(books: OffsetTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
+    """{topic: {partition: how far it is, and what the oldest record waits for}}."""
+    found: Dict[str, Dict[int, Dict[str, Any]]] = {}
+    for partition in books.partitions():
+        told: Dict[str, Any] = {
+            "committed": partition.committed.offset if partition.committed else None,
+            "undone": len(partition.tasks),
+        }
+        oldest = next(iter(partition.tasks.values()), None)
+        if oldest is not None:
+            told["oldest"] = {
+                "offset": oldest.offset,
+                "state": oldest.state,
+                "seconds": round(clock.now() - oldest.since, 3),
+                "attempts": oldest.attempts,
+                "error": oldest.error,
+            }
+        found.setdefault(partition.tp[0], {})[partition.tp[1]] = told
+    return found

@@ -1,0 +1,133 @@
+"""Which record of a key comes next: one at a time, and the oldest first.
+
+A record that is to be tried much later goes into a retry topic, and what comes after it of its key goes there behind
+it. So what has the longer delay is always older: of the records of a key that are here, the one of the topic with the
+longest delay is first. While some are in such a topic and aren't here, those with a shorter delay have to follow them.
+"""
+from __future__ import annotations
+
+import collections
+from typing import TYPE_CHECKING, Deque, Dict, Hashable, List, Optional
+
+if TYPE_CHECKING:
+    from kiel.processing.partition import Partition, Task
+
+
+class KeyQueues:
+    """Those of a partition and of what was put off of it: ``partitions`` is {delay: Partition}."""
+
+    def __init__(self) -> None:
+        self.partitions: Dict[int, Partition] = {}
+        self._first: Dict[Hashable, Task] = {}
+        self._waiting: Dict[Hashable, Deque[Task]] = {}
+        # {key: {delay: the offset of the last record with that key there}}
+        self._put_off: Dict[Hashable, Dict[int, int]] = {}
+
+    def enter(self, task: Task) -> bool:
+        """Whether the record may start; else it waits for others."""
+        key = task.key
+        if key is None:
+            return True
+        if key not in self._first:
+            self._first[key] = task
+            return True
+        self._wait(task, True)
+        return False
+
+    def _wait(self, task: Task, is_new: bool) -> None:
+        """Have it wait behind what is older; one that isn't new comes before all others of its own topic."""
+        line, delay = self._waiting.setdefault(task.key, collections.deque()), task.partition.delay
+        if is_new and (not line or line[-1].partition.delay >= delay):
+            line.append(task)
+        else:
+            longer = [other.partition.delay for other in line if other.partition.delay >= delay]
+            line.insert(len(longer) if is_new else len(longer) - longer.count(delay), task)
+
+    def leave(self, task: Task) -> Optional[Task]:
+        """It is done, or has gone: the next one of its key, which may start."""
+        key = task.key
+        if key is None or task.is_following:
+            return None
+        line = self._waiting.get(key)
+        while line:
+            following = line.popleft()
+            if not following.partition.is_over:
+                self._first[key] = following
+                return following
+        self._waiting.pop(key, None)
+        del self._first[key]
+        return None
+
+    def holder(self, task: Task) -> Task:
+        """The first one of its key, which it waits for."""
+        return self._first[task.key]
+
+    def elder(self, task: Task) -> Optional[Task]:
+        """One that has come since, and is to start in place of the first one, which waits again."""
+        line = self._waiting.get(task.key)
+        while line and line[0].partition.is_over:
+            line.popleft()
+        if not line or line[0].partition.delay <= task.partition.delay:
+            return None
+        elder = self._first[task.key] = line.popleft()
+        self._wait(task, False)
+        return elder
+
+    def drop(self, partition: Partition) -> List[Task]:
+        """The partition is over: those that may start now, of others."""
+        del self.partitions[partition.delay]
+        found = [self.leave(task) for task in list(self._first.values()) if task.partition is partition]
+        return [task for task in found if task is not None]
+
+    # -- lists of records of one key
+
+    def take(self, task: Task, most: int) -> List[Task]:
+        """Up to so many of those behind the first one, to be handled along with it."""
+        line = self._waiting.get(task.key)
+        taken: List[Task] = []
+        while line and len(taken) < most and not line[0].is_alone:
+            taken.append(line.popleft())
+            taken[-1].is_following = True
+        return taken
+
+    def count(self, task: Task) -> int:
+        """How many wait behind it."""
+        return len(self._waiting.get(task.key, ()))
+
+    def part(self, following: Task) -> None:
+        """It was in a list, and waits again: the last one of that comes first."""
+        following.is_following = False
+        self._wait(following, False)
+
+    # -- what was put off
+
+    def put_off(self, key: Optional[Hashable], delay: int, offset: int) -> None:
+        """A record of the key is in the retry topic with that delay, at that offset."""
+        partition = self.partitions.get(delay)
+        # (Where it isn't read, since somebody has deleted the topic, nothing can follow.)
+        if key is not None and partition is not None and offset >= partition.position:
+            told = self._put_off.setdefault(key, {})
+            told[delay] = max(offset, told.get(delay, 0))
+
+    def came(self, key: Optional[Hashable], delay: int, offset: int) -> None:
+        """... and has come from there."""
+        told = self._put_off.get(key)
+        if told is not None and told.get(delay, offset + 1) <= offset:
+            del told[delay]
+            if not told:
+                del self._put_off[key]
+
+    def delay_to_follow(self, task: Task) -> Optional[int]:
+        """That of the retry topic in which older records of its key are, and none in one with a shorter delay."""
+        told = self._put_off.get(task.key)
+        if told is None:
+            return None
+        for delay in sorted(told):
+            if delay not in self.partitions or told[delay] < self.partitions[delay].position:
+                # They have come.
+                del told[delay]
+            elif delay > task.partition.delay:
+                return delay
+        if not told:
+            del self._put_off[task.key]
+        return None

@@ -1,0 +1,257 @@
+"""Reads what was put off of the partitions that this member has, and hands each record over when it is due."""
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import Any, Callable, Collection, Dict, List, Mapping, NamedTuple, Optional, Set
+
+from kiel import clock, futures
+from kiel.exc import KielError
+from kiel.processing.due import DelayQueue
+from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.partition import TP
+from kiel.processing.record_feeder import size_of, taken
+from kiel.processing.retry_topics import Original, RetryTopics, original
+
+log = logging.getLogger(__name__)
+
+# So many records are taken at a time; they wait here until they are due.
+AT_A_TIME = 100
+
+# So many partitions are begun with before the loop has its turn.
+BEGUN_AT_A_TIME = 50
+
+# Topics that have come up are looked for so often: somebody may send records once more.
+LOOK_SECONDS = 10.0
+
+
+class _Source(NamedTuple):
+    """What a partition of a retry topic belongs to, and what was committed of that when it was begun with."""
+
+    tp: TP
+    delay: int
+    committed: int
+
+
+class RetryConsumer:
+    """:param reader: reads the partitions that it is told to; it isn't connected yet
+    :param group: the consumer's Group
+    :param most: how many records there may be in all, as for ``OffsetTracker.is_enough``
+    :param is_mine: whether this member has that partition, and isn't giving it up
+    :param put: called with a partition of a retry topic, the offset there, and the Original
+    :param gone: called with partitions of retry topics that aren't what they were: nothing of them counts
+    """
+
+    def __init__(
+        self, topics: RetryTopics, reader: Any, group: Any, books: OffsetTracker, most: int,
+        is_mine: Callable[[TP], bool], put: Callable[[TP, int, Original], None],
+        gone: Callable[[Collection[TP]], Any],
+    ) -> None:  # fmt: skip
+        self._topics, self._reader, self._group, self._books, self._most = topics, reader, group, books, most
+        self._is_mine, self._put, self._gone = is_mine, put, gone
+        self._loop = asyncio.get_running_loop()
+        self._sources: Dict[TP, _Source] = {}
+        self._reading: Dict[str, asyncio.Future[None]] = {}
+        self._due = DelayQueue()
+        self._timer: Optional[asyncio.TimerHandle] = None
+        # {partition that is looked through: the offset where that ends}
+        self._ends: Dict[TP, int] = {}
+        self._looked_through = asyncio.Event()
+        # {partition of a topic: {offset: timestamp}} of what was put off, and isn't committed there
+        self._put_off: Dict[TP, Dict[int, int]] = {}
+        # (It may fail before `run` looks.)
+        self._failed: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
+
+    async def run(self) -> None:
+        """Look for topics that come and go, and have no offset forgotten; what ends reading for good is raised."""
+        committed_at = clock.now()
+        while True:
+            await asyncio.wait([self._failed], timeout=LOOK_SECONDS)
+            if self._failed.done():
+                self._failed.result()
+            vanished = [tp for tp in self._sources if self._reader.vanished(tp[0])]
+            if vanished:
+                self._gone(vanished)
+            try:
+                await self._look({tp: 0 for tp in self._group.ownership.tps if self._is_mine(tp)})
+            except KielError as error:
+                log.warning("group %s: cannot look up the retry topics; retrying: %s", self._group.name, error)
+            if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
+                # (Of topics that a group isn't subscribed to Kafka forgets them though it has members.)
+                committed_at = clock.now()
+                self._books.commit_again(self._sources)
+
+    # -- partitions come and go
+
+    async def begin(self, committed: Mapping[TP, int]) -> Set[TP]:
+        """Begin with what was put off of these partitions, {(topic, partition): committed offset}.
+
+        It ends when it is known which records that are. Gives partitions of which it can't be known yet.
+        """
+        lacking = await self._look(committed, is_new=True)
+        while not self._failed.done() and any(self._sources[tp].tp in committed for tp in self._ends):
+            self._looked_through.clear()
+            await self._looked_through.wait()
+        return lacking
+
+    async def _look(self, committed: Mapping[TP, int], is_new: bool = False) -> Set[TP]:
+        """Begin with what is new of that; gives partitions of which a part has no leader now."""
+        highest: Dict[str, int] = {}
+        for topic, partition in committed:
+            highest[topic] = max(partition, highest.get(topic, 0))
+        there = await self._topics.find(highest, is_new)
+        new = {
+            (name, tp[1]): _Source(tp, delay, committed[tp])
+            for tp in sorted(committed)
+            for name, (delay, partitions) in there[tp[0]].items()
+            if tp[1] < partitions and (name, tp[1]) not in self._sources
+        }
+        if not new:
+            return set()
+        if not self._reader.is_connected:
+            await self._reader.connect()
+        extents = await self._reader.extents(new)
+        known = await self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0)
+        for count, (tp, (first, end)) in enumerate(extents.items()):
+            if count % BEGUN_AT_A_TIME == 0:
+                await asyncio.sleep(0)
+            if self._is_mine(new[tp].tp) and tp not in self._sources:
+                offset, text = first, ""
+                if known[tp] is not None and first <= known[tp].offset <= end:
+                    offset, text = known[tp].offset, known[tp].metadata or ""
+                self._begin(tp, new[tp], offset, text, end)
+        return {source.tp for tp, source in new.items() if tp not in extents}
+
+    def _begin(self, tp: TP, source: _Source, offset: int, text: str, end: int) -> None:
+        self._sources[tp] = source
+        self._group.offsets.commits.hold([tp])
+        self._books.begin(tp, offset, text, end, source.tp, source.delay)
+        self._reader.assign(tp, offset)
+        if source.delay and offset < end:
+            self._ends[tp] = end
+        if tp[0] not in self._reading:
+            reading = self._reading[tp[0]] = asyncio.ensure_future(self._read(tp[0]))
+            reading.add_done_callback(self._ended)
+
+    def drop(self, tps: Collection[TP]) -> None:
+        """These have gone, of those that there are here."""
+        gone = [tp for tp in tps if tp in self._sources]
+        if gone:
+            # Otherwise the consumer may never have connected.
+            self._group.offsets.commits.drop(gone)
+            self._reader.unassign(gone)
+        self._due.drop(gone)
+        for tp in gone:
+            del self._sources[tp]
+            self._ends.pop(tp, None)
+        for tp in tps:
+            self._put_off.pop(tp, None)
+        self._looked_through.set()
+
+    # -- records
+
+    def has(self, record: Any) -> bool:
+        """Whether the record was put off already, though that isn't committed."""
+        put_off = self._put_off.get((record.topic, record.partition))
+        return put_off is not None and put_off.pop(record.offset, None) == record.timestamp
+
+    async def _read(self, name: str) -> None:
+        while True:
+            records = await taken(self._group, lambda: self._reader.consume_records(name, max_records=self._room()))
+            if records is None:
+                return
+            self._take(name, records)
+
+    def _room(self) -> int:
+        """How many records to read next. One per partition is enough to know when it is due."""
+        return AT_A_TIME if self._due.size < self._reader.prefetch_bytes else 1
+
+    def _take(self, name: str, records: List[Any]) -> None:
+        for record in records:
+            tp = name, record.partition
+            if tp in self._ends:
+                self._note(tp, record)
+            elif tp in self._sources and record.offset < self._books.position(tp):
+                # The topic was made again: it is begun with as a new one.
+                self._gone([tp])
+            elif tp in self._sources:
+                self._due.add(tp, (record.timestamp + self._sources[tp].delay) / 1000.0, record, size_of(record))
+        # (Where nothing comes, offsets without records may have been passed.)
+        numbers = {record.partition for record in records}
+        for tp in [tp for tp in self._sources if tp[0] == name and (tp[1] in numbers or not records)]:
+            self._follow(tp)
+        self.hand_over()
+
+    def _ended(self, reading: asyncio.Future[None]) -> None:
+        """Have ``run`` end as well, if it was an error."""
+        if not reading.cancelled() and not self._failed.done():
+            futures.pass_on(reading, self._failed)
+            self._looked_through.set()
+
+    def _note(self, tp: TP, record: Any) -> None:
+        """It was put off by an earlier owner: what comes after it of its key has to follow it."""
+        source = self._sources[tp]
+        found = original(record, source.tp[0])
+        if found is None:
+            return
+        self._books.put_off(source.tp, record.key, source.delay, record.offset)
+        if found.record.offset >= source.committed:
+            self._put_off.setdefault(source.tp, {})[found.record.offset] = found.record.timestamp
+
+    def _follow(self, tp: TP) -> None:
+        """See whether it is looked through, and have it wait while there are records here.
+
+        (Only where no call for its topic is under way: that might have records that haven't come here yet.)
+        """
+        position = self._reader.position(*tp)
+        if tp in self._ends:
+            # (The topic may have been made again, or a new leader lack records.)
+            if position is not None and position >= min(self._ends[tp], self._reader.end(tp)):
+                del self._ends[tp]
+                self._reader.seek(tp[0], tp[1], self._books.position(tp))
+                self._looked_through.set()
+        elif self._due.has(tp):
+            self._reader.pause(tp[0], [tp[1]])
+        elif position is not None:
+            self._books.passed(tp, position)
+
+    def go_on(self) -> None:
+        """There may be room again."""
+        if self._due.are_held:
+            self.hand_over()
+
+    def hand_over(self) -> None:
+        """Hand over what is due, where there is room."""
+        now, unsure = time.time(), {self._sources[tp].tp for tp in self._ends}
+
+        def has_room(tp: TP) -> bool:
+            # (There may be older ones of its key where it isn't looked through yet.)
+            return self._sources[tp].tp not in unsure and not self._books.is_enough(tp, self._most)
+
+        for tp in self._due.take(now, has_room, self._hand_over):
+            if tp in self._sources:
+                self._reader.resume(tp[0], [tp[1]])
+        due = self._due.next_due()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = None if due is None else self._loop.call_later(max(0.0, due - now), self.hand_over)
+
+    def _hand_over(self, tp: TP, record: Any) -> None:
+        found = original(record, self._sources[tp].tp[0])
+        if found is None:
+            self._books.passed(tp, record.offset + 1)
+        else:
+            self._put(tp, record.offset, found)
+
+    async def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        jobs: List[asyncio.Future[None]] = list(self._reading.values())
+        for job in jobs:
+            job.cancel()
+        self.drop(list(self._sources))
+        try:
+            await asyncio.gather(*jobs, return_exceptions=True)
+        finally:
+            await self._reader.close()

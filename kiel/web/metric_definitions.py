@@ -1,0 +1,224 @@
+"""What clients have counted, under the names of OpenTelemetry's conventions for messaging.
+
+These have names for records and durations; what they lack is called ``kiel.…``. Prometheus and OpenTelemetry get the
+same: `gather` reads the dicts that ``metrics()`` gives, and knows nothing of either.
+"""
+from __future__ import annotations
+
+import collections
+import itertools
+from typing import Any, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Tuple, Union
+
+from kiel.metrics.durations import COMMIT, HANDLER, REQUEST
+from kiel.tracing import PARTITION, TOPIC
+
+Attributes = Dict[str, Union[str, int]]
+# A number, or for a HISTOGRAM what kiel.metrics.durations.Histogram.told() gives
+Sample = Tuple[Attributes, Any]
+
+COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
+
+
+class Instrument(NamedTuple):
+    """``unit`` is that of OpenTelemetry: "s", "By", or a noun in braces."""
+
+    name: str
+    kind: str
+    unit: str
+    text: str
+
+
+SENT = Instrument("messaging.client.sent.messages", COUNTER, "{message}", "Records produced, or failed (error.type)")
+CONSUMED = Instrument("messaging.client.consumed.messages", COUNTER, "{message}", "Records delivered")
+OPERATIONS = Instrument("messaging.client.operation.duration", HISTOGRAM, "s", "Broker request latency")
+PROCESSED = Instrument("messaging.process.duration", HISTOGRAM, "s", "Duration of process() handler calls")
+REFUSED = Instrument("kiel.producer.refused", COUNTER, "{message}", "Records rejected before being sent")
+SENT_BYTES = Instrument("kiel.producer.sent", COUNTER, "By", "Bytes of record batches sent, after compression")
+SENT_BATCHES = Instrument("kiel.producer.batches", COUNTER, "{batch}", "Batches sent")
+RETRIES = Instrument("kiel.producer.retries", COUNTER, "{batch}", "Batch retries")
+QUEUED = Instrument("kiel.producer.queued", COUNTER, "s", "Total time that batches waited to be sent")
+UNSENT = Instrument("kiel.producer.unsent", GAUGE, "{message}", "Records not acknowledged yet")
+BUFFERED = Instrument("kiel.producer.buffered", GAUGE, "By", "Bytes of buffer_bytes in use")
+FETCHED_BYTES = Instrument("kiel.consumer.fetched", COUNTER, "By", "Bytes fetched")
+FETCHES = Instrument("kiel.consumer.fetches", COUNTER, "{fetch}", "Fetches that returned records")
+LAG = Instrument("kiel.consumer.lag", GAUGE, "{message}", "Consumer lag: end offset minus position")
+MEMBER = Instrument("kiel.consumer.member", GAUGE, "{member}", "1 while the consumer has a consumer group assignment")
+REBALANCES = Instrument("kiel.consumer.rebalances", COUNTER, "{rebalance}", "Consumer group rebalances")
+COMMITS = Instrument("kiel.consumer.commit.duration", HISTOGRAM, "s", "Offset commit latency")
+HANDLERS = Instrument("kiel.process.handlers", GAUGE, "{handler}", "Running process() handlers")
+OUTCOMES = Instrument("kiel.process.records", COUNTER, "{message}", "Records in process(), by outcome")
+BROWSERS = Instrument("kiel.stream.browsers", GAUGE, "{browser}", "Browsers connected to a TopicStream")
+LOOP_DELAY = Instrument("kiel.loop.delay", HISTOGRAM, "s", "Event-loop lag")
+
+INSTRUMENTS = (
+    SENT, CONSUMED, OPERATIONS, PROCESSED, REFUSED, SENT_BYTES, SENT_BATCHES, RETRIES, QUEUED, UNSENT, BUFFERED,
+    FETCHED_BYTES, FETCHES, LAG, MEMBER, REBALANCES, COMMITS, HANDLERS, OUTCOMES, BROWSERS, LOOP_DELAY,
+)  # fmt: skip
+
+# {Instrument: the name of it in what metrics() tells of each partition}
+PRODUCED_NAMES = {
+    SENT: "records", SENT_BYTES: "bytes", SENT_BATCHES: "batches", RETRIES: "retries", QUEUED: "queued_seconds",
+}  # fmt: skip
+CONSUMED_NAMES = {CONSUMED: "records", FETCHED_BYTES: "bytes", FETCHES: "fetches", LAG: "lag"}
+# What the conventions for Kafka call the operations that these count
+OPERATION_NAMES = {SENT: "send", CONSUMED: "poll"}
+
+# Names of attributes
+SYSTEM, CLIENT, GROUP = "messaging.system", "messaging.client.id", "messaging.consumer.group.name"
+ERROR, OPERATION = "error.type", "messaging.operation.name"
+
+
+def gather(named: Mapping[str, Any], by_partition: bool = True) -> Iterator[Dict[Instrument, List[Sample]]]:
+    """Short steps to {Instrument: [Sample]} of clients and TopicStreams, {the name that tells it from others: each}.
+
+    Without `by_partition` there are sums for each topic.
+    """
+    found: Dict[Instrument, List[Sample]] = {}
+    for name, client in named.items():
+        told = client.metrics()
+        yield found
+        for instrument, attributes, value in _of_client(name, told if by_partition else _summed(told)):
+            found.setdefault(instrument, []).append((attributes, value))
+            yield found
+        if "loop_delay" in told:
+            # (It is the same for all that run on the loop.)
+            found[LOOP_DELAY] = [({}, told["loop_delay"])]
+    yield found
+
+
+def add_names(named: Dict[str, Any], clients: Iterable[Any]) -> None:
+    """Put clients into a dict by their client_id, with a number where that is taken: "kiel", "kiel-2"."""
+    for client in clients:
+        # (Brokers take a client without one.)
+        client_id = own_client(client).client_id or ""
+        names = itertools.chain([client_id], ("%s-%d" % (client_id, number) for number in itertools.count(2)))
+        named[next(name for name in names if name not in named)] = client
+
+
+def own_client(client: Any) -> Any:
+    """A TopicStream has a client of its own; others are themselves."""
+    return getattr(client, "client", client)
+
+
+def own_attributes(name: str, group: Optional[str]) -> Attributes:
+    """Those of all that a client counts."""
+    own: Attributes = {SYSTEM: "kafka", CLIENT: name}
+    return own if group is None else dict(own, **{GROUP: group})
+
+
+def of_operation(
+    own: Attributes, brokers: Mapping[int, Tuple[str, int]], what: str, which: Any, error: Optional[str]
+) -> Tuple[Instrument, Attributes]:
+    """The Instrument and the attributes of an operation, as Durations has it; `brokers` has their addresses."""
+    attributes = dict(own)
+    if error is not None:
+        attributes[ERROR] = error
+    if what == REQUEST:
+        broker_id, attributes[OPERATION] = which
+        if broker_id in brokers:
+            attributes["server.address"], attributes["server.port"] = brokers[broker_id]
+        return OPERATIONS, attributes
+    if what == HANDLER:
+        attributes[OPERATION] = "process"
+        if which:
+            attributes[TOPIC] = which
+        return PROCESSED, attributes
+    return COMMITS, attributes
+
+
+def _of_client(name: str, told: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
+    group = told.get("group")
+    own = own_attributes(name, None if group is None else group["name"])
+    operations = [(REQUEST, which, times) for which, times in _by_address(told).items()]
+    if group is not None:
+        yield MEMBER, own, int(group["is_member"])
+        yield REBALANCES, own, group["rebalances"]
+        operations += [(COMMIT, group["name"], group["commits"])] if group["commits"] else []
+    if "processing" in told:
+        yield HANDLERS, own, told["processing"]["running"]
+        for outcome, count in told["processing"]["events"].items():
+            yield OUTCOMES, dict(own, outcome=outcome), count
+        operations += [(HANDLER, topic, times) for topic, times in told["processing"]["handlers"].items()]
+    for what, which, times in operations:
+        yield (*of_operation(own, told["brokers"], what, which, None), times["duration"])
+        for error, histogram in times["errors"].items():
+            yield (*of_operation(own, told["brokers"], what, which, error), histogram)
+    for place, numbers in _places(told.get("consumed", {}), own):
+        for instrument, key in CONSUMED_NAMES.items():
+            # (The lag may not be known.)
+            if numbers.get(key) is not None:
+                yield instrument, _named(place, instrument), numbers[key]
+    for place, numbers in _places(told.get("produced", {}), own):
+        for instrument, key in PRODUCED_NAMES.items():
+            yield instrument, _named(place, instrument), numbers[key]
+        for error, count in numbers["errors"].items():
+            yield SENT, dict(_named(place, SENT), **{ERROR: error}), count
+    for error, count in told.get("refused", {}).items():
+        yield REFUSED, dict(own, **{ERROR: error}), count
+    if "unsent_records" in told:
+        yield UNSENT, own, told["unsent_records"]
+        yield BUFFERED, own, told["buffered_bytes"]
+    if "browsers" in told:
+        yield BROWSERS, dict(own, **{TOPIC: told["topic"]}), told["browsers"]
+
+
+def _named(place: Attributes, instrument: Instrument) -> Attributes:
+    """With the name of the operation, where the conventions want it."""
+    name = OPERATION_NAMES.get(instrument)
+    return place if name is None else dict(place, **{OPERATION: name})
+
+
+def _by_address(told: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[str, Any]]:
+    """{(broker's id, API): times}, with one id for each address: whoever is there may have had another one before."""
+    ids: Dict[Any, int] = {}
+    found: Dict[Tuple[int, str], Mapping[str, Any]] = {}
+    for broker, apis in told["requests"].items():
+        first = ids.setdefault(told["brokers"].get(broker), broker)
+        for api, times in apis.items():
+            before = found.get((first, api))
+            found[first, api] = times if before is None else _both(before, times)
+    return found
+
+
+def _both(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
+    """What Durations.told gives of an operation, for two as one."""
+    errors = dict(one["errors"])
+    for name, histogram in other["errors"].items():
+        errors[name] = _added(errors[name], histogram) if name in errors else histogram
+    return {"duration": _added(one["duration"], other["duration"]), "errors": errors}
+
+
+def _added(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
+    buckets = {bound: count + other["buckets"][bound] for bound, count in one["buckets"].items()}
+    return {"count": one["count"] + other["count"], "seconds": one["seconds"] + other["seconds"], "buckets": buckets}
+
+
+def _summed(told: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The same with one partition for each topic, which has no number."""
+    found = dict(told)
+    for what in {"consumed", "produced"}.intersection(told):
+        found[what] = {topic: {None: _sum(partitions.values())} for topic, partitions in told[what].items()}
+    return found
+
+
+def _sum(partitions: Iterable[Mapping[str, Any]]) -> Dict[str, Any]:
+    total: Dict[str, Any] = {}
+    for numbers in partitions:
+        for key, value in numbers.items():
+            if isinstance(value, dict):
+                total[key] = collections.Counter(total.get(key, {}))
+                total[key].update(value)
+            elif value is not None:
+                total[key] = total.get(key, 0) + value
+    return total
+
+
+def _places(
+    told: Mapping[str, Mapping[Optional[int], Mapping[str, Any]]], own: Attributes
+) -> Iterator[Tuple[Attributes, Mapping[str, Any]]]:
+    for topic, partitions in told.items():
+        for partition, numbers in partitions.items():
+            place = dict(own, **{TOPIC: topic})
+            if partition is not None:
+                place[PARTITION] = str(partition)
+            yield place, numbers

@@ -1,0 +1,220 @@
+"""Gives OpenTelemetry what clients count."""
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import functools
+import logging
+import weakref
+from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping, Optional, Tuple
+
+from tornado import ioloop
+
+from kiel import __version__, exc, futures, libraries, loops
+from kiel.metrics import loop_delay
+from kiel.metrics.durations import BOUNDS
+from kiel.protocol.incremental import finish
+from kiel.web import metric_definitions
+from kiel.web.metric_definitions import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
+from kiel.web.stream.topic_stream import TopicStream
+
+log = logging.getLogger(__name__)
+
+# The attributes of a sum
+Series = Tuple[Tuple[str, Any], ...]
+
+Found = Dict[Instrument, List[Sample]]
+
+# A reader on another thread waits for the loop no longer than this: it may itself be what holds the loop.
+PATIENCE_SECONDS = 1.0
+
+# So many sums of a counter are kept in mind that nobody adds to any more.
+MOST_PAST = 2000
+
+
+def instrument(*clients: Any, meter_provider: Any = None) -> None:
+    """Export the metrics of kiel clients and TopicStreams through OpenTelemetry from now on.
+
+    Call it on the clients' event loop, and again for clients created later. It requires the ``opentelemetry`` extra.
+    `meter_provider` defaults to the global MeterProvider, which must already be set.
+    """
+    library = libraries.load("opentelemetry.metrics", "opentelemetry-api")
+    provider = meter_provider or library.get_meter_provider()
+    if provider not in _instruments:
+        _instruments[provider] = _Instruments(library, provider)
+    _instruments[provider].add(clients)
+
+
+class _Instruments:
+    """A MeterProvider's, for the clients of all loops."""
+
+    def __init__(self, library: Any, provider: Any) -> None:
+        self._crowds: Dict[Any, _Crowd] = {}  # by their loop
+        self._histograms: Dict[Instrument, Any] = {}
+        self._has_failed = False
+        self._totals = {each: Total() for each in INSTRUMENTS if each.kind == COUNTER}
+        meter = library.get_meter("kiel", __version__, provider)
+        for each in INSTRUMENTS:
+            details = {"unit": each.unit, "description": each.text}
+            if each.kind == HISTOGRAM:
+                self._histograms[each] = meter.create_histogram(
+                    each.name, explicit_bucket_boundaries_advisory=BOUNDS, **details
+                )
+            else:
+                create = meter.create_observable_counter if each.kind == COUNTER else meter.create_observable_gauge
+                create(each.name, [functools.partial(self._observe, each, library.Observation)], **details)
+
+    def add(self, clients: Iterable[Any]) -> None:
+        """Tell of these, too."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._crowds:
+            self._crowds[loop] = _Crowd(loop)
+            loop_delay.of(ioloop.IOLoop.current()).listen(functools.partial(self._tell, LOOP_DELAY, {}))
+        for name, client in self._crowds[loop].add(clients).items():
+            listen = functools.partial(self._listen, name)
+            listen(metric_definitions.own_client(client))
+            if isinstance(client, TopicStream):
+                client.on_new_client.append(listen)
+
+    def _listen(self, name: str, client: Any) -> None:
+        # (The client has this.)
+        client._durations.listeners.append(functools.partial(self._record, weakref.ref(client), name))
+
+    def _record(self, client: Any, name: str, what: str, which: Any, error: Optional[str], seconds: float) -> None:
+        client = client()
+        own = metric_definitions.own_attributes(name, getattr(client, "group_name", None))
+        found, attributes = metric_definitions.of_operation(own, client._addresses, what, which, error)
+        self._tell(found, attributes, seconds)
+
+    def _tell(self, instrument: Instrument, attributes: Attributes, seconds: float) -> None:
+        try:
+            self._histograms[instrument].record(seconds, attributes)
+        except Exception as error:  # a part of OpenTelemetry may be the application's
+            if not self._has_failed:
+                self._has_failed = True
+                text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
+                log.warning(text, type(error).__name__, exc.text_of(error))
+
+    def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: Any) -> List[Any]:
+        """For a reader, which may be on any thread, and asks for one instrument after the other."""
+        if instrument is INSTRUMENTS[0]:
+            for crowd in list(self._crowds.values()):
+                crowd.look()
+                for each, total in self._totals.items():
+                    total.take(crowd, crowd.found.get(each, ()), crowd.last.get(each, ()))
+            self._crowds = {
+                loop: crowd for loop, crowd in self._crowds.items() if crowd.found or crowd.last or not loop.is_closed()
+            }
+        if instrument in self._totals:
+            samples = self._totals[instrument].told()
+        else:
+            # (Of those with the same attributes the last one counts.)
+            founds = [found for crowd in self._crowds.values() for found in (crowd.last, crowd.found)]
+            samples = [sample for found in founds for sample in found.get(instrument, ())]
+        return [observation(value, attributes) for attributes, value in samples]
+
+
+_instruments: MutableMapping[Any, _Instruments] = weakref.WeakKeyDictionary()
+
+
+class Total:
+    """A counter's sums, by their attributes. What a client has counted stays when it closes; another may get its name.
+
+    If they began anew, who exports what has come since the last time would have negative numbers.
+    """
+
+    def __init__(self) -> None:
+        self._past: Dict[Series, float] = {}
+        self._now: Dict[_Crowd, Dict[Series, float]] = {}
+
+    def take(self, crowd: _Crowd, samples: Iterable[Sample], last: Iterable[Sample]) -> None:
+        """This is what the crowd's clients have counted, and what those had `last` that are closed now."""
+        before, now = self._now.pop(crowd, {}), {_series(attributes): value for attributes, value in samples}
+        ended = [(_series(attributes), value) for attributes, value in last]
+        for series, _ in ended:
+            before.pop(series, None)
+        # (A topic may have been forgotten, and come again.)
+        ended += [(series, value) for series, value in before.items() if series not in now or now[series] < value]
+        for series, value in ended:
+            # (The latest is the last to be forgotten.)
+            self._past[series] = self._past.pop(series, 0) + value
+        if now:
+            self._now[crowd] = now
+        if len(self._past) > MOST_PAST:
+            idle = [series for series in self._past if not any(series in each for each in self._now.values())]
+            for series in idle[:-MOST_PAST]:
+                del self._past[series]
+
+    def told(self) -> List[Sample]:
+        sums = dict(self._past)
+        for now in self._now.values():
+            for series, value in now.items():
+                sums[series] = sums.get(series, 0) + value
+        return [(dict(series), value) for series, value in sums.items()]
+
+
+def _series(attributes: Attributes) -> Series:
+    return tuple(attributes.items())
+
+
+class _Crowd:
+    """The clients of one loop, by name, until they are closed: their names are free then.
+
+    ``found`` is what they had counted by the last look, and ``last`` what those had that were closed by then.
+    """
+
+    def __init__(self, loop: Any) -> None:
+        self._loop = loop
+        self._named: Dict[str, Any] = {}
+        self._closed: List[Tuple[str, Any]] = []
+        self.found: Found = {}
+        self.last: Found = {}
+
+    def add(self, clients: Iterable[Any]) -> Dict[str, Any]:
+        """Those of them that are new, by name."""
+        self._part()
+        known, before = {id(client) for client in self._named.values()}, set(self._named)
+        metric_definitions.add_names(self._named, [client for client in clients if id(client) not in known])
+        return {name: client for name, client in self._named.items() if name not in before}
+
+    def look(self) -> None:
+        """See what they have counted."""
+        if loops.running() is not self._loop and self._loop.is_running():
+            asked = asyncio.run_coroutine_threadsafe(self._look_there(), self._loop)
+            try:
+                asked.result(PATIENCE_SECONDS)
+                return
+            except concurrent.futures.TimeoutError:
+                asked.cancel()
+        self._take(*finish(self._counted()))
+
+    async def _look_there(self) -> None:
+        self._take(*await futures.in_slices(self._counted()))
+
+    def _counted(self) -> Iterator[Tuple[Found, Found, int]]:
+        """Short steps to ``found``, ``last``, and how many that is from."""
+        self._part()
+        found: Found = {}
+        last: Found = {}
+        closed = list(self._closed)
+        for name, client in closed:
+            told: Found = {}
+            for told in metric_definitions.gather({name: client}):
+                yield found, last, 0
+            for instrument, samples in told.items():
+                last.setdefault(instrument, []).extend(samples)
+        for found in metric_definitions.gather(dict(self._named)):
+            yield found, last, len(closed)
+
+    def _take(self, found: Found, last: Found, count: int) -> None:
+        self.found, self.last = found, last
+        del self._closed[:count]
+
+    def _part(self) -> None:
+        """Who is closed counts no more."""
+        self._closed += [(name, client) for name, client in self._named.items() if self._is_over(client)]
+        self._named = {name: client for name, client in self._named.items() if not self._is_over(client)}
+
+    def _is_over(self, client: Any) -> bool:
+        closing = metric_definitions.own_client(client)._close_ended
+        return self._loop.is_closed() or (closing is not None and closing.done())

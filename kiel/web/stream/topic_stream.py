@@ -1,0 +1,289 @@
+"""Reads a topic once, for all browsers that want to see it."""
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from functools import partial
+from typing import Any, Callable, Dict, Iterable, List, Optional, Set
+
+from kiel import callbacks, clock, futures, settings
+from kiel.clients.json_values import from_json, to_json
+from kiel.clients.single import SingleConsumer
+from kiel.constants import SLICE_SECONDS
+from kiel.exc import ClosedError, KielError, UsageError
+from kiel.processing.waiting import until_set
+from kiel.web.stream.backfill import Backfill, Weighed
+from kiel.web.stream.buffer import StreamBuffer, as_mark, read_mark
+from kiel.web.stream.subscriber import DISCONNECT, QUIET_SECONDS, SKIP, Subscriber
+
+log = logging.getLogger(__name__)
+
+# What comes in so many seconds is written at once: a write for each record would take all of the processor's time where
+# there are hundreds of browsers.
+TOGETHER_SECONDS = 0.01
+AGAIN_SECONDS = 1.0
+# One process is behind another for a moment, mostly. After that the broker is asked: what a browser has beyond the end
+# of a partition is of a topic that was deleted. The rest is waited for so long in all; proxies may give up after 60 s.
+BEHIND_SECONDS = 1.0
+MOST_BEHIND_SECONDS = 30.0
+LOOK_SECONDS = 0.1
+
+
+class TopicStream:
+    """Consumes a topic once for all browsers that a :class:`TopicStreamHandler` serves.
+
+    Use it with ``async with``, or call ``connect()`` and ``close()``.
+
+    :param brokers: as for :class:`~kiel.SingleConsumer`, which also receives any other keyword arguments
+    :param render: a synchronous function that returns the text to send for a Record, or None to hide it from everyone.
+        The default is the value as JSON, with null for NaN and Infinity, which ``JSON.parse`` rejects
+    :param latest: how many recent records a new browser receives
+    :param kept: how many records are buffered for reconnecting and slow browsers
+    :param kept_bytes: the size limit of that buffer. A record counts with the larger of its raw and rendered sizes
+    :param slow: what happens to a browser that falls behind the buffer: "skip" (report the number of missed records and
+        resume at the oldest buffered one) or "disconnect"
+    """
+
+    def __init__(
+        self, brokers: Any, topic: str, render: Optional[Callable[[Any], Optional[str]]] = None, latest: int = 100,
+        kept: int = 10000, kept_bytes: int = 8 * 1024 * 1024, slow: str = SKIP, **options: Any,
+    ) -> None:  # fmt: skip
+        others = settings.names(SingleConsumer)
+        if not others.issuperset(options):
+            settings.refuse_unknown(type(self), set(options) - others, others)
+        settings.check_topic(topic)
+        self.topic, self._render = topic, settings.function("render", render) or _as_json
+        self._latest, self.slow = settings.whole("latest", latest), settings.one_of("slow", slow, (SKIP, DISCONNECT))
+        self._kept, self._kept_bytes = settings.whole("kept", kept, 1), settings.whole("kept_bytes", kept_bytes, 1)
+        self.window = StreamBuffer(self._kept, self._kept_bytes)
+        deserialize = settings.function("deserializer", options.pop("deserializer", None)) or from_json
+        options = {"auto_offset_reset": "earliest", **options, "deserializer": partial(_with_size, deserialize)}
+        self._new_consumer = partial(SingleConsumer, brokers, **options)
+        self._consumer = self._new_consumer()
+        # Called with what stands in for a `client` that couldn't connect
+        self.on_new_client: List[Callable[[SingleConsumer], None]] = []
+        self._spectators: Dict[Subscriber, None] = {}
+        self._news = asyncio.Event()
+        self._jobs: List[asyncio.Future[None]] = []
+        self._told: Set[str] = set()
+        self._rounds = 0  # with each all that was handed out before is in the window
+        self._was_asked_to_connect, self._connecting = False, asyncio.Lock()
+        self.problem: Optional[str] = None  # why nothing new is read
+
+    async def __aenter__(self) -> TopicStream:
+        await self.connect()
+        return self
+
+    async def __aexit__(self, *_: Any) -> None:
+        await self.close()
+
+    async def connect(self) -> None:
+        """Load the latest records and start consuming. Does nothing if the stream is already connected.
+
+        After an error or cancellation nothing stays open, and you can call it again.
+        """
+        self._was_asked_to_connect = True
+        async with self._connecting:
+            if not self._jobs or self._consumer.closing:
+                await self._connect()
+
+    async def _connect(self) -> None:
+        try:
+            await self._begin()
+        except BaseException as error:
+            failed, was_closed = self._consumer, self._consumer.closing
+            if not was_closed:
+                self._consumer = self._new_consumer()
+                for each in self.on_new_client:
+                    each(self._consumer)
+            await failed.close()
+            if was_closed and isinstance(error, KielError):
+                raise ClosedError("the TopicStream for topic %s is closed" % self.topic) from error
+            raise
+        self._jobs = [asyncio.ensure_future(each) for each in (self._read(), self._write())]
+
+    async def _begin(self) -> None:
+        """Take in what is to be kept of what is there."""
+        consumer = self._consumer
+        await consumer.connect()
+        past = Backfill(consumer, self.topic, self._kept, self._kept_bytes, _weighed)
+        await past.read(self._latest)
+        # (One that was cancelled may have begun to fill the last.)
+        self.window = StreamBuffer(self._kept, self._kept_bytes)
+        # A mark has to name partitions without records, too: else what comes there first can't be missed.
+        self.window.begin(past.positions())
+        await self._take(past.records())
+        consumer.check_usable()
+
+    async def close(self) -> None:
+        """Disconnect all browsers and stop consuming."""
+        for job in self._jobs:
+            job.cancel()
+        for spectator in list(self._spectators):
+            spectator.end()
+        # Every step starts before the first await, so cancelling this call leaves nothing open.
+        closing = futures.keep_quiet(self._consumer.close())
+        await asyncio.wait([closing, *self._jobs])
+        closing.result()
+
+    async def _read(self) -> None:
+        while True:
+            self._rounds += 1
+            try:
+                records = await self._consumer.consume_records(self.topic)
+            except Exception as error:  # `on_error` is the application's, and may raise any
+                self.problem = str(error)
+                log.warning("the TopicStream for topic %s is stalled; retrying: %s", self.topic, self.problem)
+                await asyncio.sleep(AGAIN_SECONDS)
+                continue
+            self.problem = None
+            if records:
+                await self._take(map(_weighed, records))
+                self._news.set()
+
+    async def _take(self, records: Iterable[Weighed]) -> None:
+        slice_end = clock.now() + SLICE_SECONDS
+        for record, size in records:
+            self.window.add(record, self._text(record), size)
+            if clock.now() >= slice_end:
+                await asyncio.sleep(0)
+                slice_end = clock.now() + SLICE_SECONDS
+
+    def _text(self, record: Any) -> Optional[str]:
+        try:
+            text = self._render(record)
+            if text is not None and not isinstance(text, str):
+                callbacks.refuse_awaitable("render", text)
+                raise TypeError("render must return a string or None, not a %s" % type(text).__name__)
+            return text
+        except Exception:  # it is the application's
+            place = self.topic, record.partition, record.offset
+            self.tell_once("render", "cannot render %s[%d] at offset %d; the record is hidden" % place)
+            return None
+
+    def tell_once(self, what: str, text: str) -> None:
+        """Log the error that is being handled; what comes of the same code later is most likely the same."""
+        if what not in self._told:
+            self._told.add(what)
+            log.exception("%s (further errors of this kind are not logged)", text)
+
+    # -- browsers
+
+    async def catch_up(self, mark: str) -> Optional[str]:
+        """Wait for what a browser has from another process, which may be ahead of this one.
+
+        It gives the mark with which the browser goes on, or None if it has to come again since that takes too long.
+        """
+        if not self._was_asked_to_connect:
+            raise UsageError("the TopicStream for topic %s is not connected; await its connect() first" % self.topic)
+        async with self._connecting:
+            # What is kept is there by then.
+            pass
+        seen, began = read_mark(mark) or {}, clock.now()
+        while self.window.ahead(seen) and not self._consumer.closing:
+            if clock.now() >= began + BEHIND_SECONDS:
+                return await self._wait_on(seen, began + MOST_BEHIND_SECONDS)
+            await asyncio.sleep(TOGETHER_SECONDS)
+        return mark
+
+    async def _wait_on(self, seen: Dict[int, int], deadline: float) -> Optional[str]:
+        """The same for a browser that has been ahead for longer than a moment."""
+        consumer, topic, ahead = self._consumer, self.topic, self.window.ahead(seen)
+        wanted = {(topic, partition): consumer.END for partition in ahead}
+        looking = futures.keep_quiet(consumer._find_offsets(wanted, in_part=True))
+        while ahead and not consumer.closing:
+            error = looking.exception() if looking.done() else None
+            if error is not None or clock.now() >= deadline:
+                text = "a browser is ahead of this process on topic %s and must reconnect: %s"
+                log.warning(text, topic, error or "timed out catching up")
+                return None
+            rounds, positions = self._rounds, consumer.offsets.get(topic, {})
+            await asyncio.sleep(LOOK_SECONDS)
+            if self._rounds > rounds:
+                # (Behind the last record here there may be markers of transactions, which don't come here.)
+                passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
+                seen = self.window.at_most(seen, passed)
+            ends = looking.result() if looking.done() and looking.exception() is None else {}
+            ahead = {
+                partition: offset
+                for partition, offset in self.window.ahead(seen).items()
+                if (topic, partition) not in ends or offset <= ends[topic, partition].offset
+            }
+        return as_mark(seen)
+
+    def add(self, spectator: Subscriber, mark: Optional[str] = "") -> None:
+        """A browser has come; `mark` is what ``catch_up`` gave for the last that it has, if it was here before."""
+        if mark is None or self._consumer.closing or not self._jobs:
+            # Its connection may be one that was kept; or connect() has failed, and the browser may come again.
+            spectator.end()
+            return
+        seen = read_mark(mark)
+        if seen is None:
+            spectator.begin_with(self.window, self._latest)
+        else:
+            spectator.go_on(self.window, self.window.still_seen(seen))
+        self._spectators[spectator] = None
+        # (Not later: what goes from the window until then would count as missed, though it may well have seen that.)
+        spectator.write(self.window, clock.now())
+
+    def remove(self, spectator: Subscriber) -> None:
+        """It has gone."""
+        self._spectators.pop(spectator, None)
+
+    def wake(self) -> None:
+        """A browser takes more."""
+        self._news.set()
+
+    @property
+    def client(self) -> SingleConsumer:
+        """What reads the topic."""
+        return self._consumer
+
+    def metrics(self) -> Dict[str, Any]:
+        """Return the :class:`~kiel.SingleConsumer` metrics, plus the number of ``browsers`` and their ``topic``."""
+        return dict(self._consumer.metrics(), topic=self.topic, browsers=len(self._spectators))
+
+    @property
+    def spectator_count(self) -> int:
+        """The number of connected browsers."""
+        return len(self._spectators)
+
+    async def _write(self) -> None:
+        while True:
+            await until_set(self._news, QUIET_SECONDS / 3)
+            began = since = clock.now()
+            for spectator in list(self._spectators):
+                if spectator not in self._spectators:
+                    # It has gone while others had their turn, and can't be written to any more.
+                    continue
+                spectator.write(self.window, clock.now())
+                if clock.now() - since > SLICE_SECONDS:
+                    await asyncio.sleep(0)
+                    since = clock.now()
+            await asyncio.sleep(max(0.0, began + TOGETHER_SECONDS - clock.now()))
+
+
+def _with_size(deserialize: Callable[[bytes], Any], raw: bytes) -> Any:
+    """Return (size, value), or a coroutine for that pair if the deserializer is asynchronous."""
+    value = deserialize(raw)
+    return _await_with_size(len(raw), value) if callbacks.is_awaitable(value) else (len(raw), value)
+
+
+async def _await_with_size(size: int, value: Any) -> Any:
+    return size, await callbacks.as_future(value)
+
+
+def _weighed(record: Any) -> Weighed:
+    """The record as the application knows it, and about how many bytes it has: its value came with its size."""
+    size, value = (0, None) if record.value is None else record.value
+    size += len(record.key or b"") + sum(len(name) + len(content or b"") for name, content in record.headers)
+    return record._replace(value=value), size
+
+
+def _as_json(record: Any) -> str:
+    text = str(to_json(record.value), "utf-8")
+    if "NaN" in text or "Infinity" in text:
+        # Python writes and reads such numbers; a browser refuses all of the text for them, and writes null itself.
+        text = json.dumps(json.loads(text, parse_constant=lambda _: None))
+    return text

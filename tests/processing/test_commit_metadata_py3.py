@@ -1,0 +1,100 @@
+"""The text beside a committed offset: what is written is read, and what isn't right says nothing."""
+
+import base64
+import random
+import zlib
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kiel.processing import commit_metadata
+from kiel.processing.commit_metadata import CommitMetadata
+
+
+@st.composite
+def progresses(draw):
+    offset = draw(st.integers(0, 2**62))
+    at, done, attempts = offset, [], {}
+    for undone, length in draw(st.lists(st.tuples(st.integers(1, 300), st.integers(1, 300)), max_size=200)):
+        if draw(st.booleans()):
+            attempts[at] = draw(st.integers(1, 50))
+        done.append((at + undone, at + undone + length))
+        at += undone + length
+    return CommitMetadata(offset, draw(st.integers(0, 9)), done, attempts)
+
+
+@given(progresses())
+def test_what_is_written_is_read(told):
+    text = commit_metadata.write(told, 10**9)
+    assert text.isascii()
+    end = max([behind for _, behind in told.done] + [told.offset + 1])
+    assert commit_metadata.read(text, told.offset, end) == told
+
+
+@given(progresses(), st.integers(0, 300))
+def test_what_does_not_fit_is_left_out_from_the_far_end(told, most):
+    """Invariant: never longer than allowed, and nothing said that isn't so."""
+    text = commit_metadata.write(told, most)
+    assert len(text) <= most or not text
+    found = commit_metadata.read(text, told.offset, 2**63)
+    assert found.done == told.done[: len(found.done)]
+    assert found.attempts.items() <= told.attempts.items()
+
+
+@given(progresses(), st.integers(0, 5000))
+def test_a_text_that_is_filled_up_says_the_same(told, most):
+    text = commit_metadata.write(told, 10**9)
+    longer = commit_metadata.padded(told.offset, text, most)
+    assert commit_metadata.read(longer, told.offset, 2**63) == told
+    assert most - 16 < len(longer) <= most or (longer == text and most < len(text) + 50)
+
+
+@given(progresses())
+def test_what_counts_as_room_is_room(told):
+    """However long the text may be, and whatever else is in it."""
+    lengths, at = [], told.offset
+    for first, behind in told.done:
+        lengths += [first - at, behind - first]
+        at = behind
+    needed = commit_metadata.most_bytes(len(lengths), sum(lengths))
+    most = next(most for most in range(0, 10**5, 4) if commit_metadata.room(most) >= needed)
+    assert len(commit_metadata.write(told, most, is_exact=True)) <= most
+
+
+def test_as_much_is_said_as_fits():
+    chance, at, ranges = random.Random(1), 0, []
+    for _ in range(10000):
+        first = at + chance.randint(1, 99)
+        at = first + chance.randint(1, 99)
+        ranges.append((first, at))
+    told = CommitMetadata(0, 0, ranges, {})
+    assert len(commit_metadata.write(told, 10**9)) > 2 * commit_metadata.MOST_CHARACTERS
+    assert 0.95 * commit_metadata.MOST_CHARACTERS < len(commit_metadata.write(told)) <= commit_metadata.MOST_CHARACTERS
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "", "committed by kiel@web1:1", "kiel1:", "kiel1:?", "kiel2:abcd", "kiel1:" + "A" * 100, "kiel1:ü",
+        "kiel1:" + base64.b64encode(zlib.compress(b"\x05")).decode(),
+        "kiel1:" + base64.b64encode(zlib.compress(b"\xff" * 100)).decode(),
+    ],
+)  # fmt: skip
+def test_a_foreign_text_says_nothing(text):
+    assert commit_metadata.read(text, 5, 100) == CommitMetadata(5, 0, [], {})
+
+
+def test_a_text_for_another_offset_or_a_longer_partition_says_nothing():
+    text = commit_metadata.write(CommitMetadata(5, 1, [(7, 9)], {5: 2}))
+    assert commit_metadata.read(text, 5, 9).done == [(7, 9)]
+    assert commit_metadata.read(text, 6, 9) == CommitMetadata(6, 0, [], {})
+    assert commit_metadata.read(text, 5, 8) == CommitMetadata(5, 0, [], {})
+
+
+def test_there_is_no_text_where_there_is_nothing_to_say():
+    assert commit_metadata.write(CommitMetadata(5, 0, [], {})) == ""
+
+
+def test_what_was_committed_by_the_first_version_stays_readable():
+    assert commit_metadata.read("kiel1:eNpjZWRiYmJkYAIAAFoAEA==", 5, 9) == CommitMetadata(5, 1, [(7, 9)], {5: 2})
