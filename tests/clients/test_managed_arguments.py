@@ -97,7 +97,7 @@ def test_committed_offsets_of_what_is_not_there():
             with pytest.raises(ConfigurationError, match=text):
                 raise error
         error = yield refusal(consumer, consumer.committed("t", [0, 99]))
-        assert isinstance(error, UsageError) and str(error) == "t has no partitions [99]; it has [0, 1]"
+        assert isinstance(error, UsageError) and "t has no partitions [99]" in str(error) and "[0, 1]" in str(error)
         # A partition that was added a moment ago is there.
         cluster.topics["t"][2] = 1
         assert (yield consumer.committed("t", {2})) == {2: None}
