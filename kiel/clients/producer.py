@@ -28,7 +28,7 @@ from kiel.producing import partitioner as partitioning
 from kiel.producing.broker_availability import Availability
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
-from kiel.producing.produce_many import ProduceMany
+from kiel.producing.produce_many import ProduceMany, is_sized
 from kiel.producing.sequences import Sequences, TransactionalSequences
 from kiel.producing.spans import Traced, future_to_produce
 from kiel.producing.sticky_partitioner import StickyPartitioner
@@ -144,6 +144,8 @@ class Producer(Client):
             self._numbering(),
         )  # fmt: skip
         self._close_timeout_ms = None
+        # {Tally: Future} of the produce_many() calls that are still reading a sized collection
+        self._collections = {}
         self._turns = StickyPartitioner(
             self._accumulator, Availability(self.partitioner_availability_timeout_ms / 1000.0),
             lambda *tp: self.cluster.leader(*tp), self.linger_ms / 1000.0, random.random,
@@ -159,7 +161,7 @@ class Producer(Client):
         self._transactor = self._turn = None
         if transactional_id is not None:
             self._transactor = self._sender.transactor = TransactionManager(
-                self, self._tasks, self._accumulator.numbering, self._sender, lambda: self._flush(None),
+                self, self._tasks, self._accumulator.numbering, self._sender, lambda: self._flush_records(None),
                 transactional_id, transaction_timeout_ms,
             )  # fmt: skip
             self._outcomes.on_failure = self._transactor.record_failed
@@ -217,7 +219,7 @@ class Producer(Client):
         """Send a record and return a Future of its :class:`RecordMetadata`, resolved on acknowledgement.
 
         The record is sent even if the Future is cancelled or never awaited. Concurrent calls share batches and keep
-        their order within each partition.
+        their order within each partition, but can overtake the unread messages of a pending :meth:`produce_many`.
 
         :param key: a string (encoded as UTF-8), bytes, a bytearray or None; an integer or UUID is stored as its string
         :param timestamp: a datetime (naive means UTC) or Unix time in milliseconds; defaults to now
@@ -247,6 +249,11 @@ class Producer(Client):
         Reading continues past a record that is too large or cannot be serialized. Any other failure stops it, as does
         cancelling the Future; messages already read are still sent. Errors from the iterable propagate unchanged.
 
+        Messages keep their order within each partition. A later call can overtake those not yet read, so await this
+        one first if that matters. :meth:`flush` and :meth:`close` wait for all of an iterable that has a ``len()``.
+        For any other, such as a generator, they wait only for the messages already read, and ``close`` stops the
+        reading with ClosedError.
+
         :raises ProduceError: the first failure, once all records have finished, with ``acknowledged`` and ``failed``
             counts
         :raises ConfigurationError: `topic`, `partition` or `key` is invalid
@@ -260,12 +267,20 @@ class Producer(Client):
         transaction = self._turn and self._turn.transaction
 
         def check():
-            self.check_usable()
             if transaction is not None:
+                self.check_usable()
                 transaction._check_reading()
+            elif tally in self._collections and not self._sender.is_over:
+                # Reading continues while close() waits for it.
+                self._check_connected()
+            else:
+                self.check_usable()
 
         many = ProduceMany(self, check, self._intake, self._outcomes, self._take, self._serialize)
         reading = self._read_many(many, tally, topic, messages, key, partition)
+        if not reading.done() and is_sized(messages):
+            self._collections[tally] = reading
+            reading.add_done_callback(lambda _: self._collections.pop(tally))
         future = many.result(tally, reading)
         future.add_done_callback(tally.result_ended)
         if transaction is not None:
@@ -295,7 +310,8 @@ class Producer(Client):
     def flush(self, timeout_ms=None):
         """Send all buffered records without lingering, and wait until each is acknowledged or has failed.
 
-        A failed record raises from its own Future, not here.
+        This includes the unread messages of an earlier :meth:`produce_many` over a collection with a ``len()``, but
+        not those of a generator. A failed record raises from its own Future, not here.
 
         :raises DeadlineError: `timeout_ms` passed; the records are still being sent
         """
@@ -304,9 +320,28 @@ class Producer(Client):
 
     @gen.coroutine
     def _flush(self, timeout_ms):
+        started, readings = clock.now(), self._pending_collections()
+        if readings:
+            # Records that are already buffered must not linger meanwhile.
+            self._accumulator.flush()
+            self._sender.schedule()
+            read = futures.ended(readings)
+            try:
+                yield read if timeout_ms is None else futures.within(timeout_ms / 1000.0, read)
+            except gen.TimeoutError:
+                text = "%d records were not acknowledged within %d ms, and produce_many() has unread messages"
+                raise DeadlineError(text % (self.unsent_count, timeout_ms))
+        yield self._flush_records(timeout_ms, clock.now() - started)
+
+    def _pending_collections(self):
+        return [reading for tally, reading in self._collections.items() if not (tally.is_over or reading.done())]
+
+    @gen.coroutine
+    def _flush_records(self, timeout_ms, elapsed=0.0):
+        """Wait for the records accepted so far; `elapsed` seconds of the timeout have already passed."""
         last = self._accumulator.flush()
         self._sender.schedule()
-        deadline = None if timeout_ms is None else clock.now() + timeout_ms / 1000.0
+        deadline = None if timeout_ms is None else clock.now() + timeout_ms / 1000.0 - elapsed
         unsent = self._outcomes.unsent
         while any(generation <= last for generation in unsent):
             left = self.delivery_timeout_ms / 1000.0 if deadline is None else deadline - clock.now()
@@ -317,6 +352,9 @@ class Producer(Client):
 
     def close(self, timeout_ms=30000):
         """Abort any open transaction, flush, and release all sockets and tasks. Calling it again is safe.
+
+        Outside a transaction, a pending :meth:`produce_many` finishes if its iterable has a ``len()``. One over a
+        generator stops with ClosedError, so await it first.
 
         :raises DeadlineError: `timeout_ms` passed; unacknowledged records fail with ProduceError
         """
@@ -349,6 +387,8 @@ class Producer(Client):
         if self.unsent_count and not self.closing:
             text = "%d unacknowledged records may be lost; await the producer's close() or flush() before exiting"
             log.warning(text, self.unsent_count)
+        if self._pending_collections() and not self.closing:
+            log.warning("unread messages of produce_many() may be lost; await it or close() before exiting")
 
     @gen.coroutine
     def wind_down(self):

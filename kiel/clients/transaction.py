@@ -192,7 +192,7 @@ class Transaction(object):
         else:
             raise UsageError(
                 "transactional id %s already has an open transaction, and can have only one at a time; guard "
-                "transactions with a lock, or give each task a producer with its own transactional_id"
+                "transactions with a lock, or give each task its own producer, transactional_id and consumer"
                 % self._turn.producer.transactional_id
             )
 

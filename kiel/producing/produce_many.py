@@ -10,6 +10,15 @@ from kiel import clock, constants
 from kiel.protocol import records
 
 
+def is_sized(messages):
+    """Whether the iterable has a length, and so is known to end."""
+    try:
+        len(messages)
+    except Exception:  # A wrapper, such as a progress bar around a generator, may define a __len__ that raises.
+        return False
+    return True
+
+
 class ProduceMany(object):
     """One call of produce_many().
 

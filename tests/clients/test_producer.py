@@ -609,7 +609,7 @@ def test_a_failure_that_nobody_looks_at_is_logged_once_a_batch(logbook):
         yield producer.flush()
         gc.collect()
         (line,) = logbook.expect("TOPIC_AUTHORIZATION_FAILED")
-        assert ": 50:" in line and "t[0]" in line
+        assert "50 records" in line and "t[0]" in line
         yield producer.close()
 
 

@@ -1,0 +1,103 @@
+"""How flush(), close() and later records treat a produce_many() that is still reading."""
+import itertools
+
+import pytest
+
+from kiel import exc, futures
+from tests.support.logs import values_in
+from tests.support.loop import on_loop
+from tests.support.transactional import begun, connected, ended, scripted
+from tests.support.waiting import failure
+
+VALUES = [b"%0100d" % number for number in range(200)]
+
+
+def small_producer(cluster, transactional_id=None):
+    """Its buffer holds a fraction of VALUES, and it sends only when that is full or flushed."""
+    return connected(cluster, transactional_id=transactional_id, buffer_bytes=4096, linger_ms=60000)
+
+
+class Endless(object):
+    """Reports the given length; len() raises TypeError for None."""
+
+    def __init__(self, length):
+        self.length = length
+
+    def __len__(self):
+        return self.length
+
+    def __iter__(self):
+        return itertools.cycle(VALUES)
+
+
+@pytest.mark.parametrize("method", ["flush", "close"])
+@on_loop()
+def test_waits_for_collection(method):
+    with scripted() as cluster:
+        producer = yield small_producer(cluster)
+        count = producer.produce_many("t", VALUES)
+        yield getattr(producer, method)()
+        assert values_in(cluster.log("t")) == VALUES and (yield count) == len(VALUES)
+        yield producer.close()
+
+
+@pytest.mark.parametrize("messages", [itertools.cycle(VALUES), Endless(None)], ids=["iterator", "broken len"])
+@on_loop()
+def test_does_not_wait_for_unsized_iterable(messages):
+    with scripted() as cluster:
+        producer = yield small_producer(cluster)
+        count = producer.produce_many("t", messages)
+        yield producer.flush()
+        assert not count.done()
+        yield producer.close()
+        assert isinstance((yield failure(count)), exc.ClosedError)
+
+
+@on_loop()
+def test_timeouts_cover_reading(logbook):
+    with scripted() as cluster:
+        producer = yield small_producer(cluster)
+        count = producer.produce_many("t", Endless(10**9))
+        error = yield failure(producer.flush(20))
+        assert isinstance(error, exc.DeadlineError) and "unread" in str(error) and not count.done()
+        assert isinstance((yield failure(producer.close(20))), exc.DeadlineError)
+        assert isinstance((yield failure(count)), (exc.ProduceError, exc.ClosedError))
+        assert producer.unsent_count == 0
+        logbook.allow("not acknowledged")
+
+
+@on_loop()
+def test_closing_producer_rejects_new_collection():
+    with scripted() as cluster:
+        producer = yield small_producer(cluster)
+        producer.produce_many("t", VALUES)
+        closing = producer.close()
+        assert isinstance((yield failure(producer.produce_many("t", [b"late"]))), exc.ClosedError)
+        yield closing
+        assert values_in(cluster.log("t")) == VALUES
+
+
+@on_loop()
+def test_close_aborts_transaction_without_reading_collection():
+    with scripted() as cluster:
+        producer = yield small_producer(cluster, u"id")
+        transaction = yield begun(producer)
+        transaction.produce_many("t", VALUES)
+        yield producer.flush()
+        count = transaction.produce_many("t", Endless(10**9))
+        yield producer.close()
+        yield futures.ended([count])
+        ((state, values),) = ended(cluster)
+        assert state == "aborted" and values[: len(VALUES)] == VALUES
+
+
+@on_loop()
+def test_later_record_can_overtake_unread_messages():
+    with scripted() as cluster:
+        producer = yield small_producer(cluster)
+        producer.produce_many("t", VALUES)
+        producer.produce("t", b"later")
+        yield producer.close()
+        values = values_in(cluster.log("t"))
+        assert values.index(b"later") < len(VALUES)
+        assert [value for value in values if value != b"later"] == VALUES
