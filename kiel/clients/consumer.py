@@ -39,8 +39,8 @@ class BaseConsumer(SeekableConsumer):
         settings.
     :param deserializer: converts a record's value from bytes. The default parses JSON; ``bytes`` keeps the raw
         value. A tombstone is delivered as None without calling it. An awaitable result is awaited, in offset order
-        within each partition. If it raises ConnectionError, TimeoutError or ``kiel.Retry`` (``socket.error`` on
-        Python 2.7), the partition is held at that record and retried with backoff; see ``health``.
+        within each partition. If it raises a network error, a timeout or ``kiel.Retry`` (see :doc:`/consuming`),
+        the partition is held at that record and retried with backoff; see ``health``.
     :param max_wait_time: milliseconds that ``consume`` waits for records. Fetch requests wait half as long for
         `min_bytes`, so a partition that becomes fetchable, for example after ``seek``, is read in the same call.
     :param min_bytes: the broker answers a fetch as soon as it has this many bytes.

@@ -1,9 +1,11 @@
 """Calls the application's deserializer and classifies its results and errors."""
 import concurrent.futures
+import errno
 import socket
 import sys
 
 from tornado import gen
+from tornado.iostream import StreamClosedError
 
 from kiel import callbacks, futures
 from kiel.exc import Retry
@@ -19,7 +21,17 @@ if sys.version_info >= (3,):
 else:
     _NETWORK_ERRORS = (socket.error,)
 
-_TRANSIENT = _NETWORK_ERRORS + (Retry, gen.TimeoutError, concurrent.futures.TimeoutError)
+_TRANSIENT = _NETWORK_ERRORS + (Retry, StreamClosedError, gen.TimeoutError, concurrent.futures.TimeoutError)
+
+# Python 3 has no ConnectionError subclass for these. Some platforms lack some of the names.
+_UNREACHABLE_ERRNOS = tuple(
+    getattr(errno, name)
+    for name in ("ENETDOWN", "ENETUNREACH", "ENETRESET", "ENONET", "EHOSTDOWN", "EHOSTUNREACH", "EADDRNOTAVAIL")
+    if hasattr(errno, name)
+)
+
+# Tornado's status code for a request that got no HTTP response.
+_NO_HTTP_RESPONSE = 599
 
 _PLAIN_TYPES = frozenset((dict, list, tuple, bytes, type(u""), int, float, bool, type(None)))
 
@@ -27,7 +39,13 @@ _PLAIN_TYPES = frozenset((dict, list, tuple, bytes, type(u""), int, float, bool,
 def is_transient(error):
     # type: (BaseException) -> bool
     """Whether a deserializer's error reports an outage rather than an invalid record."""
-    return isinstance(error, _TRANSIENT)
+    if isinstance(error, _TRANSIENT):
+        return True
+    if isinstance(error, EnvironmentError):
+        return error.errno in _UNREACHABLE_ERRNOS
+    # Importing the module would slow down startup, and only a program that has imported it can raise its errors.
+    http_error = getattr(sys.modules.get("tornado.httpclient"), "HTTPClientError", ())  # type: Any
+    return isinstance(error, http_error) and error.code == _NO_HTTP_RESPONSE
 
 
 def deserialize(deserializer, raw_values, clock, slice_end):
