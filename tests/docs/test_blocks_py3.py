@@ -32,6 +32,7 @@ PLAYED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  
 PLAYED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.py
 PLAYED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
 PLAYED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing_py3.py
+PLAYED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
 
 # Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
 PLAYED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
