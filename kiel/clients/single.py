@@ -218,9 +218,10 @@ def _check_partitions(given):
         settings.check_topic(topic)
         if not isinstance(numbers, (list, tuple, set, frozenset)) or not numbers:
             raise ConfigurationError(
-                "partitions[%r] must be a list of numbers, not %s" % (topic, settings.describe(numbers))
+                "partitions must map each topic to a list of numbers, not %s to %s"
+                % (settings.describe(topic), settings.describe(numbers))
             )
-        chosen[topic] = sorted({settings.whole("a partition of %s" % topic, number) for number in numbers})
+        chosen[topic] = sorted({settings.whole("each number in partitions", number) for number in numbers})
     return chosen
 
 
