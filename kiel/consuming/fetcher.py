@@ -183,7 +183,7 @@ class Fetcher(object):
             if not reader.buffered:
                 error = reader.error
                 for each in failed:
-                    if each is reader or _same(each.error, error):
+                    if each.error is error or _same(each.error, error):
                         each.error = None
                         each.not_before = clock.now() + ERROR_PAUSE_SECONDS
                 self.wake()

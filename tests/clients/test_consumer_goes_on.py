@@ -142,6 +142,24 @@ def test_the_application_hears_of_a_fault_and_fetching_goes_on(logbook, passed_o
 
 
 @on_loop()
+def test_fetch_handler_error_is_raised_once_for_all_partitions(logbook):
+    with ScriptedBroker() as broker:
+        broker.topics = {"t": dict.fromkeys(range(5), 1)}
+        for partition in range(5):
+            broker.cluster.append("t", partition, batch([b"1"]))
+        consumer, found, errors = Faulty(broker.address), [], []
+        yield consumer.connect()
+        while len(found) < 5:
+            try:
+                found += yield consumer.consume("t", start=BEGINNING)
+            except KielError as error:
+                errors.append(error)
+        yield consumer.close()
+    assert len(errors) == 1
+    logbook.expect("fetching from broker 1 failed")
+
+
+@on_loop()
 def test_a_broker_that_answers_at_once_with_nothing_is_not_asked_all_the_time():
     with ScriptedBroker() as broker:
         broker.topics = {"t": {0: 1}}
