@@ -6,30 +6,19 @@ import time
 
 from tornado import gen
 
-from kiel import clock, constants, futures, settings
+from kiel import clock, constants, settings
 from kiel.clients.json_values import from_json
 from kiel.clients.seeking import SeekableConsumer
 from kiel.consuming.assignment import Assignment
+from kiel.consuming.consume_call import CallHooks, ConsumeCall, closed_error
 from kiel.consuming.delivery import Delivery, as_records, as_values
-from kiel.consuming.handover import Handover, Returnable
+from kiel.consuming.handover import Returnable
 from kiel.consuming.iterator import RecordIterator
-from kiel.consuming.wait_policy import Awaited, WaitPolicy
-from kiel.exc import ClosedError, UsageError
+from kiel.consuming.wait_policy import Awaited
+from kiel.exc import UsageError
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 
 log = logging.getLogger(__name__)
-
-
-class _Call(object):
-    """A consume() under way: ``asked`` is the application's Future, and ``patience`` says how long it waits.
-
-    ``work`` is the coroutine that is at it, if there is one.
-    """
-
-    __slots__ = ("asked", "work", "patience", "delivery", "in_hand")
-
-    def __init__(self, delivery):
-        self.asked, self.work, self.patience, self.delivery, self.in_hand = Handover(), None, None, delivery, None
 
 
 class BaseConsumer(SeekableConsumer):
@@ -94,6 +83,9 @@ class BaseConsumer(SeekableConsumer):
         self._fetcher = self._assignment.fetcher
         self.synced_offsets, self.acknowledged = self._assignment.topics, self._assignment.acknowledged
         self._calls, self._in_hand = self._assignment.calls, self._assignment.in_hand
+        self._call_hooks = CallHooks(
+            self._is_prepared, self._prepare, self._awaited, self._tell_errors, self._news_to_come, self._handed_out
+        )
         self._slice_end = 0
 
     # -- life
@@ -213,7 +205,7 @@ class BaseConsumer(SeekableConsumer):
                 self.acknowledge(topic)
                 in_hand, ready = delivery.handed_out(), Returnable()
                 self._assignment.hand_out(topic, in_hand, delivery.runs)
-                ready.give_back = functools.partial(self._give_back, topic, delivery, in_hand)
+                ready.give_back = functools.partial(self._assignment.undo_hand_out, topic, delivery, in_hand)
                 ready.set_result(delivery.values[0])
                 return ready
             if reader.buffered:
@@ -232,163 +224,24 @@ class BaseConsumer(SeekableConsumer):
         settings.check_topic(topic)
         if max_records is not None:
             settings.whole("max_records", max_records, 1)
-        before = self._calls.get(topic)
-        if before is not None and not before.asked.done():
+        if topic in self._calls and not self._calls[topic].retire():
             raise UsageError("a consume() of %s is already in progress; await or cancel it first" % topic)
-        if before is not None and before.work is None:
-            # It was cancelled, and hasn't seen that yet.
-            self._fetcher.bells.call_off(topic)
-            self._handed_out(topic, before, None)
-            before = None
         self.acknowledge(topic)
-        call = self._calls[topic] = _Call(self._delivery(form, max_records))
-        call.asked.give_back = lambda: self._give_back(topic, call.delivery, call.in_hand)
-        call.asked.on_cancel = lambda: self._cancelled(topic, call)
-        if before is None and self._is_prepared(topic, start):
-            call.patience = WaitPolicy(self.max_wait_time)
-            self._look(topic, call, self._in_next_round)
-        else:
-            self._have_done(topic, call, self._prepare_and_take(topic, start, call, before))
-        return call.asked
+        delivery = self._delivery(form, max_records)
+        return ConsumeCall(self, self._assignment, self._call_hooks, topic, delivery).start(start)
 
-    def _cancelled(self, topic, call):
-        call.delivery.interrupt()
-        self._fetcher.bells.ring(topic)
+    # -- hooks for ConsumeCall
 
     def _is_prepared(self, topic, start):
         """Whether nothing has to be found out before records of the topic can be handed out."""
         return topic in self._assignment.begun
 
-    def _look(self, topic, call, end):
-        """Have a call end, with ``end(topic, call, error)``, or wait. A coroutine goes on where that takes long.
-
-        Where few records come it would cost more than all else.
-        """
-        error = pause = None
-        try:
-            if not call.asked.done():
-                rest = self._gather(topic, call)
-                if rest is not None or self._news_to_come() is not None:
-                    self._have_done(topic, call, self._take(topic, call, rest))
-                    return
-                pause = self._conclude(topic, call)
-        except Exception as raised:  # the application's deserializer and callbacks may raise any
-            error = raised
-        if pause is None:
-            end(topic, call, error)
-        elif pause > 0:
-            self._fetcher.bells.call_back(topic, pause, lambda: self._look(topic, call, self._handed_out))
-        else:
-            self._have_done(topic, call, self._take(topic, call, None))
-
-    def _in_next_round(self, topic, call, error):
-        """An application that always finds records mustn't hold the loop: ``await`` doesn't wait for what is there."""
-        # (By then it may have been cancelled, and another one have taken its place.)
-        self.loop.add_callback(lambda: call.asked is not None and self._handed_out(topic, call, error))
-
-    def _have_done(self, topic, call, work):
-        call.work = work
-        work.add_done_callback(lambda ended: self._handed_out(topic, call, ended.exception()))
-
-    @gen.coroutine
-    def _prepare_and_take(self, topic, start, call, before):
-        """Fetch the call's delivery; `before` is a call that was cancelled and may still be at work."""
-        if before is not None:
-            yield futures.ended([before.work])
-        awaited = None if topic in self._assignment.begun else self._awaited(topic)
-        call.patience = WaitPolicy(self.max_wait_time, awaited)
-        yield self._prepare(topic, start, call.patience.deadline)
-        call.patience.looked_up()
-        if not call.asked.done():
-            yield self._take(topic, call, self._gather(topic, call))
-
-    @gen.coroutine
-    def _take(self, topic, call, rest):
-        """Go on until a call is to end; `rest` is a Future of what `_gather` has begun, or None."""
-        while True:
-            if rest is not None:
-                yield rest
-            news = self._news_to_come()
-            if news is not None:
-                yield news
-            pause = self._conclude(topic, call)
-            if pause is None:
-                return
-            if pause > 0:
-                yield self._fetcher.bells.wait(topic, pause)
-            if call.asked.done():
-                return
-            rest = self._gather(topic, call)
-
-    def _gather(self, topic, call):
-        """Have the call take what there is: None, or a Future of the end of that if it takes long."""
-        self._tell_errors(topic)
-        if not self._fetcher.has_buffered(topic):
-            return None
-        return call.delivery.gather(self._fetcher.turn(topic), lambda: self._is_enough(call))
-
-    def _conclude(self, topic, call):
-        """After that: None if the call is to end, else how many seconds to wait for something to change."""
-        self._fetcher.room.ring()
-        if self.closing or call.asked.done():
-            return 0
-        if call.delivery.values:
-            self._note_begun(topic)
-            return None
-        self._tell_errors(topic)
-        if call.delivery.error is not None:
-            raise call.delivery.error
-        remaining = call.patience.remaining()
-        # A call for any topic must not wait for a held partition while other topics have records.
-        if remaining <= 0 or (call.delivery.has_held and topic == self._assignment.topic_for_any):
-            self._note_begun(topic)
-            return None
-        return 0 if self._fetcher.has_buffered(topic) else remaining
-
-    def _note_begun(self, topic):
-        if self._fetcher.readers.get(topic):
-            self._assignment.begun.add(topic)
-
     def _awaited(self, topic):
         """What the first call for the topic waits for, besides records."""
         return Awaited(lambda: self._fetcher.readers.get(topic, {}).values())
 
-    def _is_enough(self, call):
-        """Whether a call ends with what it has; records that are all skipped must not keep it past its time."""
-        if self.closing or call.asked.done():
-            return True
-        return not call.delivery.values and clock.now() >= call.patience.deadline
-
     def _handed_out(self, topic, call, error):
-        """A call is over, with `error` or the values of its delivery."""
-        if self._calls.get(topic) is call:
-            del self._calls[topic]
-        # The application's Future holds the call (by give_back). If the call held the Future too, all that
-        # was handed out would lie about until the garbage collector comes, and take it long.
-        asked, call.asked = call.asked, None
-        if asked.done():
-            call.delivery.rewind()
-            self._fetcher.wake()
-            if error is not None and not self.closing:
-                log.warning("a cancelled consume() of %s failed: %s", topic, error)
-        elif error is not None and self.closing:
-            asked.set_exception(error if isinstance(error, ClosedError) else self._closed())
-        else:
-            call.in_hand = call.delivery.handed_out()
-            if call.in_hand:
-                self._assignment.hand_out(topic, call.in_hand, call.delivery.runs)
-            if error is not None:
-                asked.set_exception(error)
-            else:
-                asked.set_result(call.delivery.values)
-
-    def _give_back(self, topic, delivery, in_hand):
-        """What a call handed out didn't arrive: let it come again."""
-        if not self.closing and self._in_hand.get(topic) is in_hand:
-            self._assignment.undo_hand_out(topic, delivery)
-
-    def _closed(self):
-        return ClosedError("this %s is closed" % type(self).__name__)
+        """Called after a call has delivered its batch, raised `error` or been cancelled."""
 
     @gen.coroutine
     def _prepare(self, topic, start, deadline):
@@ -401,10 +254,12 @@ class BaseConsumer(SeekableConsumer):
 
     def _tell_errors(self, topic):
         if self.closing:
-            raise self._closed()
+            raise closed_error(self)
         error = self._assignment.take_news(topic) or self._fetcher.take_error(topic)
         if error is not None:
             raise error
+
+    # -- acknowledging
 
     def acknowledge(self, topic=None):
         """Mark the topic's last batch as handled. Without a topic, do so for every topic.

@@ -152,9 +152,11 @@ class Assignment(object):
         if self.uncommitted is not None and not self._client.autocommit:
             self.uncommitted.note(topic, runs)
 
-    def undo_hand_out(self, topic, delivery):
-        # type: (str, Any) -> None
+    def undo_hand_out(self, topic, delivery, in_hand):
+        # type: (str, Any, Any) -> None
         """Redeliver a batch that never reached the application, including a record whose error it was to raise."""
+        if self._client.closing or self.in_hand.get(topic) is not in_hand:
+            return
         delivery.rewind()
         for partition in self.take_from_hand(topic):
             reader = self.reader((topic, partition))
