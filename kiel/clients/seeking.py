@@ -1,4 +1,4 @@
-"""What a consumer reads, and where: its partitions with their positions, and moving about in them."""
+"""A consumer's assignment and positions: seek, pause, resume and lag."""
 from kiel import settings
 from kiel.clients.lookup import OffsetLookup
 from kiel.exc import UsageError
@@ -8,7 +8,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 
 class SeekableConsumer(OffsetLookup):
-    """A client with partitions to read; ``_fetcher`` is the Fetcher that has their readers."""
+    """A client with assigned partitions. ``_fetcher`` owns their readers."""
 
     _fetcher = None  # type: Any
 
@@ -28,7 +28,7 @@ class SeekableConsumer(OffsetLookup):
             for topic, held in self._fetcher.readers.items()
         }
 
-    # -- moving about
+    # -- seeking and pausing
 
     def _reader(self, topic, partition):
         # type: (str, int) -> Any

@@ -1,4 +1,4 @@
-"""What a consumer has: partitions, which come and go with its group, and what its application has of them in hand."""
+"""A consumer's assigned partitions and its delivered but unacknowledged batches."""
 from kiel import clock
 from kiel.consuming.fetcher import Fetcher
 
@@ -9,31 +9,29 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     TP = Tuple[str, int]
 
-# Who doesn't ask for a topic for so long after it has gone isn't told of that any more.
+# The error for a deleted topic is dropped if no call requests that topic within this time.
 NEWS_SECONDS = 300.0
 
 
 class Assignment(object):
-    """What the parts of a consumer go by. (A tp is a (topic, partition).)
+    """State shared by the consumer's components. A tp is a (topic, partition).
 
-    - ``fetcher`` has the partitions' readers
-    - ``topics`` are those that are read, and ``begun`` those of them of which a call has waited for the first records
-    - ``calls`` is {topic: the consume() under way}, and ``calls_for_any`` the number of those for any topic
-    - ``topic_for_any`` is the topic that a call for any topic is reading from, or None
-    - ``in_hand`` is {topic: {partition: (offset of the next record, number of records)}} of what the application was
-      given and hasn't acknowledged
-    - ``gone_from_hand`` is a set of (topic, partition) whose records are still in the last batch of their topic, though
-      they aren't this consumer's any more
-    - ``runs`` is {topic: where the records of its last batch are from, as a Delivery has it}
-    - ``acknowledged`` is {topic: {partition: offset of the next record}}
-    - ``taken`` is the DeliveredOffsets of a transaction that this consumer takes part in, or None
-    - ``uncommitted`` is the Uncommitted of a consumer in a group, or None; it has nothing while that commits by itself
+    - ``fetcher`` owns the partition readers
+    - ``topics`` are being consumed; ``begun`` are those whose first call has finished its initial wait
+    - ``calls`` is {topic: ConsumeCall in progress}; ``calls_for_any`` counts the calls without a topic
+    - ``topic_for_any`` is the topic that a call without a topic is reading, or None
+    - ``in_hand`` is {topic: {partition: (next offset, record count)}} of the unacknowledged batches
+    - ``gone_from_hand`` has the tps that were revoked but still have records in their topic's last batch
+    - ``runs`` is {topic: ``Delivery.runs`` of its last batch}
+    - ``acknowledged`` is {topic: {partition: next offset}}
+    - ``taken`` is the DeliveredOffsets of the consumer's current transaction, or None
+    - ``uncommitted`` is a group member's Uncommitted, or None; it stays empty with autocommit
 
-    Whoever has to hear of it adds a function to one of these lists:
+    Listener lists:
 
-    - ``on_start`` (tp, offset, timestamp): reading begins at an offset that was found by a timestamp
+    - ``on_start`` (tp, offset, timestamp): a starting offset was resolved from a timestamp
     - ``on_topic_gone`` (topic, error): no broker knows the topic any more
-    - ``on_topic_made_again`` (topic): it was deleted and made again, and isn't the same any more
+    - ``on_topic_made_again`` (topic): the topic was deleted and recreated
     """
 
     def __init__(self, client, tasks):
@@ -52,25 +50,25 @@ class Assignment(object):
         self.on_topic_made_again = []  # type: List[Callable[[str], None]]
         self.fetcher = Fetcher(client, tasks, self)
         self._client = client
-        self._news = {}  # type: Dict[str, Tuple[Exception, float]]  # {topic that is gone: (the error, since when)}
+        self._deleted = {}  # type: Dict[str, Tuple[Exception, float]]  # {topic: (error, time)}
 
-    # -- where a partition is read
+    # -- positions
 
     def reader(self, tp):
         # type: (TP) -> Any
-        """Its PartitionReader, or None."""
+        """Return the partition's PartitionReader, or None."""
         topic, partition = tp
         return self.fetcher.readers.get(topic, {}).get(partition)
 
     def lacks_start(self, tp):
         # type: (TP) -> bool
-        """Whether it isn't known where to read it, and isn't being found out."""
+        """Whether the partition has no position and no pending offset reset."""
         reader = self.reader(tp)
         return reader is not None and reader.position is None and reader.reset is None
 
     def start_at(self, tp, offset, leader_epoch=None):
         # type: (TP, int, Optional[int]) -> None
-        """Read it from `offset` on; where the record before that is of a known epoch, if the leader has that record."""
+        """Start at `offset`. If the previous record's `leader_epoch` is known, check for log truncation first."""
         reader = self.reader(tp)
         reader.seek(offset, leader_epoch)
         reader.follow_leader(reader.leader_epoch)
@@ -78,43 +76,43 @@ class Assignment(object):
 
     def start_by(self, tp, timestamp):
         # type: (TP, int) -> None
-        """Read it from where `timestamp` says (in ms, EARLIEST or LATEST)."""
+        """Start at `timestamp`: milliseconds, EARLIEST or LATEST."""
         self.reader(tp).seek_by(timestamp)
         self.fetcher.wake()
 
     def started(self, tp, offset, timestamp):
         # type: (TP, int, Optional[int]) -> None
-        """Its reading begins at `offset`, which was found by `timestamp`."""
+        """Notify listeners that `timestamp` resolved to the starting `offset`."""
         for listener in self.on_start:
             listener(tp, offset, timestamp)
 
     def epoch_before(self, tp, offset):
         # type: (TP, int) -> int
-        """The epoch of the leader that took the record before `offset`, which is committed along with it (KIP-320).
+        """Return the leader epoch of the record before `offset`, to be committed with it (KIP-320).
 
-        -1 where that isn't known: this consumer hasn't handed that record out, or it has none.
+        It is -1 if this consumer did not deliver that record, or the record has no epoch.
         """
         reader = self.reader(tp)
         return -1 if reader is None else reader.epoch_before(offset)
 
     def fail(self, tp, error):
         # type: (TP, Exception) -> None
-        """Have the next call for the topic raise `error`, which is about this partition."""
+        """Make the topic's next call raise this partition's `error`."""
         self.fetcher.fail(self.reader(tp), error)
 
-    # -- partitions that come and go
+    # -- assignment changes and delivery
 
     def add(self, topic, partitions):
         # type: (str, Iterable[int]) -> None
-        """Read these as soon as it is known where: see ``start_at`` and ``start_by``."""
+        """Add partitions. Fetching begins after ``start_at`` or ``start_by``."""
         self.fetcher.add_partitions(topic, dict.fromkeys(partitions), None)
         self.topics.add(topic)
 
     def drop(self, tps):
         # type: (Iterable[TP]) -> Dict[TP, int]
-        """Hand out nothing more of these, and acknowledge nothing that is in hand of them.
+        """Remove partitions without acknowledging their delivered records.
 
-        Gives {tp: number of records that are in the application's hands}.
+        Returns {tp: number of unacknowledged records}.
         """
         self.take_back(tps)
         if self.taken is not None:
@@ -139,13 +137,13 @@ class Assignment(object):
 
     def take_back(self, tps):
         # type: (Iterable[TP]) -> None
-        """Have calls under way hand out nothing of these."""
+        """Stop calls in progress from delivering records that they took from these partitions."""
         for call in self.calls.values():
             call.delivery.take_back(tps)
 
     def hand_out(self, topic, in_hand, runs):
         # type: (str, Dict[int, Tuple[int, int]], Any) -> None
-        """The application has this batch now: see ``in_hand`` and ``runs``."""
+        """Record a delivered batch in ``in_hand`` and ``runs``."""
         self.in_hand[topic], self.runs[topic] = in_hand, runs
         if self.taken is not None:
             self.taken.note(topic, runs)
@@ -166,7 +164,7 @@ class Assignment(object):
 
     def take_from_hand(self, topic):
         # type: (str) -> Dict[int, int]
-        """What is in hand of the topic is acknowledged: {partition: offset of the next record}."""
+        """Remove the topic's unacknowledged batch and return {partition: next offset}."""
         self._forget_gone(topic)
         self.runs.pop(topic, None)
         return {partition: offset for partition, (offset, _) in self.in_hand.pop(topic, {}).items()}
@@ -178,9 +176,9 @@ class Assignment(object):
 
     def give_back(self, topic, handled):
         # type: (str, int) -> Dict[int, int]
-        """Have what is in hand of the topic come again, but for its first `handled` records.
+        """Redeliver the topic's unacknowledged batch, except for its first `handled` records.
 
-        Gives {partition: offset of the next record} for these.
+        Returns {partition: next offset} for the handled records.
         """
         self._forget_gone(topic)
         held, left, done = self.in_hand.pop(topic, {}), {}, {}  # type: Dict[int, Tuple[int, int]], Dict[int, int], Any
@@ -192,7 +190,7 @@ class Assignment(object):
             handled = max(0, handled - len(offsets))
         for partition, offset in left.items():
             reader = self.reader((topic, partition))
-            # (The application may have moved elsewhere since.)
+            # A later seek() takes precedence.
             if reader.position == held[partition][0]:
                 reader.seek(offset)
                 if self.uncommitted is not None:
@@ -202,72 +200,72 @@ class Assignment(object):
         self.fetcher.wake()
         return done
 
-    # -- what the application is at
+    # -- application state
 
     def is_awaited(self, topic):
         # type: (str) -> bool
-        """Whether a consume() that is under way may give records of the topic."""
+        """Whether a call in progress may deliver records of the topic."""
         return topic in self.calls or self.calls_for_any > 0
 
     def are_calls(self):
         # type: () -> bool
-        """Whether any consume() is under way."""
+        """Whether any call is in progress."""
         return bool(self.calls) or self.calls_for_any > 0
 
     def is_in_hand(self, topic=None):
         # type: (Optional[str]) -> bool
-        """Whether the application has records of the topic (None: of any) that it hasn't acknowledged."""
+        """Whether the topic (None: any topic) has delivered but unacknowledged records."""
         topics = self.in_hand.values() if topic is None else [self.in_hand.get(topic, {})]
         return any(count for held in topics for _, count in held.values())
 
-    # -- news of topics
+    # -- deleted and recreated topics
 
     def topic_gone(self, topic, error):
         # type: (str, Exception) -> None
-        """The brokers don't know the topic any more: the next consume() of it says so, once."""
+        """Record that the topic was deleted. Its next call raises `error`, once."""
         self.begun.discard(topic)
-        self._news[topic] = error, clock.now()
+        self._deleted[topic] = error, clock.now()
         self.fetcher.bells.ring(topic)
         for listener in self.on_topic_gone:
             listener(topic, error)
 
     def vanished(self, topic):
         # type: (str) -> Optional[Exception]
-        """The UnknownTopicError if no broker has known the topic for a while; else None."""
+        """Return the UnknownTopicError if the topic is considered deleted, else None."""
         return self._client.cluster.topic_errors.get(topic) if topic in self.fetcher.gone else None
 
     def is_news(self, topic):
         # type: (str) -> bool
-        """Whether the next consume() of the topic has to hear that it is gone."""
-        return topic in self._news
+        """Whether the topic's next call must report its deletion."""
+        return topic in self._deleted
 
     def take_news(self, topic):
         # type: (str) -> Optional[Exception]
-        """What that one has to raise, or None."""
-        if self._news:
+        """Remove and return the topic's pending deletion error, or None."""
+        if self._deleted:
             latest = clock.now() - NEWS_SECONDS
-            self._news = {other: each for other, each in self._news.items() if each[1] > latest}
-        error, _ = self._news.pop(topic, (None, None))
+            self._deleted = {other: each for other, each in self._deleted.items() if each[1] > latest}
+        error, _ = self._deleted.pop(topic, (None, None))
         return error
 
     def topics_with_news(self):
         # type: () -> List[str]
-        """Topics for which a call would have something to give or to raise, sorted.
+        """Return the sorted topics that have records to deliver or an error to raise.
 
-        Without those that have one, and those of which a batch is in the application's hands: asking for more would
-        say that it is handled.
+        Excludes topics with a call in progress, and those with an unacknowledged batch, which another call would
+        acknowledge.
         """
-        return [topic for topic in sorted(self.fetcher.topics_with_news.union(self._news)) if self._has_news(topic)]
+        return [topic for topic in sorted(self.fetcher.topics_with_news.union(self._deleted)) if self._is_ready(topic)]
 
-    def _has_news(self, topic):
+    def _is_ready(self, topic):
         # type: (str) -> bool
         if topic in self.calls or self.is_in_hand(topic):
             return False
-        return topic in self._news or self.fetcher.has_buffered(topic) or self.fetcher.has_failed(topic)
+        return topic in self._deleted or self.fetcher.has_buffered(topic) or self.fetcher.has_failed(topic)
 
     def topic_made_again(self, topic):
         # type: (str) -> None
-        """The topic isn't the same any more: what was acknowledged of it says nothing about it now."""
+        """Discard the delivered and acknowledged offsets of a recreated topic."""
         self.take_from_hand(topic)
         self.acknowledged.pop(topic, None)
         if self.taken is not None:

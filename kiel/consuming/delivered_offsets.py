@@ -1,4 +1,4 @@
-"""What the application was handed out since a transaction has begun, or since its group has committed."""
+"""Tracks the records delivered since a transaction began or since the last offset commit."""
 from kiel.consuming.batch_owners import BatchOwners
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -8,8 +8,10 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 
 class DeliveredOffsets(object):
-    """``first`` is {(topic, partition): the offset of its first record}; ``gone`` has those instead that aren't this
-    consumer's any more, or not what they were. ``delivered`` has the topics that were delivered since it was cleared.
+    """The records delivered in a transaction.
+
+    ``first`` is {(topic, partition): first delivered offset}. Revoked or recreated partitions move to ``gone``.
+    ``delivered`` has the topics that were delivered since it was last cleared.
     """
 
     def __init__(self):
@@ -20,7 +22,7 @@ class DeliveredOffsets(object):
 
     def note(self, topic, runs):
         # type: (str, Iterable[Tuple[int, Sequence[int]]]) -> None
-        """These were handed out: [(partition, offsets)]."""
+        """Record a delivery of [(partition, offsets)]."""
         for partition, offsets in runs:
             if offsets:
                 self.first.setdefault((topic, partition), offsets[0])
@@ -28,18 +30,18 @@ class DeliveredOffsets(object):
 
     def lose(self, tps):
         # type: (Iterable[TP]) -> None
-        """These have gone."""
+        """Mark partitions as revoked or recreated."""
         for tp in tps:
             if self.first.pop(tp, None) is not None:
                 self.gone.add(tp)
 
 
 class Uncommitted(object):
-    """What the application was handed out, acknowledged or not, that its group hasn't committed.
+    """Delivered records, acknowledged or not, whose offsets are not committed.
 
-    ``first`` is {(topic, partition): the offset of the first such record}; ``gone`` has the offset of the last one
-    instead for those that aren't this consumer's any more, or not what they were. ``rewound`` has the topics whose last
-    batch will be redelivered because the transaction before it failed, and ``owners`` knows who requested each batch.
+    ``first`` is {(topic, partition): first such offset}. Revoked or recreated partitions move to ``gone``, with their
+    last delivered offset. ``rewound`` has the topics whose last batch will be redelivered because the previous
+    transaction failed. ``owners`` tracks which task requested each batch.
     """
 
     def __init__(self):
@@ -51,18 +53,18 @@ class Uncommitted(object):
 
     def note(self, topic, runs):
         # type: (str, Iterable[Tuple[int, Sequence[int]]]) -> None
-        """These were handed out: [(partition, offsets)]."""
+        """Record a delivery of [(partition, offsets)]."""
         self.rewound.discard(topic)
         for partition, offsets in runs:
             tp = topic, partition
-            # (Reading may have gone back, as where a new leader lacks records.)
+            # The position may have moved back, for example after log truncation.
             if tp not in self.first or offsets[0] < self.first[tp]:
                 self.first[tp] = offsets[0]
             self._last[tp] = offsets[-1]
 
     def committed(self, offsets):
         # type: (Dict[TP, int]) -> None
-        """The group has these: {(topic, partition): offset of the next record}."""
+        """Record a commit of {(topic, partition): next offset}."""
         for tp, offset in offsets.items():
             if tp in self.first:
                 self.first[tp] = max(self.first[tp], offset)
@@ -73,7 +75,7 @@ class Uncommitted(object):
 
     def come_again(self, tp, offset):
         # type: (TP, int) -> None
-        """Reading goes on at `offset`. What lies before that was handed out all the same."""
+        """Record a rewind to `offset`. Earlier records still count as delivered."""
         if tp in self.first:
             self._last[tp] = min(self._last[tp], offset - 1)
             if self._last[tp] < self.first[tp]:
@@ -81,13 +83,13 @@ class Uncommitted(object):
 
     def lose(self, tps):
         # type: (Iterable[TP]) -> None
-        """These have gone."""
+        """Mark partitions as revoked or recreated."""
         for tp in tps:
             if self.first.pop(tp, None) is not None:
                 self.gone[tp] = self._last.pop(tp)
 
     def forget(self):
         # type: () -> None
-        """Nothing of it matters any more."""
+        """Discard all tracked offsets."""
         for each in self.first, self._last, self.gone:
             each.clear()

@@ -1,4 +1,4 @@
-"""Where partitions end that aren't being fetched, for who asks how far behind a consumer is."""
+"""Looks up the end offsets of partitions that are not being fetched, for lag reporting."""
 from tornado import gen
 
 from kiel import clock, futures
@@ -9,13 +9,13 @@ from kiel.protocol.list_offsets import LATEST
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Iterator  # noqa: F401
 
-# They are looked up so often, for so long after somebody has asked last.
+# The lookup interval, and how long lookups continue after lag was last requested.
 EVERY_SECONDS, KEEP_SECONDS = 1.0, 60.0
 
-# So many in one request.
+# Partitions per request.
 AT_A_TIME = 500
 
-# What was looked up counts for so long.
+# How long a result stays valid.
 FRESH_SECONDS = 2.0
 
 
@@ -32,7 +32,7 @@ class EndOffsets(object):
 
     def are_wanted(self):
         # type: () -> None
-        """Somebody asks."""
+        """Start the periodic lookups, or extend them."""
         self._wanted_until = clock.now() + KEEP_SECONDS
         if not self._is_running:
             self._tasks.spawn(self._run())
@@ -58,7 +58,7 @@ class EndOffsets(object):
 
     def _unknown(self):
         # type: () -> Iterator[Any]
-        """A generator of short steps to the readers whose end no fetch tells."""
+        """Incrementally collect the readers whose end offset no fetch reports."""
         found = []
         for held in list(self._fetcher.readers.values()):
             for reader in list(held.values()):
@@ -74,7 +74,7 @@ class EndOffsets(object):
         try:
             found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST))
         except KielError:
-            # The client closes.
+            # The client is closing.
             return
         for tp, result in found.items():
             if not isinstance(result, KielError) and readers[tp].loop is not None:

@@ -1,4 +1,4 @@
-"""What a broker is asked for next: the FetchRequests of one BrokerLoop, in a session or without."""
+"""Builds the Fetch requests of one BrokerLoop, with or without a fetch session."""
 import collections
 
 from kiel.consuming.fetch_session import FetchSession
@@ -12,19 +12,18 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     TP = Tuple[str, int]
 
-# A broker waits at least so long where there is nothing, however short max_wait_time is: it would be asked
-# all the time.
+# The minimum broker-side wait, so that a short max_wait_time does not cause busy polling.
 LEAST_WAIT_MS = 50
 
-# No response is asked to be larger, unless `max_bytes` is: the loop is held while the bytes come in as fast
-# as they can be read. (16 MiB took it 150 ms.)
+# The response size limit, unless `max_bytes` is larger. Reading blocks the event loop while data keeps arriving: 16 MiB
+# took 150 ms.
 RESPONSE_BYTES = 2 * 1024 * 1024
 
-# So many partitions are told in one request, so that neither making it nor its answer holds the loop. A session is told
-# the others right after; where the broker keeps none, each request asks for others in turn.
-TOLD_AT_A_TIME = 250
+# Limits encoding and decoding time, which blocks the event loop. A session gets the remaining partitions in the
+# following requests. Without a session, requests rotate through the partitions.
+MAX_PARTITIONS = 250
 
-# The first version of Fetch in which a response has a limit as a whole (KIP-74), and the first with sessions (KIP-227)
+# The first Fetch versions with a total response limit (KIP-74) and with sessions (KIP-227)
 BOUNDED, IN_SESSIONS = 3, 7
 
 # The session id and epoch of a fetch outside of any session
@@ -34,8 +33,10 @@ Asked = collections.namedtuple("Asked", ("reader", "moves", "fetch_offset", "lea
 
 
 class FetchRequests(object):
-    """``asked`` is {(topic, partition): Asked}, what the request stands for that is on its way; ``are_more`` says that
-    not all could be told in it.
+    """The request state for one broker.
+
+    ``asked`` is {(topic, partition): Asked} for the request in flight. ``are_more`` means that some partitions did not
+    fit into it.
 
     :param client: the consumer
     """
@@ -45,45 +46,45 @@ class FetchRequests(object):
         self.asked = {}  # type: Dict[TP, Asked]
         self.session = FetchSession()
         self._client, self._broker_id = client, broker_id
-        self._untold = collections.OrderedDict()  # type: OrderedDict[TP, Optional[PartitionReader]]
+        self._pending_changes = collections.OrderedDict()  # type: OrderedDict[TP, Optional[PartitionReader]]
         self.are_more = False
         self._turn = 0
-        # {id of a topic: its name} of what the session has, and of what the last request outside of it asked for
+        # {topic id: name} for the session, and for the last sessionless request
         self._names, self._names_outside = {}, {}  # type: Dict[bytes, str], Dict[bytes, str]
 
     def changed(self, reader, is_ready):
         # type: (PartitionReader, bool) -> None
-        """A reader can be fetched, or no longer, or by something else than before."""
-        self._untold[reader.topic, reader.partition] = reader if is_ready else None
+        """Record a change in a reader's readiness or fetch parameters."""
+        self._pending_changes[reader.topic, reader.partition] = reader if is_ready else None
 
     def over(self):
         # type: () -> Dict[TP, Asked]
-        """The last request is over; gives what it asked for."""
+        """End the request in flight and return the partitions that it covered."""
         asked, self.asked = self.asked, {}
         return asked
 
     def name_of(self, topic_id):
         # type: (bytes) -> str
-        """The name of a topic that was asked for by its id; "" for any other."""
+        """Return the name of a topic that was requested by id, or an empty string."""
         return self._names_outside.get(topic_id) or self._names.get(topic_id, u"")
 
     def next(self, readers, are_all, are_some_full, free):
         # type: (Collection[PartitionReader], bool, bool, int) -> FetchRequest
-        """The FetchRequest for these readers; in a session it tells what has changed since the one before.
+        """Build the FetchRequest for `readers`. In a session, it lists only the changes.
 
-        `are_all` says that they are all that can be fetched, and `are_some_full` that others will be as soon as there
-        is room in them. `free` is how many bytes there is room for in all.
+        `are_all`: these are all the fetchable readers. `are_some_full`: others are waiting for buffer space. `free`:
+        the total free buffer space in bytes.
         """
         client, session = self._client, self.session
         forgotten = {}  # type: Dict[TP, Asked]
         self._names_outside = {}
         if are_all and self._has_sessions():
-            told, forgotten = self._go_on(readers)
+            listed, forgotten = self._session_changes(readers)
             self.asked, names = session.wishes, self._names
             (session_id, epoch), has_topic_ids = (session.id, session.epoch), session.has_topic_ids
         else:
-            told = self.asked = self._wishes(readers)
-            (session_id, epoch), has_topic_ids, names = NO_SESSION, _have_topic_ids(told), self._names_outside
+            listed = self.asked = self._entries(readers)
+            (session_id, epoch), has_topic_ids, names = NO_SESSION, _have_topic_ids(listed), self._names_outside
         most = max(client.max_bytes, RESPONSE_BYTES)
         request = FetchRequest(
             max_wait_ms=0 if are_some_full or not are_all else self._wait_ms(len(readers)),
@@ -92,8 +93,8 @@ class FetchRequests(object):
             isolation_level=int(client.read_committed),
             session_id=session_id,
             session_epoch=epoch,
-            topics=[_asking(topic, partitions) for topic, partitions in _by_topic(told)],
-            forgotten_topics_data=[_forgetting(topic, partitions) for topic, partitions in _by_topic(forgotten)],
+            topics=[_fetch_topic(topic, partitions) for topic, partitions in _by_topic(listed)],
+            forgotten_topics_data=[_forgotten_topic(topic, partitions) for topic, partitions in _by_topic(forgotten)],
         )  # type: Any
         request.has_topic_ids = has_topic_ids
         for topic in request.topics if has_topic_ids else ():
@@ -105,43 +106,44 @@ class FetchRequests(object):
 
     def _wait_ms(self, count):
         # type: (int) -> int
-        """How long the broker may wait where there is nothing; `count` is how many can be fetched."""
+        """Return the broker-side wait for `count` fetchable partitions."""
         whole = max(LEAST_WAIT_MS, self._client.max_wait_time / 2.0)
         if not self.are_more:
             return int(whole)
-        # A session hears at once of the others; without one these have to have their turn in the same time.
-        return 0 if self.session.is_open else int(whole * TOLD_AT_A_TIME / count)
+        # A session gets the remaining partitions immediately. Otherwise a full rotation must fit into the wait.
+        return 0 if self.session.is_open else int(whole * MAX_PARTITIONS / count)
 
-    def _go_on(self, readers):
+    def _session_changes(self, readers):
         # type: (Collection[PartitionReader]) -> Tuple[Dict[TP, Asked], Dict[TP, Asked]]
-        """What the session's next request tells, and has forgotten: {tp: Asked} each."""
+        """Return the updated and the forgotten partitions of the session's next request, each as {tp: Asked}."""
         session = self.session
         if session.is_new:
-            # It has begun with some of them. (Where none is granted, each request would cost a look through all.)
+            # Queue the partitions that the first request left out. Doing so before the broker grants a session could
+            # cost a full scan per request.
             for each in readers:
                 if (each.topic, each.partition) not in session.wishes:
-                    self._untold.setdefault((each.topic, each.partition), each)
+                    self._pending_changes.setdefault((each.topic, each.partition), each)
         changes = collections.OrderedDict()  # type: Dict[TP, Optional[PartitionReader]]
-        while self._untold and len(changes) < TOLD_AT_A_TIME:
-            tp, reader = self._untold.popitem(last=False)
+        while self._pending_changes and len(changes) < MAX_PARTITIONS:
+            tp, reader = self._pending_changes.popitem(last=False)
             changes[tp] = reader
         if any(reader and self._needs_new_session(tp, reader) for tp, reader in changes.items()):
             session.renew()
         if session.is_open:
-            self.are_more = bool(self._untold)
-            return session.go_on({tp: self._wish(reader) if reader else None for tp, reader in changes.items()})
-        told = self._wishes(readers)
-        self._untold.clear()
-        session.begin(told, _have_topic_ids(told))
+            self.are_more = bool(self._pending_changes)
+            return session.go_on({tp: self._entry(reader) if reader else None for tp, reader in changes.items()})
+        listed = self._entries(readers)
+        self._pending_changes.clear()
+        session.begin(listed, _have_topic_ids(listed))
         self._names = {}
-        return told, {}
+        return listed, {}
 
     def _needs_new_session(self, tp, reader):
         # type: (TP, PartitionReader) -> bool
-        """Whether a session can't go on with what this reader is to be fetched by.
+        """Whether this reader is incompatible with the current session.
 
-        Where a partition ends is told but once in it, and a reader that came after that hasn't heard it. And a topic
-        has one id in it, or each has none.
+        A session reports an unchanged end offset only once, so a replacement reader would miss it. Topic ids cannot
+        change in a session, and either all of its topics have one or none does.
         """
         wish = self.session.wishes.get(tp)
         if wish is None:
@@ -150,46 +152,46 @@ class FetchRequests(object):
 
     def _has_sessions(self):
         # type: () -> bool
-        """Whether the broker keeps sessions. With one that isn't connected, a new one has to begin in any case."""
-        spoken = self._client.cluster.api_versions(self._broker_id, FetchRequest.key)
-        if spoken is not None and spoken[1] >= IN_SESSIONS:
+        """Whether the broker supports sessions. A disconnected broker needs a new session in any case."""
+        supported = self._client.cluster.api_versions(self._broker_id, FetchRequest.key)
+        if supported is not None and supported[1] >= IN_SESSIONS:
             return True
         self.session.renew()
-        self._untold.clear()
+        self._pending_changes.clear()
         return False
 
-    def _wishes(self, readers):
+    def _entries(self, readers):
         # type: (Collection[PartitionReader]) -> Dict[TP, Asked]
-        """{(topic, partition): Asked} for these readers or some of them, each time beginning with another one."""
+        """Return {tp: Asked} for as many readers as fit, rotating the first one for fairness."""
         wishes = collections.OrderedDict()  # type: Dict[TP, Asked]
-        share = self._share(min(len(readers), TOLD_AT_A_TIME))
+        share = self._partition_bytes(min(len(readers), MAX_PARTITIONS))
         extra = max(self._client.max_bytes, RESPONSE_BYTES)
-        self.are_more = len(readers) > TOLD_AT_A_TIME
-        self._turn += TOLD_AT_A_TIME if self.are_more else 1
-        for reader in _rotated(list(readers), self._turn)[:TOLD_AT_A_TIME]:
+        self.are_more = len(readers) > MAX_PARTITIONS
+        self._turn += MAX_PARTITIONS if self.are_more else 1
+        for reader in _rotated(list(readers), self._turn)[:MAX_PARTITIONS]:
             if reader.cut_size > share:
                 if wishes and reader.cut_size > extra:
-                    # Its turn to get that much comes another time.
+                    # Its large batch is fetched in a later rotation.
                     continue
                 extra -= reader.cut_size
-            wishes[reader.topic, reader.partition] = self._wish(reader, max(share, reader.cut_size))
+            wishes[reader.topic, reader.partition] = self._entry(reader, max(share, reader.cut_size))
         return wishes
 
-    def _wish(self, reader, max_bytes=None):
+    def _entry(self, reader, max_bytes=None):
         # type: (PartitionReader, Optional[int]) -> Asked
         max_bytes = max_bytes or self._client.max_bytes
         return Asked(reader, reader.moves, reader.fetch_offset, reader.leader_epoch, reader.topic_id, max_bytes)
 
-    def _share(self, count):
+    def _partition_bytes(self, count):
         # type: (int) -> int
-        """How many bytes each of so many partitions may bring.
+        """Return the fetch size for each of `count` partitions.
 
-        Before Kafka 0.10.1 (Fetch 3) nothing else bounds a response, and what is larger than that is cut off.
+        Before Kafka 0.10.1 (Fetch 3), this is the only limit on a response, and larger batches are truncated.
         """
         cluster, most = self._client.cluster, self._client.max_bytes
         own = cluster.api_versions(self._broker_id, FetchRequest.key)
-        spoken = own[1] if own else cluster.spoken_by_all(FetchRequest.key)
-        return most if spoken is None or spoken >= BOUNDED else min(most, max(most, RESPONSE_BYTES) // count)
+        supported = own[1] if own else cluster.spoken_by_all(FetchRequest.key)
+        return most if supported is None or supported >= BOUNDED else min(most, max(most, RESPONSE_BYTES) // count)
 
 
 def _have_topic_ids(wishes):
@@ -212,7 +214,7 @@ def _by_topic(tps):
     return topics.items()
 
 
-def _asking(topic, partitions):
+def _fetch_topic(topic, partitions):
     # type: (str, List[Tuple[int, Asked]]) -> FetchTopic
     """The FetchTopic for [(partition, Asked)]."""
     return FetchTopic(
@@ -230,7 +232,7 @@ def _asking(topic, partitions):
     )
 
 
-def _forgetting(topic, partitions):
+def _forgotten_topic(topic, partitions):
     # type: (str, List[Tuple[int, Asked]]) -> ForgottenTopic
     """The ForgottenTopic for [(partition, Asked)]."""
     return ForgottenTopic(

@@ -1,16 +1,14 @@
-"""Where "latest" begins with a partition that wasn't there yet when the consumer began.
+"""Resolves "latest" for a partition that was discovered after the consumer started.
 
-What is written to a new partition before the consumer hears of it mustn't be lost, so its end is too late a place. But
-it may as well be an old one, of which the broker that was asked hadn't heard, and then its first record is too early.
-Metadata can't tell these apart. So the log is asked for its first record since the consumer began, by time.
+Starting at the end would lose records written before the discovery. Starting at the beginning would replay an old
+partition that was only missing from stale metadata. Metadata cannot distinguish these cases, so the partition starts at
+the first record with a timestamp after the consumer started.
 
-- The clocks of producers, brokers and consumer differ. CLOCKS_DIFFER_MS are taken off the time, for it is better to get
-  what is some seconds older than to lose the first records of a new topic.
-- Records may have times that their producer has set, perhaps of long ago. One is enough that isn't older than the
-  consumer: all after it are read, whatever their times. If there is none the partition begins at its end, as "latest"
-  says; who fills new topics with the past needs "earliest".
-- Some brokers know no times: before Kafka 0.10.1, or of topics in an older message format. There the partition begins
-  with its first record: old records can be passed over, lost ones don't come again.
+- CLOCK_SKEW_MS is subtracted from that time: a few older records are better than losing a new topic's first ones.
+- Producers may set old timestamps. All records after the first recent one are read, whatever their timestamps. Without
+  a recent record, the partition starts at its end, so backfilled topics need "earliest".
+- Without timestamp lookups (before Kafka 0.10.1, or with an older message format), the partition starts at the
+  beginning: an application can skip old records but cannot recover lost ones.
 """
 import functools
 import time
@@ -27,24 +25,24 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     TP = Tuple[str, int]
 
-CLOCKS_DIFFER_MS = 5000
+CLOCK_SKEW_MS = 5000
 
-_KNOWS_NO_TIMES = errors.named("UNSUPPORTED_FOR_MESSAGE_FORMAT").code
+_NO_TIMESTAMPS = errors.named("UNSUPPORTED_FOR_MESSAGE_FORMAT").code
 
 
 def moment():
     # type: () -> int
-    """Now, for ``begin`` to be given later, in ms since 1970."""
-    return max(0, int(time.time() * 1000) - CLOCKS_DIFFER_MS)
+    """Return the current time as a `since` value for ``begin``, in epoch milliseconds."""
+    return max(0, int(time.time() * 1000) - CLOCK_SKEW_MS)
 
 
 @gen.coroutine
 def begin(client, assignment, tps, since, unbegun):
     # type: (Any, Any, Collection[TP], int, Callable[[], Set[TP]]) -> Any
-    """Try once to begin with these (topic, partition) at their first records since `since`, in ms since 1970.
+    """Make one attempt to start `tps` at their first records since `since`, in epoch milliseconds.
 
-    What fails is to be tried again. Gives whether some of it was refused, which the application is told.
-    ``unbegun()`` gives the tps that are still to begin by the time that it is known where.
+    The caller retries failures. Returns whether a non-retriable error was reported to the application. ``unbegun()``
+    returns the tps that still need a position after the lookup.
     """
     is_refused = False
     found = yield look_up(functools.partial(_ask_leaders, client), tps, since)
@@ -64,17 +62,16 @@ def begin(client, assignment, tps, since, unbegun):
 @gen.coroutine
 def look_up(ask, tps, since):
     # type: (Callable[[Dict[TP, int]], Any], Collection[TP], int) -> Any
-    """{tp: the offset of its first record since `since`, or of its end; EARLIEST where that can't be told}.
+    """Return {tp: first offset since `since`, else the end offset; EARLIEST if undetermined; or a KielError}.
 
-    Where a request failed it is the KielError. ``ask`` gives a Future of {tp: OffsetAndTimestamp or KielError} for
-    {tp: timestamp}.
+    ``ask`` maps {tp: timestamp} to a Future of {tp: OffsetAndTimestamp or KielError}.
     """
-    # The end comes first: what is written while the rest is looked up lies behind it.
+    # Get the end offsets first, so that records written during the other lookups are not skipped.
     ends = yield _ask(ask, tps, LATEST)
     found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}  # type: Dict[TP, Any]
     since_then = yield _ask(ask, set(ends) - set(found), since)
     found.update({tp: offset for tp, offset in since_then.items() if offset is not None})
-    # A log that has nothing since then has something older, unless it is empty or its broker knows no times.
+    # A log without recent records has older ones, unless it is empty or has no timestamps.
     older = yield _ask(ask, set(ends) - set(found), 0)
     for tp, offset in older.items():
         if offset is None:
@@ -94,14 +91,14 @@ def _ask_leaders(client, wanted):
 @gen.coroutine
 def _ask(ask, tps, timestamp):
     # type: (Callable[[Dict[TP, int]], Any], Collection[TP], int) -> Any
-    """{tp: offset, None where there is none, EARLIEST where the broker knows no times, or the KielError}."""
+    """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
     results = (yield ask(dict.fromkeys(tps, timestamp))) if tps else {}
     raise gen.Return({tp: _read(result) for tp, result in results.items()})
 
 
 def _read(result):
     # type: (Any) -> Any
-    if isinstance(result, UnsupportedVersionError) or getattr(result, "code", None) == _KNOWS_NO_TIMES:
+    if isinstance(result, UnsupportedVersionError) or getattr(result, "code", None) == _NO_TIMESTAMPS:
         return EARLIEST
     if isinstance(result, KielError):
         return result

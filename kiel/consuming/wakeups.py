@@ -1,4 +1,4 @@
-"""Waiting for something about a topic to change."""
+"""Wakes calls that wait for a topic's state to change."""
 from tornado.ioloop import IOLoop
 
 from kiel import clock, futures
@@ -10,9 +10,9 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 
 class TopicWakeups(object):
-    """A topic that is None stands for any.
+    """Waiters by topic; None means any topic.
 
-    Whoever waits has a Future, or a function that is called back: one for each topic, which spares a coroutine.
+    A waiter uses a Future or, to avoid the cost of a coroutine, a callback. Each topic has at most one callback.
     """
 
     def __init__(self):
@@ -23,7 +23,7 @@ class TopicWakeups(object):
 
     def wait(self, topic, seconds):
         # type: (Topic, float) -> Any
-        """A Future that ends when something about the topic has changed, or after `seconds`."""
+        """Return a Future that resolves when the topic changes, or after `seconds`."""
         bell = self._bells.setdefault(topic, futures.Bell())
         self._due[topic] = min(clock.now() + seconds, self._due.get(topic, float("inf")))
         changed = bell.wait(seconds)
@@ -32,31 +32,28 @@ class TopicWakeups(object):
 
     def _waited(self, topic, bell):
         # type: (Topic, futures.Bell) -> None
-        """Keep no bell that nobody waits for: topics come and go."""
+        """Remove a Bell without waiters, so that short-lived topics do not leak memory."""
         if not bell.is_awaited and self._bells.get(topic) is bell:
             del self._bells[topic], self._due[topic]
 
     def call_back(self, topic, seconds, callback):
         # type: (str, float, Callable[[], None]) -> None
-        """Call `callback`, once, when something about the topic has changed, or after `seconds`."""
+        """Call `callback` once, when the topic changes or after `seconds`."""
         if self._alarm is None:
             self._loop = IOLoop.current()
-            self._alarm = clock.Alarm(self._loop, self._look)
+            self._alarm = clock.Alarm(self._loop, self._on_alarm)
         due = clock.now() + seconds
         self._callbacks[topic] = due, callback
         self._alarm.set_by(due)
 
     def call_off(self, topic):
         # type: (str) -> None
-        """Call nobody back for the topic."""
+        """Cancel the topic's callback."""
         self._callbacks.pop(topic, None)
 
     def ring(self, topic, is_now=False):
         # type: (Topic, bool) -> None
-        """Something about the topic has changed: whoever waits hears of it in the loop's next round.
-
-        With `is_now`, who is called back is called right here.
-        """
+        """Wake the topic's waiters in the next event-loop iteration. With `is_now`, run its callback synchronously."""
         for waited_for in (topic, None):
             if waited_for in self._bells:
                 self._bells[waited_for].ring()
@@ -70,7 +67,7 @@ class TopicWakeups(object):
         if topic in self._callbacks:
             self._callbacks.pop(topic)[1]()
 
-    def _look(self):
+    def _on_alarm(self):
         # type: () -> None
         self.wake_overdue()
         if self._callbacks:
@@ -78,7 +75,7 @@ class TopicWakeups(object):
 
     def wake_overdue(self):
         # type: () -> None
-        """The loop's timers may stand still, as in tests that freeze the time: answers come all the same."""
+        """Wake expired waiters. Fetch responses trigger this too, because timers stall in tests that freeze time."""
         now = clock.now()
         for topic in [topic for topic, when in self._due.items() if when < now]:
             self._bells[topic].ring()
@@ -87,7 +84,7 @@ class TopicWakeups(object):
 
     def stop(self):
         # type: () -> None
-        """Wake all who wait, and leave no timer on the loop."""
+        """Wake all waiters and cancel the timer."""
         for topic in set(self._bells).union(self._callbacks):
             self.ring(topic)
         if self._alarm is not None:

@@ -1,4 +1,4 @@
-"""A consumer's side of its group: what its parts know of each other, and what they have to tell the application."""
+"""Connects the components of a consumer group member, and queues their errors for the application."""
 from tornado import gen
 
 from kiel import clock
@@ -16,27 +16,28 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 
 class GroupContext(object):
-    """:param client: the consumer, of which the parts use what is public: settings, cluster, ``send``
+    """State shared by a group member's components.
+
+    ``set_up`` adds the components once the consumer is connected: ``member`` determines the assignment, ``ownership``
+    acquires and revokes partitions, ``offsets`` commits, and ``polling`` tracks the application's calls.
+
+    :param client: the consumer; components use only its public settings, cluster and ``send``
     :param tasks: its Tasks
     :param assignment: its Assignment
     :param subscription: its Subscription
-
-    Once the consumer is connected, ``set_up`` makes the others: ``member`` decides which partitions are its own,
-    ``ownership`` takes them and gives them up, ``offsets`` commits, and ``polling`` knows whether the application is
-    there.
     """
 
     def __init__(self, client, tasks, assignment, subscription):
         # type: (Any, Any, Any, Any) -> None
         self.client, self.tasks, self.assignment, self.subscription = client, tasks, assignment, subscription
         self.name = client.group_name
-        # (What is None before the consumer is connected)
+        # None until the consumer is connected.
         self.member = self.offsets = self.ownership = self.polling = None  # type: Any
         self._errors = ErrorPacing()
 
     def set_up(self, member, callback_seconds, commit_seconds, keeps_offsets_in_zookeeper=False):
         # type: (Member, float, float, bool) -> None
-        """`callback_seconds` and `commit_seconds` are as Ownership has them."""
+        """Create the components. See Ownership for `callback_seconds` and `commit_seconds`."""
         client = self.client
         self.member = member
         self.offsets = GroupOffsets(self, keeps_offsets_in_zookeeper)
@@ -53,7 +54,7 @@ class GroupContext(object):
         client.cluster.on_change.append(self._note_topics)
         self._note_topics()
         if not keeps_offsets_in_zookeeper:
-            # (There they are kept for good.)
+            # Offsets in ZooKeeper never expire.
             self.tasks.spawn(self.offsets.refresh.run())
 
     def _note_topics(self):
@@ -62,18 +63,18 @@ class GroupContext(object):
 
     def member_changed(self):
         # type: () -> None
-        """What the member has, has to give up, or may do anything with, may be something else."""
+        """Apply a possible change in the member's assigned, revoked or withheld partitions."""
         if self.member.in_doubt:
-            # A call that has gathered some of it hands out nothing of that.
+            # Calls in progress must not deliver records that they took from these partitions.
             self.assignment.take_back(self.member.in_doubt)
         self.ownership.withhold()
         self.polling.await_application(self.member.awaits_application)
 
-    # -- what the application is told
+    # -- errors for the application
 
     def tell(self, error):
         # type: (Exception) -> None
-        """Have the application hear of `error` from its next call, or from one that waits."""
+        """Queue `error` for a waiting call or the next one."""
         if self._errors.put(error):
             self.tasks.spawn(self._wake_when_due())
 
@@ -93,21 +94,21 @@ class GroupContext(object):
 
     def raise_told(self):
         # type: () -> None
-        """Raise what there is to tell, if it is time for that."""
+        """Raise the queued error if it is due."""
         error = self._errors.take(clock.now())
         if error is not None:
             raise error
 
     def refusal(self, topic):
         # type: (str) -> Optional[BrokerError]
-        """The error with which the brokers refuse a topic's metadata, or None."""
+        """Return the topic's non-retriable metadata error, or None. An unknown topic does not count."""
         error = self.client.cluster.topic_errors.get(topic)
         passes = error is None or error.retriable or isinstance(error, UnknownTopicError)
         return None if passes else error
 
     def refusals(self):
         # type: () -> Dict[str, BrokerError]
-        """{topic that the brokers refuse, and nothing is read of: the error}; of what is read its readers tell."""
+        """Return {topic: metadata error} for subscribed topics without readers. Readers report their own errors."""
         readers = self.assignment.fetcher.readers
         unread = [topic for topic in self.client.cluster.topic_errors if not readers.get(topic)]
         refused = {topic: self.refusal(topic) for topic in unread if topic in self.subscription.topics}

@@ -1,7 +1,6 @@
-"""The requests of a member of a group that a broker coordinates, made of what the membership machine wants sent.
+"""Builds classic group protocol requests from the actions of the membership state machine.
 
-`group` is the group's name, `instance` the member's group_instance_id or None, and `action` one of
-kiel.groups.classic.actions.
+`group` is the group id, `instance` the group_instance_id or None, and `action` one of kiel.groups.classic.actions.
 """
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -33,7 +32,7 @@ def join(group, instance, action, protocols, session_timeout_ms, rebalance_timeo
 
 def sync(group, instance, action, protocol):
     # type: (str, Optional[str], SendSync, str) -> SyncGroupRequest
-    """`protocol` is the name of the one that the group has chosen."""
+    """`protocol` is the name of the group's selected assignor."""
     return SyncGroupRequest(
         group_id=group,
         generation_id=action.generation,
@@ -65,6 +64,6 @@ def leave(group, instance, action):
 
 def committed(group, topic, partition):
     # type: (str, str, int) -> OffsetFetchRequest
-    """What only a coordinator answers that has loaded the group."""
+    """Build a probe that succeeds only on a coordinator that has loaded the group."""
     topics = [OffsetFetchRequestTopic(name=topic, partition_indexes=[partition])]
     return OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=topics)])

@@ -1,4 +1,4 @@
-"""The leader of a group that a broker coordinates: has its partitions shared out, and sees when that has to be anew."""
+"""The group leader's duties: run the assignor, and detect metadata changes that require a rebalance."""
 from tornado import gen
 
 from kiel import futures
@@ -11,37 +11,37 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     from kiel.coordination.checked_assignor import CheckedAssignor  # noqa: F401
 
-# librdkafka's mock cluster refuses the SyncGroup of a follower that comes after the leader's. (To Kafka the order is
-# all the same.) So the leader takes a moment; who comes too late all the same joins again.
+# Unlike Kafka, librdkafka's mock cluster rejects a follower's SyncGroup that arrives after the leader's. The leader
+# therefore waits briefly. A follower that is still too late rejoins.
 FOLLOWERS_FIRST_SECONDS = 0.01
 
 
 class Leader(object):
-    """:param group: the member's Group
+    """:param group: the member's GroupContext
     :param protocols: {name: CheckedAssignor}
     """
 
     def __init__(self, group, protocols):
         # type: (Any, Dict[str, CheckedAssignor]) -> None
         self._client, self._tasks, self._protocols = group.client, group.tasks, protocols
-        self._shared = {}  # type: Dict[str, List[int]]  # {topic: its partitions} that it has shared out, or goes by
-        self._absences = DeletionTracker()  # of these topics
+        self._partitions = {}  # type: Dict[str, List[int]]  # {topic: partitions} that the assignment is based on
+        self._deletions = DeletionTracker()  # of these topics
 
     @property
     def topics(self):
         # type: () -> List[str]
-        """Those of all members."""
-        return list(self._shared)
+        """The topics that any member subscribes to."""
+        return list(self._partitions)
 
     @gen.coroutine
     def share_out(self, protocol_name, members):
         # type: (str, Iterable[Any]) -> Any
-        """{member id: bytes of its assignment} for `members`, as the coordinator tells of them; or AllocationError."""
+        """Return {member id: encoded assignment} for the members in a JoinGroup response, or raise AllocationError."""
         protocol = self._protocols[protocol_name]
         read = yield futures.in_slices(sharing.read_members(protocol, members))
         topics = sharing.topics_of(read)
-        yield self._learn_of(topics)
-        partitions = self._go_by(topics)
+        yield self._load_metadata(topics)
+        partitions = self._snapshot(topics)
         given = yield futures.in_slices(sharing.share(protocol, read, partitions))
         if len(read) > 1:
             yield self._tasks.sleep_unless_closed(FOLLOWERS_FIRST_SECONDS)
@@ -49,11 +49,11 @@ class Leader(object):
 
     def follow(self, protocol_name, members):
         # type: (str, Iterable[Any]) -> None
-        """Go by the topics of these members, though what the leader before has shared out stays (KIP-814)."""
-        self._go_by(sharing.topics_of(finish(sharing.read_members(self._protocols[protocol_name], members))))
+        """Track the members' topics while keeping the previous leader's assignment (KIP-814)."""
+        self._snapshot(sharing.topics_of(finish(sharing.read_members(self._protocols[protocol_name], members))))
 
     @gen.coroutine
-    def _learn_of(self, topics):
+    def _load_metadata(self, topics):
         # type: (Collection[str]) -> Any
         cluster = self._client.cluster
         for topic in topics:
@@ -61,31 +61,31 @@ class Leader(object):
         if any(topic not in cluster.topics for topic in topics):
             yield cluster.refresh()
         if any(topic not in cluster.topics and topic not in cluster.topic_errors for topic in topics):
-            # What was answered had been asked before.
+            # The first refresh was already in flight and did not include these topics.
             yield cluster.refresh()
 
-    def _go_by(self, topics):
+    def _snapshot(self, topics):
         # type: (Collection[str]) -> Dict[str, List[int]]
-        """{topic: its partitions}: what is there of the group's topics now, for any change to be noticed."""
+        """Track `topics`, and store and return {topic: partitions} for detecting changes."""
         cluster = self._client.cluster
-        for topic in set(self._shared) - set(topics) - set(self._client.subscribed):
+        for topic in set(self._partitions) - set(topics) - set(self._client.subscribed):
             cluster.forget(topic)
         for topic in topics:
             cluster.track(topic)
-        self._shared = {topic: sorted(cluster.topics.get(topic, ())) for topic in topics}
-        return self._shared
+        self._partitions = {topic: sorted(cluster.topics.get(topic, ())) for topic in topics}
+        return self._partitions
 
     def notice_metadata(self):
         # type: () -> bool
-        """Whether what was shared out isn't what there is of the group's topics by now; it is said once.
+        """Whether the group's partitions have changed since the assignment. Each change is reported once.
 
-        A topic that a broker doesn't know has to stay unknown for a while: that one may be behind.
+        A topic counts as deleted only after it has been missing for a while, because a broker's metadata may be stale.
         """
-        if not self._shared:
+        if not self._partitions:
             return False
-        before = self._shared
-        after = self._go_by(list(before))
+        before = self._partitions
+        after = self._snapshot(list(before))
         missing = {topic for topic in before if before[topic] and not after[topic]}
-        gone = self._absences.lasting(missing, self._client.cluster.answers)
+        gone = self._deletions.lasting(missing, self._client.cluster.answers)
         after.update((topic, before[topic]) for topic in missing - gone)
         return after != before

@@ -1,4 +1,4 @@
-"""What a consumer wants of its membership, whoever coordinates the group."""
+"""The membership interface for groups coordinated by a broker or by ZooKeeper."""
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, FrozenSet, Optional, Tuple  # noqa: F401
@@ -9,18 +9,18 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 
 class Member(object):
-    """Decides which partitions are this consumer's, and has the group's Ownership take them and give them up.
+    """Determines the consumer's assignment, and directs Ownership to acquire and revoke partitions.
 
-    Sets are of (topic, partition). A member calls ``group.member_changed()`` whenever any of this may have changed:
+    Sets contain (topic, partition). A member calls ``group.member_changed()`` when any of these may have changed:
 
-    - ``coordinator_id``: the id of the broker that keeps the group's offsets; None while that isn't known
-    - ``member_id``: by which Kafka knows it; empty if it doesn't
+    - ``coordinator_id``: the broker that stores the group's offsets; None while unknown
+    - ``member_id``: the id assigned by Kafka; empty if there is none
     - ``instance_id``: the ``group_instance_id`` of a static member, or None
-    - ``commit_generation``: the CommitGeneration with which offsets are committed now; None while nothing may be
-    - ``withheld``: what nothing is to be handed out of for now, though it is this member's
-    - ``in_doubt``: what of that may be another's by now, and nobody has said so
-    - ``has_share``: whether it is known which partitions are this member's
-    - ``awaits_application``: whether something waits until the application has no batch in its hands
+    - ``commit_generation``: the CommitGeneration for commits; None while commits are not allowed
+    - ``withheld``: assigned partitions whose delivery is suspended
+    - ``in_doubt``: withheld partitions that may have been reassigned without notice
+    - ``has_share``: whether the assignment is known
+    - ``awaits_application``: whether the member is waiting for the application to finish its batches
     """
 
     coordinator_id = None  # type: Optional[int]
@@ -32,28 +32,28 @@ class Member(object):
 
     def commit_failed(self, commit_generation, error):
         # type: (CommitGeneration, Exception) -> None
-        """A commit, or a look-up of committed offsets, that was sent with this generation has failed."""
+        """Handle the failure of an offset commit or fetch that was sent with this generation."""
         raise NotImplementedError
 
     def health(self):
         # type: () -> Dict[str, Any]
-        """{what the consumer's health() tells of the membership: its value}"""
+        """Return the membership entries of the consumer's health()."""
         raise NotImplementedError
 
     def news_to_come(self):
         # type: () -> Optional[Any]
-        """A Future to wait for before anything is handed out: it may take some of it back. None if there is none."""
+        """Return None, or a Future to await before delivery because it may revoke partitions."""
         raise NotImplementedError
 
     def application_came(self):
         # type: () -> None
-        """The application waits for a batch, and has none in its hands."""
+        """Called when the application waits for records and has no unacknowledged batch."""
         raise NotImplementedError
 
     def application_went(self):
         # type: () -> None
-        """The application has taken a batch, or waits no more."""
+        """Called when the application receives a batch or stops waiting."""
 
     def acknowledged(self):
         # type: () -> None
-        """The application has said that it is done with what it had in hand, or with a part of it."""
+        """Called when the application acknowledges some or all of its delivered records."""

@@ -1,8 +1,8 @@
-"""Has a group's offsets committed again before the broker forgets them.
+"""Recommits a consumer group's offsets before they expire.
 
-Kafka keeps a committed offset for a time (``offsets.retention.minutes``). Since Kafka 2.1 that time doesn't run while
-the group has members that Kafka knows. Before that, and where ZooKeeper keeps the members, a partition that gets no
-records loses its offset under the consumer that has it.
+Committed offsets expire after ``offsets.retention.minutes``. Since Kafka 2.1, they do not expire while the group has
+members known to Kafka. On older brokers, or with membership in ZooKeeper, an idle partition loses its committed offset
+even while it is assigned.
 """
 import collections
 import itertools
@@ -21,21 +21,20 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 log = logging.getLogger(__name__)
 
-# The work is spread over the time that there is, in so many steps. Each takes up to so many partitions, or more if
-# there are too many for that.
+# The refresh interval is divided into STEPS. Each step covers up to AT_A_TIME partitions, or more if necessary.
 STEPS = 60
 AT_A_TIME = 100
 
-# What is known of an offset: when it was committed last (None: by another member, some time ago), and which offsets it
-# may be (several where no answer came).
+# The time of the last commit (None: unknown, by another member) and the possible committed offsets (several if a
+# response was lost).
 _Known = collections.namedtuple("_Known", ("since", "offsets"))
 
 
 class RefreshSchedule(object):
-    """Which partitions are next to be committed again: without sockets and clocks.
+    """Selects the partitions to recommit. It performs no I/O and reads no clock.
 
-    What nobody knows the age of comes as soon as there is room. The others come at the age of `seconds` at most, and
-    the sooner the more there are, but not before half of that.
+    Offsets of unknown age fill a step's spare capacity. Others are due at an age between half of `seconds` and
+    `seconds`: the more partitions, the earlier.
     """
 
     def __init__(self, seconds):
@@ -46,7 +45,7 @@ class RefreshSchedule(object):
 
     def note(self, tp, offset, now, is_certain):
         # type: (TP, int, Optional[float], bool) -> None
-        """An offset was committed `now` (None: some time ago); unless that `is_certain`, it may be the one before."""
+        """Record a commit at `now` (None: unknown). Unless `is_certain`, the previous offset may still apply."""
         before = self._unsure.pop(tp, None) or self._known.pop(tp, None)
         offsets = {offset}
         if before is not None and not is_certain:
@@ -61,13 +60,13 @@ class RefreshSchedule(object):
 
     def is_same(self, tp, offset):
         # type: (TP, int) -> bool
-        """Whether that is what was committed last, as far as is known here."""
+        """Whether `offset` matches the last known commit."""
         known = self._unsure.get(tp) or self._known.get(tp)
         return known is not None and offset in known.offsets
 
     def next(self, now):
         # type: (float) -> List[TP]
-        """What is to be committed again in this step."""
+        """Return the partitions to recommit in this step."""
         count = len(self._unsure) + len(self._known)
         most = max(AT_A_TIME, -(-2 * count // STEPS))
         steps_needed = 1 + -(-count // most)
@@ -77,7 +76,7 @@ class RefreshSchedule(object):
 
     def put_off(self, tp):
         # type: (TP) -> None
-        """It didn't succeed: the others come first now."""
+        """Move a failed partition to the end of the queue."""
         known = self._known.pop(tp, None) or self._unsure.pop(tp, None)
         if known is not None:
             self._unsure[tp] = known
@@ -92,35 +91,35 @@ class OffsetRefresher(object):
     """:param client: the consumer
     :param tasks: its Tasks
     :param group_offsets: its GroupOffsets
-    :param seconds: no committed offset gets older than that
+    :param seconds: the maximum age of a committed offset
     """
 
     def __init__(self, client, tasks, group_offsets, seconds):
         # type: (Any, Any, Any, float) -> None
         self._client, self._tasks, self._group_offsets, self._seconds = client, tasks, group_offsets, seconds
         self._due = RefreshSchedule(seconds)
-        self._told = set()  # type: Set[str]
+        self._logged = set()  # type: Set[str]
 
     def note(self, tp, offset, is_certain=True):
         # type: (TP, int, bool) -> None
-        """This member has committed an offset, or tried to."""
+        """Record a commit, or an attempted commit, by this member."""
         self._due.note(tp, offset, clock.now(), is_certain)
 
     def found(self, tp, offset):
         # type: (TP, int) -> None
-        """This member goes on from an offset that the group has committed."""
+        """Record the committed offset at which this member resumes."""
         self._due.note(tp, offset, None, True)
 
     def forget(self, tps):
         # type: (Iterable[TP]) -> None
-        """They aren't this member's any more."""
+        """Stop refreshing revoked partitions."""
         for tp in tps:
             self._due.forget(tp)
 
     @gen.coroutine
     def run(self):
         # type: () -> Any
-        """Go on until the client closes."""
+        """Refresh offsets until the client closes."""
         while not self._client.closing:
             yield self._tasks.sleep_unless_closing(self._seconds / STEPS)
             tps = self._due.next(clock.now())
@@ -140,19 +139,19 @@ class OffsetRefresher(object):
         )
         for tp, result in results.items():
             if result is False:
-                # Somebody has set it, or it is gone: until this member commits another one it isn't its business.
+                # The offset was changed externally or removed. Leave it alone until this member commits again.
                 self._due.forget(tp)
             elif result is not None:
                 self._due.put_off(tp)
-        self._tell([result for result in results.values() if isinstance(result, KielError)])
+        self._log_failures([result for result in results.values() if isinstance(result, KielError)])
 
-    def _tell(self, failures):
+    def _log_failures(self, failures):
         # type: (List[KielError]) -> None
-        """It is tried again with the next step. What won't pass by itself is said once."""
+        """Log each non-retriable error once. The next step retries all failures."""
         texts = {str(error) for error in failures if verdict.word(error) == "refused"}
-        for text in sorted(texts - self._told):
+        for text in sorted(texts - self._logged):
             log.warning(
                 "group %s: cannot refresh a committed offset, so it may expire (offsets.retention.minutes): %s",
                 self._client.group_name, text,
             )
-        self._told = texts
+        self._logged = texts

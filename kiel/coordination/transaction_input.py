@@ -1,4 +1,4 @@
-"""What a transaction takes of a consumer in a group: its offsets are committed with it, or its records come again."""
+"""A consumer's part in a transaction: its offsets commit with the transaction, or its records are redelivered."""
 import logging
 
 from kiel.consuming.delivered_offsets import DeliveredOffsets
@@ -17,11 +17,13 @@ log = logging.getLogger(__name__)
 
 
 class TransactionInput(object):
-    """:param group: the consumer's Group
-    :param needed: partitions that it has to have when offsets are committed, beside theirs
+    """The consumed input of one transaction.
 
-    ``sent`` is {(topic, partition): offset} of what the transaction has already. Where it hasn't begun, the transaction
-    has offsets alone, and others may have some at the same time.
+    ``sent`` is {(topic, partition): offset} already added to the transaction. Without ``begin``, the transaction
+    carries only offsets, and other transactions may do so concurrently.
+
+    :param group: the consumer's GroupContext
+    :param needed: additional partitions that the consumer must own when the offsets are committed
     """
 
     def __init__(self, group, needed=()):
@@ -68,7 +70,7 @@ class TransactionInput(object):
 
     def committer(self):
         # type: () -> CommittingMember
-        """This member, as the coordinator knows it now."""
+        """Return this member's current identity for TxnOffsetCommit."""
         if self._consumer.cluster.stopped:
             raise ClosedError("the consumer was closed")
         member = self._group.member
@@ -83,9 +85,9 @@ class TransactionInput(object):
 
     def begin(self, is_late=False):
         # type: (bool) -> None
-        """From now on what is handed out belongs to the transaction, as does what is in hand.
+        """Include unacknowledged batches and all later deliveries in the transaction.
 
-        `is_late`: the transaction has begun before, so all that was handed out and isn't committed may be in it.
+        `is_late`: the transaction began earlier, so it may include any delivered, uncommitted record.
         """
         if self._taken is not None:
             return
@@ -103,7 +105,7 @@ class TransactionInput(object):
         for topic, held in self._assignment.in_hand.items():
             runs = self._assignment.runs.get(topic, ())
             taken.note(topic, [(partition, offsets) for partition, offsets in runs if partition in held])
-        # (What is in hand may be committed already, all or some of it.)
+        # An unacknowledged batch may already be partly or fully committed.
         first = uncommitted.first
         taken.first = {tp: max(offset, first[tp]) for tp, offset in taken.first.items() if tp in first}
         taken.gone.update(self._assignment.gone_from_hand)
@@ -125,7 +127,7 @@ class TransactionInput(object):
 
     def offsets(self):
         # type: () -> Dict[TP, int]
-        """What is acknowledged and not committed, with what is in hand, which is acknowledged by that."""
+        """Acknowledge the claimed batches and return the acknowledged, uncommitted offsets."""
         self._claim()
         if self._taken is not None:
             self._check_valid({tp for tp in self._taken.gone if tp[0] in self._claimed})
@@ -140,7 +142,7 @@ class TransactionInput(object):
 
     def checked(self, offsets):
         # type: (Dict[TP, int]) -> Dict[TP, int]
-        """These offsets, if the records before them can't have been another member's meanwhile."""
+        """Return `offsets`, or raise if their records were revoked or rewound after delivery."""
         self._check_valid(self._assignment.gone_from_hand.intersection(offsets))
         return offsets
 
@@ -158,7 +160,7 @@ class TransactionInput(object):
 
     def told(self, offsets, metadata):
         # type: (Dict[TP, int], Any) -> Dict[TP, Committed]
-        """{(topic, partition): what is committed of it}; `metadata` is a text, or {(topic, partition): text}."""
+        """Return {tp: Committed} to send. `metadata` is a string or {tp: string}."""
         group_offsets = self._group.offsets
         self._number = group_offsets.commits.number()
         self._asked = set(offsets).union(self._needed)
@@ -169,7 +171,7 @@ class TransactionInput(object):
 
     def refused(self, error):
         # type: (Exception) -> None
-        """The coordinator has refused the offsets: what that says of the membership is news to the member."""
+        """Report the coordinator's rejection of the offsets to the member, whose membership it may affect."""
         member = self._group.member
         self._group.offsets.tell_of_failures(member.coordinator_id, self._generation, [error])
 
@@ -189,13 +191,13 @@ class TransactionInput(object):
 
     def go_back(self):
         # type: () -> None
-        """The transaction is aborted: what it has taken comes again."""
+        """The transaction aborted: redeliver its records."""
         for (topic, partition), offset in self._end_uncommitted().items():
             self._consumer.seek(topic, partition, offset)
 
     def go_on_as_committed(self):
         # type: () -> None
-        """Nobody can say whether the transaction is committed: what it has taken comes again if the group says so."""
+        """The transaction's outcome is unknown: resume at the group's committed offsets."""
         first = self._end_uncommitted()
         if first:
             self._group.ownership.go_on_as_committed(first)
@@ -216,7 +218,7 @@ class TransactionInput(object):
                 # The application holds this batch for its next transaction, which must not commit it.
                 assignment.gone_from_hand.add((topic, partition))
                 uncommitted.rewound.add(topic)
-        # (What was handed out before may still be in a later transaction.)
+        # Earlier deliveries may still belong to a later transaction.
         covered = self._covered({topic for topic, _ in uncommitted.gone})
         uncommitted.gone = {tp: offset for tp, offset in uncommitted.gone.items() if tp[0] not in covered}
         return first

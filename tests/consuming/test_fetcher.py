@@ -409,7 +409,7 @@ def test_a_partition_that_does_not_work_for_long_is_logged_once(monkeypatch, log
 @pytest.mark.parametrize("versions", [KAFKA_4_4, KAFKA_0_11], ids=["in a session", "without one"])
 @on_loop()
 def test_all_of_many_partitions_are_read_though_the_first_ones_bring_records_at_once(versions):
-    count = 2 * fetch_requests.TOLD_AT_A_TIME + 100
+    count = 2 * fetch_requests.MAX_PARTITIONS + 100
     with ScriptedBroker(versions=versions) as broker:
         broker.topics = {"t": dict.fromkeys(range(count), 1)}
         for number in range(count):
