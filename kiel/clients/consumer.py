@@ -198,7 +198,7 @@ class BaseConsumer(SeekableConsumer):
         if clock.now() >= self._slice_end:
             self._slice_end = clock.now() + constants.SLICE_SECONDS
             return None
-        delivery = self._delivery(as_records, 1)
+        delivery = self._delivery(self.deserializer, as_records, 1)
         for reader in self._fetcher.turn(topic):
             delivery.take_ready(reader)
             if delivery.values:
@@ -213,9 +213,9 @@ class BaseConsumer(SeekableConsumer):
                 break
         return None
 
-    def _delivery(self, form, max_records):
+    def _delivery(self, deserializer, form, max_records):
         return Delivery(
-            self.deserializer, self.on_error, form, max_records, self.max_bytes, self.skipped, self._slice_clock,
+            deserializer, self.on_error, form, max_records, self.max_bytes, self.skipped, self._slice_clock,
             self._fetcher,
         )  # fmt: skip
 
@@ -227,7 +227,8 @@ class BaseConsumer(SeekableConsumer):
         if topic in self._calls and not self._calls[topic].retire():
             raise UsageError("a consume() of %s is already in progress; await or cancel it first" % topic)
         self.acknowledge(topic)
-        delivery = self._delivery(form, max_records)
+        deserializer = self.deserializer if self._assignment.processor is None else bytes
+        delivery = self._delivery(deserializer, form, max_records)
         return ConsumeCall(self, self._assignment, self._call_hooks, topic, delivery).start(start)
 
     # -- hooks for ConsumeCall

@@ -13,6 +13,12 @@ class OffsetLookup(Client):
     """A Client that finds offsets by time (ListOffsets API); ``read_committed`` says what counts as the end."""
 
     read_committed = False
+    _forces_read_committed = False  # see Fetcher.set_read_committed
+
+    @property
+    def _reads_committed(self):
+        """Whether requests use the isolation level read_committed."""
+        return self.read_committed or self._forces_read_committed
 
     @futures.public_coroutine
     def offsets_for_times(self, times):

@@ -1,6 +1,7 @@
 """A consumer's assignment and positions: seek, pause, resume and lag."""
 from kiel import settings
 from kiel.clients.lookup import OffsetLookup
+from kiel.consuming.partition import APPLICATION
 from kiel.exc import UsageError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -70,14 +71,15 @@ class SeekableConsumer(OffsetLookup):
         if not numbers:
             raise UsageError("no partition of %s is in this consumer's assignment, %r" % (topic, self.allocation))
         for reader in [self._reader(topic, number) for number in numbers]:
-            reader.paused = paused
+            reader.set_paused(APPLICATION, paused)
         self._fetcher.wake()
         self._fetcher.bells.ring(topic)
 
     def paused(self, topic):
         # type: (str) -> List[int]
         """Return the topic's paused partitions as a sorted list."""
-        return [number for number, reader in self._fetcher.readers.get(topic, {}).items() if reader.paused]
+        readers = self._fetcher.readers.get(topic, {})
+        return [number for number, reader in readers.items() if APPLICATION in reader.paused_by]
 
     def lag(self, topic):
         # type: (str) -> Dict[int, Optional[int]]

@@ -1,11 +1,13 @@
 """A consumer's assigned partitions and its delivered but unacknowledged batches."""
 from kiel import clock
 from kiel.consuming.fetcher import Fetcher
+from kiel.consuming.partition import BACKPRESSURE
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Collection, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.consuming.delivered_offsets import DeliveredOffsets, Uncommitted  # noqa: F401
+    from kiel.consuming.processor import Processor  # noqa: F401
 
     TP = Tuple[str, int]
 
@@ -45,6 +47,7 @@ class Assignment(object):
         self.acknowledged = {}  # type: Dict[str, Dict[int, int]]
         self.taken = None  # type: Optional[DeliveredOffsets]
         self.uncommitted = None  # type: Optional[Uncommitted]
+        self.processor = None  # type: Optional[Processor]  # set while process() is running
         self.on_start = []  # type: List[Callable[[TP, int, Optional[int]], None]]
         self.on_topic_gone = []  # type: List[Callable[[str, Exception], None]]
         self.on_topic_made_again = []  # type: List[Callable[[str], None]]
@@ -59,6 +62,15 @@ class Assignment(object):
         """Return the partition's PartitionReader, or None."""
         topic, partition = tp
         return self.fetcher.readers.get(topic, {}).get(partition)
+
+    def throttle(self, tp, throttled):
+        # type: (TP, bool) -> None
+        """Apply or release backpressure on an assigned partition, independently of the application's pause()."""
+        reader = self.reader(tp)
+        if reader is not None:
+            reader.set_paused(BACKPRESSURE, throttled)
+            self.fetcher.wake()
+            self.fetcher.bells.ring(tp[0])
 
     def lacks_start(self, tp):
         # type: (TP) -> bool

@@ -90,7 +90,7 @@ class FetchRequests(object):
             max_wait_ms=0 if are_some_full or not are_all else self._wait_ms(len(readers)),
             min_bytes=client.min_bytes,
             max_bytes=min(free if free > 0 else client.max_bytes, client.max_bytes * len(readers), most),
-            isolation_level=int(client.read_committed),
+            isolation_level=int(client._reads_committed),
             session_id=session_id,
             session_epoch=epoch,
             topics=[_fetch_topic(topic, partitions) for topic, partitions in _by_topic(listed)],

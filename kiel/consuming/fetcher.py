@@ -94,7 +94,7 @@ class Fetcher(object):
         is_in_order = not (held and offsets) or min(offsets) > next(reversed(held))
         for partition, offset in sorted(offsets.items()):
             reader = held[partition] = PartitionReader(
-                topic, partition, self._client.read_committed, self._client.max_decompressed_bytes, self._gate,
+                topic, partition, self._client._reads_committed, self._client.max_decompressed_bytes, self._gate,
                 self._open_batches,
             )  # fmt: skip
             if offset is None:
@@ -118,13 +118,14 @@ class Fetcher(object):
             self._give_to(None, reader)
             self._leaderless.discard(reader)
 
-    def set_read_committed(self, read_committed):
-        """Change the isolation level, discarding buffered and in-flight fetches."""
-        if self._client.read_committed == read_committed:
+    def set_read_committed(self, forced):
+        """Force read_committed, or return to the configured level. A change discards buffered and in-flight fetches."""
+        before = self._client._reads_committed
+        self._client._forces_read_committed = forced
+        if self._client._reads_committed == before:
             return
-        self._client.read_committed = read_committed
         for reader in self._all():
-            reader.read_committed = read_committed
+            reader.read_committed = forced
             if reader.position is not None:
                 reader.seek(reader.position)
         self.wake()

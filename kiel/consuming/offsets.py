@@ -28,7 +28,7 @@ def ask(client, wanted):
     ({(topic, partition): OffsetAndTimestamp, or the KielError}, {broker_id: what its request ended with})
     """
     cluster = client.cluster
-    requests = build_requests(wanted, cluster.leader, client.read_committed, cluster.leader_epoch)
+    requests = build_requests(wanted, cluster.leader, client._reads_committed, cluster.leader_epoch)
     client.heal_cluster = client.heal_cluster or not requests
     results = yield client.send(requests)
     raise gen.Return((merge(wanted, requests, results), results))

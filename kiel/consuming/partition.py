@@ -26,6 +26,9 @@ WORKING = object()
 # How many batches are counted between two looks at the clock.
 _BATCHES_AT_A_TIME = 500
 
+# Why a partition is paused: by pause(), or because the buffer of process() is full
+APPLICATION, BACKPRESSURE = "application", "backpressure"
+
 
 # What each batch has behind its offset and length: the epoch of the leader that took it (from Kafka 0.11 on), and
 # its format.
@@ -159,7 +162,7 @@ class PartitionReader(object):
         self.fetch_offset = None
         self.reset = None
         self.moves = 0
-        self.paused = False
+        self.paused, self.paused_by = False, frozenset()
         self.hold, self._held = None, False
         self.open_bytes, self._open_batches = 0, open_batches or OpenBatches()
         self._gate = gate or Gate()
@@ -178,6 +181,11 @@ class PartitionReader(object):
         self._steps = None
         self._piece = None
         self._epochs = Epochs()
+
+    def set_paused(self, reason, paused):
+        """Add or remove a reason in ``paused_by``. The partition is ``paused`` while it has any."""
+        self.paused_by = self.paused_by | {reason} if paused else self.paused_by - {reason}
+        self.paused = bool(self.paused_by)
 
     def seek(self, offset, epoch=None):
         """Go on at `offset`; what was fetched is dropped, and the error that was there.

@@ -57,6 +57,18 @@ class GroupContext(object):
             # Offsets in ZooKeeper never expire.
             self.tasks.spawn(self.offsets.refresh.run())
 
+    @property
+    def autocommits(self):
+        # type: () -> bool
+        """Whether acknowledged offsets are committed automatically. A Processor makes its own commits."""
+        return self.client.autocommit and self.assignment.processor is None
+
+    @property
+    def rebalance_listener(self):
+        # type: () -> Any
+        """The object whose ``pre_rebalance_callback`` and ``post_rebalance_callback`` are called."""
+        return self.assignment.processor or self.client
+
     def _note_topics(self):
         # type: () -> None
         self.subscription.note(self.client.cluster)

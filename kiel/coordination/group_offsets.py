@@ -110,7 +110,7 @@ class GroupOffsets(object):
         cluster = self._client.cluster
         spoken = cluster.spoken_by_all(OffsetCommitRequest.key)
         known = topics.intersection(cluster.topic_ids)
-        if known and spoken is not None and (spoken < GOES_BY_IDS or not self._client.autocommit):
+        if known and spoken is not None and (spoken < GOES_BY_IDS or not self._group.autocommits):
             try:
                 yield futures.within(CHECK_SECONDS, cluster.learn_of(known))
             except gen.TimeoutError:
@@ -118,7 +118,7 @@ class GroupOffsets(object):
 
     def wake(self):
         """Commit what is pending beside everything else, when it is due; with ``autocommit`` alone."""
-        if self._client.autocommit and not self._is_running and self.commits.pause(clock.now()) is not None:
+        if self._group.autocommits and not self._is_running and self.commits.pause(clock.now()) is not None:
             self._is_running = True
             self._tasks.spawn(self._run())
 
@@ -165,7 +165,7 @@ class GroupOffsets(object):
 
         What no broker knows any more isn't waited for. Without ``autocommit`` that is up to the application.
         """
-        if not self._client.autocommit:
+        if not self._group.autocommits:
             raise gen.Return([])
         deadline, attempt = clock.now() + seconds, 0
         while True:

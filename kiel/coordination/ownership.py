@@ -120,8 +120,8 @@ class Ownership(object):
         try:
             yield self._group.offsets.check_topics({topic for topic, _ in had})
             left = yield self._commit(tps, deadline)
-            if had and self._consumer.pre_rebalance_callback is not None:
-                yield self._call_back(self._consumer.pre_rebalance_callback, _check_finished, set(had))
+            if had and self._group.rebalance_listener.pre_rebalance_callback is not None:
+                yield self._call_back(self._group.rebalance_listener.pre_rebalance_callback, _check_finished, set(had))
                 left = yield self._commit(tps, deadline)
             if left:
                 log.warning(
@@ -208,9 +208,9 @@ class Ownership(object):
         self.rebalances += 1
         log.info("group %s: this member is now assigned %s", self._group.name, _in_words(self.tps))
         given = None
-        if self._consumer.post_rebalance_callback is not None:
+        if self._group.rebalance_listener.post_rebalance_callback is not None:
             given = yield self._call_back(
-                self._consumer.post_rebalance_callback, _run_generator, set(old), set(self.tps)
+                self._group.rebalance_listener.post_rebalance_callback, _run_generator, set(old), set(self.tps)
             )
         raise gen.Return(given)
 
@@ -311,7 +311,7 @@ class Ownership(object):
         to whoever gets it next it isn't new.
         """
         is_usual = timestamp == RESETS.get(self._consumer.auto_offset_reset)
-        if self._consumer.autocommit and (timestamp == LATEST or not is_usual):
+        if self._group.autocommits and (timestamp == LATEST or not is_usual):
             self._group.offsets.commits.acknowledge(tp, offset)
             self._group.offsets.wake()
 
@@ -327,7 +327,7 @@ class Ownership(object):
         The group may have an offset of the old one, by which the next member would pass over records: so it gets this.
         """
         self.made_again(tps)
-        if self._consumer.autocommit:
+        if self._group.autocommits:
             for topic, partition in tps:
                 # (No broker takes an offset of one that the new topic hasn't got.)
                 if partition in self._consumer.cluster.topics.get(topic, ()):

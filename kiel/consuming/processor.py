@@ -1,0 +1,24 @@
+"""The interface through which ``process()`` drives a consumer without changing its settings."""
+if False:  # for type checkers only: Python 2.7 has no typing module
+    from typing import Any, Set, Tuple  # noqa: F401
+
+    TP = Tuple[str, int]
+
+
+class Processor(object):
+    """Receives all of a consumer's records and commits their offsets itself.
+
+    While it is ``Assignment.processor``, the consumer delivers raw values, does not autocommit, and calls the methods
+    below instead of the application's rebalance callbacks. A processor applies backpressure with
+    ``Assignment.throttle`` and raises the isolation level with ``Fetcher.set_read_committed``.
+    """
+
+    def pre_rebalance_callback(self, consumer, revoked):
+        # type: (Any, Set[TP]) -> Any
+        """Finish and commit the work on `revoked`, then call the application's callback."""
+        raise NotImplementedError
+
+    def post_rebalance_callback(self, consumer, old, new):
+        # type: (Any, Set[TP], Set[TP]) -> Any
+        """Adopt the assignment `new`, then call the application's callback and return its result."""
+        raise NotImplementedError
