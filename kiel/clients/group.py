@@ -241,7 +241,8 @@ class GroupConsumer(CommittingConsumer):
             ``dlq.GROUP.TOPIC``; "skip" skips it; "raise" stops process() with the error, and the record is redelivered.
             Or a callback (record, error), which may be a coroutine
         :param retry_later_ms: ascending delays of retry topics, such as ``retry.GROUP.TOPIC.60s``, that a record passes
-            through before `on_failure` applies. It gets `max_attempts` again after each delay
+            through before `on_failure` applies. It gets `max_attempts` again after each delay. Raises
+            ConfigurationError with ``ordering="partition"``, because retry topics would break that order
         :param batch_size: pass the handler lists of up to this many Records: with distinct keys if `ordering` is "key",
             or from one partition if it is "partition". The records of a failed batch are retried individually
         :param batch_wait_ms: how long to wait for a batch to fill

@@ -6,6 +6,7 @@ import logging
 from typing import Any, Callable, Collection, Dict, List, Optional, Set
 
 from kiel import clock
+from kiel.consuming.partition import BACKPRESSURE
 from kiel.exc import (
     AuthenticationError,
     AuthorizationError,
@@ -78,7 +79,7 @@ class RecordFeeder:
         self.known: Dict[TP, Any] = {}
         self.begun: Set[TP] = set()
         self.unready: Set[TP] = set()
-        self._paused: Set[TP] = set()  # those that wait here, and not by the application's word
+        self._throttled: Set[TP] = set()  # those that wait here, and not by the application's word
 
     async def run(self) -> None:
         """Go on until the consumer closes."""
@@ -113,7 +114,7 @@ class RecordFeeder:
             if tp not in self.begun:
                 if tp in self.unready:
                     self._send_back(tp, record.offset)
-                    self._pause(tp)
+                    self._throttle(tp)
                 if tp in self.unready or not self._is_mine(tp):
                     passed_over.add(tp)
                     continue
@@ -166,26 +167,26 @@ class RecordFeeder:
                     continue
                 self.begin(tp, reader.position)
             self._books.passed(tp, reader.position)
-            if not reader.paused and self._books.is_enough(tp, self._most):
-                self._pause(tp)
+            if BACKPRESSURE not in reader.paused_by and self._books.is_enough(tp, self._most):
+                self._throttle(tp)
 
-    def _pause(self, tp: TP) -> None:
+    def _throttle(self, tp: TP) -> None:
         if not self._consumer.closing:
-            self._paused.add(tp)
-            self._consumer.pause(tp[0], [tp[1]])
+            self._throttled.add(tp)
+            self._group.assignment.throttle(tp, True)
 
     def go_on(self) -> None:
         """Have more come of those that wait, where there is room."""
-        for tp in self._paused - self.unready if self._paused else ():
+        for tp in self._throttled - self.unready if self._throttled else ():
             if tp not in self.begun or not self._books.is_enough(tp, self._most // 2):
                 self.resume([tp])
 
     def resume(self, tps: Optional[Collection[TP]] = None) -> None:
         """Have those of some partitions come that wait here, by default of all."""
-        for tp in list(self._paused if tps is None else self._paused.intersection(tps)):
-            self._paused.discard(tp)
-            if self._group.assignment.reader(tp) is not None and not self._consumer.closing:
-                self._consumer.resume(tp[0], [tp[1]])
+        for tp in list(self._throttled if tps is None else self._throttled.intersection(tps)):
+            self._throttled.discard(tp)
+            if not self._consumer.closing:
+                self._group.assignment.throttle(tp, False)
 
     def leave_off(self, offsets: Dict[TP, int], is_in_doubt: bool = False) -> None:
         """The consumer goes on by itself, at these offsets; `is_in_doubt`: more of it may be committed."""
@@ -200,6 +201,6 @@ class RecordFeeder:
     def drop(self, tps: Collection[TP]) -> None:
         """Those have gone."""
         self.begun.difference_update(tps)
-        self._paused.difference_update(tps)
+        self.resume(tps)
         for tp in tps:
             self.known.pop(tp, None)

@@ -405,7 +405,6 @@ class Runner:
         """
         intake = self.intake
         tps = {tp for tp in intake.begun.union(intake.known) if tp[0] == topic}
-        intake.resume(tps)
         self._end_at_once(tps)
         intake.known.update(dict.fromkeys(tps))
         for tp in tps:

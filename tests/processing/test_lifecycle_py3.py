@@ -69,10 +69,10 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
 
 @pytest.mark.parametrize("closing", [False, True])
 def test_partitions_resume_only_while_consumer_is_open(closing):
-    """resume() raises ClosedError between close() and the revocation, when handlers may still finish."""
-    consumer = mock.Mock(closing=False)
-    intake = RecordFeeder(consumer, mock.Mock(), None, None, 1000, None, None, None, None)
-    intake._pause(("orders", 0))
+    """Handlers may still finish between close() and the revocation."""
+    consumer, group = mock.Mock(closing=False), mock.Mock()
+    intake = RecordFeeder(consumer, group, None, None, 1000, None, None, None, None)
+    intake._throttle(("orders", 0))
     consumer.closing = closing
     intake.go_on()
-    assert consumer.resume.called != closing
+    group.assignment.throttle.assert_called_with(("orders", 0), closing)

@@ -21,7 +21,8 @@ def test_compressed_records_respect_prefetch_bytes(orders, record):
         consumer = member(orders, deserializer=bytes, max_bytes=2 * len(LARGE), prefetch_bytes=10 * len(LARGE))
         release = asyncio.Event()
         processing = consumer.process(lambda record: release.wait())
-        await until(lambda: consumer.health()["processing"]["running"] and consumer.paused("orders"))
+        await until(lambda: consumer.health()["processing"]["running"])
+        await until(lambda: consumer._assignment.reader(("orders", 0)).paused)
         assert consumer.health()["processing"]["partitions"]["orders"][0]["undone"] <= 10
         release.set()
         await until(lambda: consumer.health()["processing"]["events"]["done"] == 100)

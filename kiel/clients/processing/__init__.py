@@ -13,6 +13,7 @@ from kiel.clients.json_values import to_json
 from kiel.clients.processing.assigned_consumer import AssignedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.serializing import serialized
+from kiel.consuming.processor import Processor
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ClosedError, ConfigurationError, KielError, UnsupportedVersionError
 from kiel.processing.callback_results import resolve
@@ -96,7 +97,7 @@ def side_topics(client_settings: Any, transactional_id: Optional[str] = None) ->
     return FailureTopics(producer, Admin(**client_settings))
 
 
-class Processing:
+class Processing(Processor):
     """A call of process(): it stands between the consumer's callbacks and the Runner."""
 
     def __init__(
@@ -107,9 +108,6 @@ class Processing:
         self._consumer, self._group, self._take, self._handler, self._options = consumer, group, take, handler, chosen
         self._runner: Optional[Runner] = None
         self._is_ready = False  # for partitions; `_connect` gives it those that are there by then
-        # What the application has set, to be called beside
-        self._before, self._after = consumer.pre_rebalance_callback, consumer.post_rebalance_callback
-        self._set = consumer.autocommit, consumer.deserializer
 
     async def run(self, client_settings: Any) -> None:
         """Until the consumer is closed, or what ends it is raised."""
@@ -125,18 +123,15 @@ class Processing:
             *[name_of(kind, consumer.group_name, "") for kind in (DEAD_LETTERS, RETRIES)]
         )  # fmt: skip
         runner = self._runner = Runner(
-            consumer, self._group, self._take, self._set[1], self._handler, options, dead_letters, retries,
+            consumer, self._group, self._take, consumer.deserializer, self._handler, options, dead_letters, retries,
             AssignedConsumer(**client_settings), transactions,
         )  # fmt: skip
-        # Offsets are committed by what is done, and values read just before they are handled.
-        consumer.autocommit, consumer.deserializer = False, bytes
-        consumer.pre_rebalance_callback, consumer.post_rebalance_callback = self._part_with, self._rebalanced
+        assignment.processor = self
         assignment.on_start.append(runner.intake.started)
         assignment.on_topic_made_again.append(runner.made_again)
-        was_read_committed = consumer.read_committed
         try:
             # Output derived from aborted input would break exactly-once processing.
-            assignment.fetcher.set_read_committed(was_read_committed or transactions is not None)
+            assignment.fetcher.set_read_committed(transactions is not None)
             await self._unless_closed(self._prepare(topics, dead_letters))
             if not consumer.closing:
                 await runner.run(self._connect)
@@ -147,10 +142,9 @@ class Processing:
         finally:
             assignment.on_start.remove(runner.intake.started)
             assignment.on_topic_made_again.remove(runner.made_again)
-            consumer.autocommit, consumer.deserializer = self._set
-            consumer.pre_rebalance_callback, consumer.post_rebalance_callback = self._before, self._after
+            assignment.processor = None
             if not consumer.closing:
-                assignment.fetcher.set_read_committed(was_read_committed)
+                assignment.fetcher.set_read_committed(False)
             await topics.close()
 
     async def _prepare(self, topics: FailureTopics, dead_letters: Optional[DeadLetters]) -> None:
@@ -205,15 +199,15 @@ class Processing:
         """What Runner.health() says."""
         return self._runner.health() if self._runner is not None else dict(NOTHING_YET)
 
-    async def _part_with(self, _: Any, revoked: Collection[TP]) -> None:
+    async def pre_rebalance_callback(self, consumer: Any, revoked: Collection[TP]) -> None:
         if self._runner is not None and self._is_ready:
             await self._runner.part_with(revoked)
-        await self._call(self._before, revoked)
+        await self._call(consumer.pre_rebalance_callback, revoked)
 
-    async def _rebalanced(self, _: Any, old: Collection[TP], new: Collection[TP]) -> Any:
+    async def post_rebalance_callback(self, consumer: Any, old: Collection[TP], new: Collection[TP]) -> Any:
         if self._runner is not None and self._is_ready:
             await self._runner.own(new)
-        return await self._call(self._after, old, new)
+        return await self._call(consumer.post_rebalance_callback, old, new)
 
     async def _call(self, callback: Any, *partitions: Collection[TP]) -> Any:
         """What a callback of the application gives; an error of it is logged, and ends nothing."""

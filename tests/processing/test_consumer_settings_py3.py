@@ -1,0 +1,59 @@
+"""process() leaves the consumer's settings and paused partitions to the application."""
+import asyncio
+
+import pytest
+
+import kiel
+from tests.support.handling import member, sent, until
+
+pytestmark = pytest.mark.embedded
+
+BACKLOG = 1500
+
+
+def test_settings_are_unchanged_and_can_be_set(orders):
+    def settings(consumer):
+        names = "deserializer", "autocommit", "read_committed", "pre_rebalance_callback", "post_rebalance_callback"
+        return [getattr(consumer, name) for name in names]
+
+    async def scene():
+        await sent(orders, 1)
+        consumer, seen, revoked = member(orders), [], []
+        before = settings(consumer)
+        processing = consumer.process(lambda record: seen.append(settings(consumer)))
+        await until(lambda: seen)
+        consumer.pre_rebalance_callback = callback = lambda _, partitions: revoked.extend(partitions)
+        await consumer.close()
+        await processing
+        assert seen == [before]
+        assert revoked and consumer.pre_rebalance_callback is callback
+
+    asyncio.run(scene())
+
+
+def test_pause_and_backpressure_are_independent(orders):
+    async def scene():
+        async with kiel.Producer(orders) as producer:
+            await asyncio.gather(*[producer.produce("orders", value, partition=0) for value in range(BACKLOG)])
+        async with member(orders) as consumer:
+            release = asyncio.Event()
+            processing = consumer.process(lambda record: release.wait())
+            await until(lambda: consumer.health()["processing"]["running"])
+            reader = consumer._assignment.reader(("orders", 0))
+            await until(lambda: reader.paused)
+            assert consumer.paused("orders") == []
+            consumer.resume("orders")
+            assert reader.paused
+
+            consumer.pause("orders", [0])
+            buffered = consumer.position("orders", 0)
+            release.set()
+            await until(lambda: consumer.health()["processing"]["events"]["done"] >= buffered)
+            assert consumer.paused("orders") == [0]
+            assert consumer.position("orders", 0) == buffered < BACKLOG
+
+            consumer.resume("orders")
+            await until(lambda: consumer.health()["processing"]["events"]["done"] == BACKLOG)
+        await processing
+
+    asyncio.run(scene())
