@@ -7,23 +7,42 @@ longest delay is first. While some are in such a topic and aren't here, those wi
 from __future__ import annotations
 
 import collections
-from typing import TYPE_CHECKING, Deque, Dict, Hashable, List, Optional
-
-if TYPE_CHECKING:
-    from kiel.processing.partition import Partition, Task
+from typing import Deque, Dict, Generic, Hashable, List, Optional, Protocol, TypeVar
 
 
-class KeyQueues:
+class Origin(Protocol):
+    """The state that the queues read from a record's partition."""
+
+    delay: int
+    position: int
+    is_over: bool
+
+
+class Queued(Protocol):
+    """The state that the queues use of a record."""
+
+    key: Optional[Hashable]
+    is_alone: bool
+    is_following: bool
+
+    @property
+    def partition(self) -> Origin: ...
+
+
+T = TypeVar("T", bound=Queued)
+
+
+class KeyQueues(Generic[T]):
     """Those of a partition and of what was put off of it: ``partitions`` is {delay: Partition}."""
 
     def __init__(self) -> None:
-        self.partitions: Dict[int, Partition] = {}
-        self._first: Dict[Hashable, Task] = {}
-        self._waiting: Dict[Hashable, Deque[Task]] = {}
+        self.partitions: Dict[int, Origin] = {}
+        self._first: Dict[Hashable, T] = {}
+        self._waiting: Dict[Hashable, Deque[T]] = {}
         # {key: {delay: the offset of the last record with that key there}}
         self._put_off: Dict[Hashable, Dict[int, int]] = {}
 
-    def enter(self, task: Task) -> bool:
+    def enter(self, task: T) -> bool:
         """Whether the record may start; else it waits for others."""
         key = task.key
         if key is None:
@@ -34,7 +53,7 @@ class KeyQueues:
         self._wait(task, True)
         return False
 
-    def _wait(self, task: Task, is_new: bool) -> None:
+    def _wait(self, task: T, is_new: bool) -> None:
         """Have it wait behind what is older; one that isn't new comes before all others of its own topic."""
         line, delay = self._waiting.setdefault(task.key, collections.deque()), task.partition.delay
         if is_new and (not line or line[-1].partition.delay >= delay):
@@ -43,7 +62,7 @@ class KeyQueues:
             longer = [other.partition.delay for other in line if other.partition.delay >= delay]
             line.insert(len(longer) if is_new else len(longer) - longer.count(delay), task)
 
-    def leave(self, task: Task) -> Optional[Task]:
+    def leave(self, task: T) -> Optional[T]:
         """It is done, or has gone: the next one of its key, which may start."""
         key = task.key
         if key is None or task.is_following:
@@ -58,11 +77,11 @@ class KeyQueues:
         del self._first[key]
         return None
 
-    def holder(self, task: Task) -> Task:
+    def holder(self, task: T) -> T:
         """The first one of its key, which it waits for."""
         return self._first[task.key]
 
-    def elder(self, task: Task) -> Optional[Task]:
+    def elder(self, task: T) -> Optional[T]:
         """One that has come since, and is to start in place of the first one, which waits again."""
         line = self._waiting.get(task.key)
         while line and line[0].partition.is_over:
@@ -73,7 +92,7 @@ class KeyQueues:
         self._wait(task, False)
         return elder
 
-    def drop(self, partition: Partition) -> List[Task]:
+    def drop(self, partition: Origin) -> List[T]:
         """The partition is over: those that may start now, of others."""
         del self.partitions[partition.delay]
         found = [self.leave(task) for task in list(self._first.values()) if task.partition is partition]
@@ -81,20 +100,20 @@ class KeyQueues:
 
     # -- lists of records of one key
 
-    def take(self, task: Task, most: int) -> List[Task]:
+    def take(self, task: T, most: int) -> List[T]:
         """Up to so many of those behind the first one, to be handled along with it."""
         line = self._waiting.get(task.key)
-        taken: List[Task] = []
+        taken: List[T] = []
         while line and len(taken) < most and not line[0].is_alone:
             taken.append(line.popleft())
             taken[-1].is_following = True
         return taken
 
-    def count(self, task: Task) -> int:
+    def count(self, task: T) -> int:
         """How many wait behind it."""
         return len(self._waiting.get(task.key, ()))
 
-    def part(self, following: Task) -> None:
+    def part(self, following: T) -> None:
         """It was in a list, and waits again: the last one of that comes first."""
         following.is_following = False
         self._wait(following, False)
@@ -117,7 +136,7 @@ class KeyQueues:
             if not told:
                 del self._put_off[key]
 
-    def delay_to_follow(self, task: Task) -> Optional[int]:
+    def delay_to_follow(self, task: T) -> Optional[int]:
         """That of the retry topic in which older records of its key are, and none in one with a shorter delay."""
         told = self._put_off.get(task.key)
         if told is None:

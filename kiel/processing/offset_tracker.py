@@ -61,7 +61,7 @@ class OffsetTracker:
         self.running = self.load = 0
         self.outage = CircuitBreaker(backoff)
         self._partitions: Dict[TP, Partition] = {}
-        self._lines: Dict[TP, KeyQueues] = {}
+        self._lines: Dict[TP, KeyQueues[Task]] = {}
         # Those that have something ready, in turn
         self._turns: Dict[Partition, None] = collections.OrderedDict()
         self._resting: List[Tuple[float, int, Task]] = []

@@ -93,7 +93,7 @@ class Partition:
     """
 
     def __init__(
-        self, tp: TP, earlier: CommitMetadata, concurrency: int, lines: KeyQueues, source: TP, delay: int
+        self, tp: TP, earlier: CommitMetadata, concurrency: int, lines: KeyQueues[Task], source: TP, delay: int
     ) -> None:
         self.tp, self.position, self.lines, self.source, self.delay = tp, earlier.offset, lines, source, delay
         self.tasks: collections.OrderedDict[int, Task] = collections.OrderedDict()

@@ -4,7 +4,7 @@ import asyncio
 import pytest
 
 import kiel
-from kiel.processing.due import DelayQueue
+from kiel.processing.retry_consumer import DelayQueue
 from tests.support.handling import member, until
 
 pytestmark = pytest.mark.embedded
