@@ -17,8 +17,8 @@ class Batches:
     :param is_by_partition: whether a list has records of one partition that follow each other, and not any
     """
 
-    def __init__(self, books: OffsetTracker, size: int, wait: float, is_by_partition: bool) -> None:
-        self._books, self._size, self._wait = books, size, wait
+    def __init__(self, tracker: OffsetTracker, size: int, wait: float, is_by_partition: bool) -> None:
+        self._tracker, self._size, self._wait = tracker, size, wait
         self._gather: Callable[[float], List[Task]] = self._of_one if is_by_partition else self._of_all
         self._alone: Deque[Task] = collections.deque()
         self._waiting: Deque[Tuple[float, Task]] = collections.deque()
@@ -30,15 +30,15 @@ class Batches:
     def add(self, task: Task, now: float) -> None:
         """The record may be handled."""
         # One that may end its process, or is at fault, mustn't take others along.
-        if task.is_alone or task.is_counted or self._books.outage.is_on:
+        if task.is_alone or task.is_counted or self._tracker.breaker.is_open:
             self._alone.append(task)
         else:
             self._waiting.append((now, task))
 
-    def take(self, now: float, places: int) -> List[List[Task]]:
+    def take(self, now: float, slots: int) -> List[List[Task]]:
         """The lists that are to be handled now, so many at most."""
         found: List[List[Task]] = []
-        while len(found) < places:
+        while len(found) < slots:
             tasks = [self._alone.popleft()] if self._alone else self._gather(now)
             if not tasks:
                 break
@@ -60,9 +60,9 @@ class Batches:
     def _of_one(self, now: float) -> List[Task]:
         """The same for a partition: what waits is the first record of each."""
         for index, (_, first) in enumerate(self._waiting):
-            if (index == 0 and self._is_due(now)) or first.partition.lines.count(first) >= self._size - 1:
+            if (index == 0 and self._is_due(now)) or first.partition.queues.count(first) >= self._size - 1:
                 del self._waiting[index]
-                return [first, *self._books.follow(first, self._size - 1)]
+                return [first, *self._tracker.follow(first, self._size - 1)]
         return []
 
     def next_due(self) -> Optional[float]:

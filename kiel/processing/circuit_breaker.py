@@ -6,7 +6,7 @@ from typing import Callable, Optional, Set, Tuple
 from kiel.processing.partition import RUNNING, TP, Task
 
 # After so many different records have failed in a row it isn't their fault: one at a time is tried until one succeeds.
-MOST_FAILURES_IN_A_ROW = 20
+FAILURE_THRESHOLD = 20
 
 
 class CircuitBreaker:
@@ -17,10 +17,10 @@ class CircuitBreaker:
 
     def __init__(self, backoff: Callable[[int], float]) -> None:
         self._backoff = backoff
-        self.is_on = False
+        self.is_open = False
         self._failed: Set[Tuple[TP, int]] = set()
         # The one that is tried, and when the next may be
-        self._tried: Optional[Task] = None
+        self._probe: Optional[Task] = None
         self._times, self.next_try = 0, 0.0
 
     def has_failed(self, task: Task) -> bool:
@@ -29,32 +29,32 @@ class CircuitBreaker:
 
     def may_try(self) -> bool:
         """Whether another one may be tried, if it is time; those count for nothing that were at work before."""
-        tried = self._tried
-        return not self.is_on or tried is None or tried.state != RUNNING or tried.partition.is_over
+        probe = self._probe
+        return not self.is_open or probe is None or probe.state != RUNNING or probe.partition.is_over
 
     def started(self, task: Task) -> None:
-        if self.is_on:
-            self._tried = task
+        if self.is_open:
+            self._probe = task
 
-    def failed(self, task: Task, now: float, is_news: bool) -> None:
+    def failed(self, task: Task, now: float, is_first: bool) -> None:
         """Its handler has failed; one that has before says nothing new."""
-        if is_news:
+        if is_first:
             self._failed.add((task.tp, task.offset))
-            self.is_on = len(self._failed) >= MOST_FAILURES_IN_A_ROW
-        if self.is_on and (task is self._tried or not self._times):
-            self._put_off(now)
+            self.is_open = len(self._failed) >= FAILURE_THRESHOLD
+        if self.is_open and (task is self._probe or not self._times):
+            self._back_off(now)
 
     def hangs(self, task: Task, now: float) -> None:
         """Its handler can't be ended: others are tried beside it."""
-        if task is self._tried:
-            self._put_off(now)
+        if task is self._probe:
+            self._back_off(now)
 
-    def _put_off(self, now: float) -> None:
+    def _back_off(self, now: float) -> None:
         self._times += 1
-        self.next_try, self._tried = now + self._backoff(self._times), None
+        self.next_try, self._probe = now + self._backoff(self._times), None
 
     def end(self) -> None:
         """One has succeeded."""
         if self._failed:
             self._failed.clear()
-            self.is_on, self._tried, self._times, self.next_try = False, None, 0, 0.0
+            self.is_open, self._probe, self._times, self.next_try = False, None, 0, 0.0

@@ -23,13 +23,13 @@ from kiel.protocol.records import varints
 MARK = "kiel1:"
 
 # What brokers take unless they are told otherwise (offset.metadata.max.bytes)
-MOST_CHARACTERS = 4096
+MAX_CHARACTERS = 4096
 
 # What zlib's data begins with, and a block of nothing, which may come right after that
 _HEADER, _EMPTY_BLOCK = 2, b"\x00\x00\x00\xff\xff"
 
 # No text that was written so inflates to more.
-_MOST_BYTES = 1024 * 1024
+_MAX_BYTES = 1024 * 1024
 
 # What there is in the text at most beside the runs, in bytes: numbers, zlib's frame, and what the last run may grow by
 _OTHER_BYTES = 48
@@ -51,23 +51,23 @@ class CommitMetadata(NamedTuple):
     attempts: Dict[int, int]
 
 
-def write(progress: CommitMetadata, most: int = MOST_CHARACTERS, is_exact: bool = False) -> str:
+def write(metadata: CommitMetadata, most: int = MAX_CHARACTERS, is_exact: bool = False) -> str:
     """The text, of at most so many characters; an empty one if there is nothing to say.
 
     What doesn't fit is left out from the far end: those records may come again. If it `is_exact`, only attempts are
     left out, and the text is longer than that if it has to be.
     """
-    if not (progress.begun or progress.done or progress.attempts):
+    if not (metadata.begun or metadata.done or metadata.attempts):
         return ""
-    text = _write(progress)
+    text = _write(metadata)
     if len(text) <= most:
         return text
-    longest, fitting, too_many = "", 0, len(progress.attempts if is_exact else progress.done)
-    if is_exact and progress.done:
-        longest = _write(_with_attempts(progress, 0))
+    longest, fitting, too_many = "", 0, len(metadata.attempts if is_exact else metadata.done)
+    if is_exact and metadata.done:
+        longest = _write(_with_attempts(metadata, 0))
     while fitting < too_many:
         count = (fitting + too_many) // 2
-        text = _write(_with_attempts(progress, count) if is_exact else _with_ranges(progress, count))
+        text = _write(_with_attempts(metadata, count) if is_exact else _with_ranges(metadata, count))
         if len(text) <= most:
             longest, fitting = text, count + 1
         else:
@@ -75,28 +75,28 @@ def write(progress: CommitMetadata, most: int = MOST_CHARACTERS, is_exact: bool 
     return longest
 
 
-def _with_attempts(progress: CommitMetadata, count: int) -> CommitMetadata:
+def _with_attempts(metadata: CommitMetadata, count: int) -> CommitMetadata:
     """The same with the first `count` of the attempts."""
-    return progress._replace(attempts=dict(sorted(progress.attempts.items())[:count]))
+    return metadata._replace(attempts=dict(sorted(metadata.attempts.items())[:count]))
 
 
-def _with_ranges(progress: CommitMetadata, count: int) -> CommitMetadata:
+def _with_ranges(metadata: CommitMetadata, count: int) -> CommitMetadata:
     """The same with the first `count` ranges, and the attempts up to there."""
-    done = progress.done[:count]
-    end = done[-1][1] if done else progress.offset
-    return progress._replace(
-        done=done, attempts={offset: times for offset, times in progress.attempts.items() if offset < end}
+    done = metadata.done[:count]
+    end = done[-1][1] if done else metadata.offset
+    return metadata._replace(
+        done=done, attempts={offset: times for offset, times in metadata.attempts.items() if offset < end}
     )
 
 
-def _write(progress: CommitMetadata) -> str:
-    runs, at = [], progress.offset
-    for first, behind in progress.done:
+def _write(metadata: CommitMetadata) -> str:
+    runs, at = [], metadata.offset
+    for first, behind in metadata.done:
         runs += [first - at, behind - first]
         at = behind
-    failed = sorted(progress.attempts.items())
-    numbers = [progress.offset, progress.begun, len(runs)] + runs + [len(failed)]
-    at = progress.offset
+    failed = sorted(metadata.attempts.items())
+    numbers = [metadata.offset, metadata.begun, len(runs)] + runs + [len(failed)]
+    at = metadata.offset
     for offset, times in failed:
         numbers += [offset - at, times]
         at = offset
@@ -123,7 +123,7 @@ def room(characters: int) -> int:
     return _bytes_in(characters) - _OTHER_BYTES
 
 
-def most_bytes(count: int, total: int) -> int:
+def max_varint_bytes(count: int, total: int) -> int:
     """What so many varints take at most that add up to `total`."""
     found = count
     while total >= 128:
@@ -144,7 +144,7 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
         return nothing
     try:
         inflate = zlib.decompressobj()
-        data = inflate.decompress(base64.b64decode(text[len(MARK) :], validate=True), _MOST_BYTES)
+        data = inflate.decompress(base64.b64decode(text[len(MARK) :], validate=True), _MAX_BYTES)
         found = _read(_varints(data), offset)
     except (ValueError, IndexError, ProtocolError, StopIteration, zlib.error):
         return nothing
@@ -159,10 +159,10 @@ def _read(numbers: Iterator[int], offset: int) -> CommitMetadata:
     for undone, length in zip(runs[::2], runs[1::2]):
         done.append((behind + undone, behind + undone + length))
         behind += undone + length
-    attempts, place = {}, at
+    attempts, failed_at = {}, at
     for _ in range(next(numbers)):
-        place += next(numbers)
-        attempts[place] = next(numbers)
+        failed_at += next(numbers)
+        attempts[failed_at] = next(numbers)
     return CommitMetadata(at, begun, done, attempts)
 
 

@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 COMMIT_SECONDS = 1.0
 
 # After one that failed it is tried again so soon.
-AGAIN_SECONDS = 0.2
+RETRY_SECONDS = 0.2
 
 _TEXT_TOO_LARGE = "OFFSET_METADATA_TOO_LARGE"
 
@@ -35,8 +35,8 @@ class Committer:
     :param group: its Group
     """
 
-    def __init__(self, consumer: Any, group: Any, books: OffsetTracker) -> None:
-        self._consumer, self._group, self._books = consumer, group, books
+    def __init__(self, consumer: Any, group: Any, tracker: OffsetTracker) -> None:
+        self._consumer, self._group, self._tracker = consumer, group, tracker
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
 
@@ -58,7 +58,7 @@ class Committer:
                     log.warning("group %s: offset commit failed; retrying: %s", self._group.name, error)
                 is_failing = True
                 self._changed.set()
-                await asyncio.sleep(AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_SECONDS)
             committed()
             await self._pause(self._consumer.auto_commit_interval_ms / 1000.0)
 
@@ -77,14 +77,14 @@ class Committer:
                     text = "group %s: the final offset commit failed; uncommitted records will be redelivered: %s"
                     log.warning(text, self._group.name, error)
                     return
-                await asyncio.sleep(AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_SECONDS)
 
     async def _commit(self) -> None:
         async with self._lock:
             await self._commit_now()
 
     async def _commit_now(self) -> None:
-        offsets, made = self._group.offsets, self._books.commits()
+        offsets, made = self._group.offsets, self._tracker.commits()
         if not made:
             return
         done: Set[TP] = set()
@@ -101,13 +101,13 @@ class Committer:
 
     def _confirm(self, made: Dict[TP, Commit]) -> None:
         refused = self._group.offsets.shortest_refused_text
-        if refused is not None and refused <= self._books.most_characters:
+        if refused is not None and refused <= self._tracker.max_characters:
             # The brokers take less text than usual, and have left it out.
-            self._books.have_less_text(refused // 2)
+            self._tracker.limit_metadata(refused // 2)
             self._changed.set()
         for tp, commit in made.items():
             if refused is None or len(commit.text) < refused:
-                self._books.confirm(tp, commit)
+                self._tracker.confirm(tp, commit)
 
 
 class TransactionalCommitter(Committer):
@@ -117,8 +117,8 @@ class TransactionalCommitter(Committer):
     which shows how much brokers take.
     """
 
-    def __init__(self, consumer: Any, group: Any, books: OffsetTracker, outbox: Outbox) -> None:
-        super().__init__(consumer, group, books)
+    def __init__(self, consumer: Any, group: Any, tracker: OffsetTracker, outbox: Outbox) -> None:
+        super().__init__(consumer, group, tracker)
         self._outbox = outbox
         self._hurried = asyncio.Event()
         self._is_known = False  # how much text brokers take
@@ -149,8 +149,8 @@ class TransactionalCommitter(Committer):
 
         def make() -> Dict[TP, Commit]:
             nonlocal made
-            made = self._books.commits()
-            return made if self._is_known else self._with_a_long_text(made)
+            made = self._tracker.commits()
+            return made if self._is_known else self._with_padding(made)
 
         while True:
             try:
@@ -159,33 +159,33 @@ class TransactionalCommitter(Committer):
             except TransactionAbortedError as error:
                 if getattr(error.cause, "name", None) != _TEXT_TOO_LARGE:
                     raise
-                if not self._is_shorter_now(max(len(commit.text) for commit in made.values())):
+                if not self._lower_limit(max(len(commit.text) for commit in made.values())):
                     raise
         if made:
             self._is_known, self._refused_since = True, None
         for tp, commit in made.items():
-            self._books.confirm(tp, commit)
+            self._tracker.confirm(tp, commit)
 
-    def _with_a_long_text(self, made: Dict[TP, Commit]) -> Dict[TP, Commit]:
+    def _with_padding(self, made: Dict[TP, Commit]) -> Dict[TP, Commit]:
         """The same, but for one text that says no more, and is as long as may be."""
         longer = dict(made)
         for tp, (offset, text) in list(made.items())[:1]:
-            longer[tp] = Commit(offset, commit_metadata.padded(offset, text, self._books.most_characters))
+            longer[tp] = Commit(offset, commit_metadata.padded(offset, text, self._tracker.max_characters))
         return longer
 
-    def _is_shorter_now(self, longest: int) -> bool:
+    def _lower_limit(self, longest: int) -> bool:
         """The brokers take less text: gives whether the same is shorter at once; `longest` is what it needed."""
-        most = self._books.most_characters
+        most = self._tracker.max_characters
         if not self._is_known and longest < most:
-            self._books.have_less_text(most // 2)
+            self._tracker.limit_metadata(most // 2)
             return True
         # What is done is to be told. Nothing starts now that would make that longer, and what ends may make it shorter.
-        self._books.have_less_text(min(most, longest // 2))
+        self._tracker.limit_metadata(min(most, longest // 2))
         now = clock.now()
         if self._refused_since is None:
             self._refused_since = now
         elif now - self._refused_since > TOO_LONG_SECONDS:
             text = "group %s: process() needs %d characters of commit metadata, more than the brokers accept; "
             text += "raise their offset.metadata.max.bytes (default 4096)"
-            self._outbox.break_off(KielError(text % (self._group.name, longest)))
+            self._outbox.fail(KielError(text % (self._group.name, longest)))
         return False

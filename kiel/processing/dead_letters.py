@@ -18,7 +18,7 @@ ERROR_CHARACTERS = 4096
 # and before those that only kiel writes
 KAFKA, KIEL = "__dlq.errors.", "kiel."
 # What is told of a record's place, and of its error
-PLACE = "topic", "partition", "offset"
+ORIGIN_FIELDS = "topic", "partition", "offset"
 ERROR_TYPE, ERROR_MESSAGE = KIEL + "error.type", KAFKA + "message"
 
 
@@ -30,7 +30,7 @@ def topic_of(group: str, topic: str) -> str:
 def headers_of(record: Any, group: str, attempts: int, error: BaseException, with_traceback: bool = True) -> List[Any]:
     """The record's own headers, with what has become of it on top."""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
-    told: Dict[str, Optional[str]] = {
+    fields: Dict[str, Optional[str]] = {
         KAFKA + "topic": record.topic,
         KAFKA + "partition": str(record.partition),
         KAFKA + "offset": str(record.offset),
@@ -42,8 +42,8 @@ def headers_of(record: Any, group: str, attempts: int, error: BaseException, wit
         KIEL + "timestamp": str(int(time.time() * 1000)),
         KIEL + "record.timestamp": str(record.timestamp),
     }
-    made: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in told]
-    return made + [(name, text.encode("utf-8", "replace")) for name, text in told.items() if text is not None]
+    made: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in fields]
+    return made + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
 
 
 def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
@@ -51,11 +51,11 @@ def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
 
     ValueError for a record that is no dead letter.
     """
-    told = {name: value for name, value in dead.headers if name.startswith((KAFKA, KIEL))}
+    fields = {name: value for name, value in dead.headers if name.startswith((KAFKA, KIEL))}
     try:
-        topic, partition, offset = [(told[KAFKA + name] or b"").decode("ascii") for name in PLACE]
-        timestamp = int(told.get(KIEL + "record.timestamp") or dead.timestamp)
-        own = [(name, value) for name, value in dead.headers if name not in told]
+        topic, partition, offset = [(fields[KAFKA + name] or b"").decode("ascii") for name in ORIGIN_FIELDS]
+        timestamp = int(fields.get(KIEL + "record.timestamp") or dead.timestamp)
+        own = [(name, value) for name, value in dead.headers if name not in fields]
         record = dead._replace(
             topic=topic, partition=int(partition), offset=int(offset), timestamp=timestamp, headers=own
         )  # fmt: skip

@@ -13,9 +13,9 @@ from tornado import gen
 from kiel import callbacks, clock, futures
 from kiel.consuming.deserializing import is_transient
 from kiel.exc import DeserializationError
-from kiel.processing.events import said, told
+from kiel.processing.events import describe, summarize
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import Hold, Task
+from kiel.processing.partition import PartitionHold, Task
 from kiel.protocol.records import Record
 
 log = logging.getLogger(__name__)
@@ -32,10 +32,10 @@ class Deserialization:
     """
 
     def __init__(
-        self, group: str, deserialize: Callable[[bytes], Any], books: OffsetTracker,
+        self, group: str, deserialize: Callable[[bytes], Any], tracker: OffsetTracker,
         delay: Callable[[int, Exception], float], changed: Callable[[], None],
     ) -> None:  # fmt: skip
-        self._group, self._deserialize, self._books = group, deserialize, books
+        self._group, self._deserialize, self._tracker = group, deserialize, tracker
         self._delay, self._changed = delay, changed
         self._plain_type: type = bytes  # of the last value that was not awaitable
         self._failures, self._next_warning = 0, float("-inf")
@@ -50,7 +50,7 @@ class Deserialization:
             task = tasks[len(records)]
             raw, hold = task.record, task.partition.hold
             if hold is not None and hold.is_blocking and hold.task not in tasks:
-                self._books.cancelled(self._remove_rest(tasks, len(records)))
+                self._tracker.cancelled(self._remove_rest(tasks, len(records)))
                 continue
             try:
                 value = None if raw.value is None else self._deserialize(raw.value)
@@ -108,26 +108,27 @@ class Deserialization:
         before = task.partition.hold
         if before is not None and before.is_blocking and before.task not in tasks:
             # A concurrent call has failed first.
-            self._books.cancelled(tasks)
+            self._tracker.cancelled(tasks)
             return
         since, failures = (now, 0) if before is None else (before.since, before.failures)
-        self._books.hold(Hold(task, since, failures + 1, said(cause)), tasks, now + self._delay(failures, cause))
+        hold = PartitionHold(task, since, failures + 1, summarize(cause))
+        self._tracker.hold(hold, tasks, now + self._delay(failures, cause))
         self._failures += 1
         if now >= self._next_warning:
             self._next_warning = now + WARNING_SECONDS
             log.warning(
                 "group %s: the deserializer is unavailable; holding %s[%d] at offset %d and retrying "
-                "(failures so far: %d): %s", self._group, *task.tp, task.offset, self._failures, told(cause),
+                "(failures so far: %d): %s", self._group, *task.tp, task.offset, self._failures, describe(cause),
             )  # fmt: skip
 
     def _release(self, task: Task) -> None:
-        self._books.release(task)
+        self._tracker.release(task)
         self._changed()
 
     def health(self) -> Dict[str, Dict[int, Dict[str, Any]]]:
         """Return {topic: {partition: details}} for the held partitions."""
         held: Dict[str, Dict[int, Dict[str, Any]]] = {}
-        for partition in self._books.partitions():
+        for partition in self._tracker.partitions():
             hold = partition.hold
             if hold is not None:
                 held.setdefault(partition.tp[0], {})[partition.tp[1]] = {

@@ -74,7 +74,7 @@ class Reporter:
             topic = ""
         self._durations.add(HANDLER, topic, seconds, error)
 
-    def tell(
+    def emit(
         self, kind: str, task: Task, error: Optional[BaseException] = None, seconds: Optional[float] = None
     ) -> None:
         self._counts[kind] += 1
@@ -136,38 +136,38 @@ def message_of(error: BaseException) -> str:
         return "(no message: str() failed)"
 
 
-def said(error: BaseException) -> str:
+def summarize(error: BaseException) -> str:
     """An error in the log, with its kind."""
     return "%s: %s" % (type(error).__name__, message_of(error))
 
 
-def told(error: BaseException) -> str:
+def describe(error: BaseException) -> str:
     """The same, with the line of the application's that it comes from."""
     frames = [(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__)]
     outside = [each for each in frames if not each[0].startswith(_KIEL)]
     own = [each for each in outside if not each[0].startswith(_LIBRARIES)] or outside
     if not own:
-        return said(error)
+        return summarize(error)
     path, line, name = own[-1]
-    return "%s (%s:%d, in %s)" % (said(error), os.path.basename(path), line, name)
+    return "%s (%s:%d, in %s)" % (summarize(error), os.path.basename(path), line, name)
 
 
-def partitions(books: OffsetTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
+def partitions(tracker: OffsetTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
     """{topic: {partition: how far it is, and what the oldest record waits for}}."""
     found: Dict[str, Dict[int, Dict[str, Any]]] = {}
-    for partition in books.partitions():
-        told: Dict[str, Any] = {
+    for partition in tracker.partitions():
+        status: Dict[str, Any] = {
             "committed": partition.committed.offset if partition.committed else None,
             "undone": len(partition.tasks),
         }
         oldest = next(iter(partition.tasks.values()), None)
         if oldest is not None:
-            told["oldest"] = {
+            status["oldest"] = {
                 "offset": oldest.offset,
                 "state": oldest.state,
                 "seconds": round(clock.now() - oldest.since, 3),
                 "attempts": oldest.attempts,
                 "error": oldest.error,
             }
-        found.setdefault(partition.tp[0], {})[partition.tp[1]] = told
+        found.setdefault(partition.tp[0], {})[partition.tp[1]] = status
     return found

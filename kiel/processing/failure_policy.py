@@ -9,7 +9,7 @@ from kiel.exc import KielError, RecordTooLargeError, UnsupportedVersionError
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.events import told
+from kiel.processing.events import describe
 from kiel.processing.partition import TP, Task
 from kiel.processing.retry_topics import RetryTopics
 
@@ -31,14 +31,16 @@ class FailurePolicy:
     def __init__(
         self, group: str, on_failure: Union[str, Callable[..., Any]], dead_letters: Optional[DeadLetters],
         retries: RetryTopics, backoff: Callable[[int], float], reporter: events.Reporter,
-        done: Callable[[Task], None], put_off: Callable[[Task, int, int], None], stop: Callable[[BaseException], None],
+        done: Callable[[Task], None], note_retry: Callable[[Task, int, int], None],
+        stop: Callable[[BaseException], None],
     ) -> None:  # fmt: skip
         self._group, self._on_failure, self._dead_letters, self._retries = group, on_failure, dead_letters, retries
-        self._backoff, self._reporter, self._done, self._put_off, self._stop = backoff, reporter, done, put_off, stop
-        self._under_way: Dict[asyncio.Future[None], Task] = {}
+        self._backoff, self._reporter = backoff, reporter
+        self._done, self._note_retry, self._stop = done, note_retry, stop
+        self._in_flight: Dict[asyncio.Future[None], Task] = {}
 
     def __len__(self) -> int:
-        return len(self._under_way)
+        return len(self._in_flight)
 
     def begin(self, task: Task, error: Optional[BaseException], delay: Optional[int] = None) -> None:
         """The task's record can't be handled, as `error` says; it goes into the retry topic with that delay, if any.
@@ -51,22 +53,22 @@ class FailurePolicy:
             task.attempts = 0
             self._stop(error)
             return
-        job = asyncio.ensure_future(self._see_to(task, error, delay))
-        self._under_way[job] = task
-        job.add_done_callback(self._under_way.pop)
+        job = asyncio.ensure_future(self._handle(task, error, delay))
+        self._in_flight[job] = task
+        job.add_done_callback(self._in_flight.pop)
 
     def of(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
         """What is under way for some partitions."""
-        return [job for job, task in self._under_way.items() if task.tp in tps]
+        return [job for job, task in self._in_flight.items() if task.tp in tps]
 
     def cancel(self) -> List[asyncio.Future[None]]:
         """End all that is under way, and give it."""
-        jobs = list(self._under_way)
+        jobs = list(self._in_flight)
         for job in jobs:
             job.cancel()
         return jobs
 
-    async def _see_to(self, task: Task, error: Optional[BaseException], delay: Optional[int]) -> None:
+    async def _handle(self, task: Task, error: Optional[BaseException], delay: Optional[int]) -> None:
         record, attempt = task.record, 0
         what = "group %s: %s[%d] at offset %d" % (self._group, record.topic, record.partition, record.offset)
         while not task.partition.is_over:
@@ -74,7 +76,7 @@ class FailurePolicy:
                 if delay is not None:
                     await self._put(task, delay, error, what)
                 elif error is not None:
-                    await self._give_up(task, error, what)
+                    await self._fail_permanently(task, error, what)
                 break
             except Exception as failure:  # on_failure may be the application's
                 cause = getattr(failure, "cause", failure)
@@ -87,39 +89,40 @@ class FailurePolicy:
                     return self.begin(task, error or cause)
                 attempt += 1
                 text = "%s: failure handling (dead-letter topic, retry topic or on_failure) failed; retrying: %s"
-                log.warning(text, what, told(failure))
+                log.warning(text, what, describe(failure))
                 await asyncio.sleep(self._backoff(attempt))
         self._done(task)
 
     async def _put(self, task: Task, delay: int, error: Optional[BaseException], what: str) -> None:
         await self._retries.put(
             task.record, task.all_attempts, delay, task.partition,
-            lambda metadata: self._put_off(task, delay, metadata.offset),
+            lambda metadata: self._note_retry(task, delay, metadata.offset),
         )  # fmt: skip
         if error is not None:
-            log.warning("%s failed and was sent to the retry topic (delay %g s): %s", what, delay / 1000.0, told(error))
-        self._reporter.tell(events.PUT_OFF, task, error)
+            text = "%s failed and was sent to the retry topic (delay %g s): %s"
+            log.warning(text, what, delay / 1000.0, describe(error))
+        self._reporter.emit(events.PUT_OFF, task, error)
 
-    async def _give_up(self, task: Task, error: BaseException, what: str) -> None:
+    async def _fail_permanently(self, task: Task, error: BaseException, what: str) -> None:
         if self._dead_letters is not None:
             await self._dead_letters.put(task.record, task.all_attempts, error, task.partition)
-            log.warning("%s failed and was sent to the dead-letter topic: %s", what, told(error))
-            self._reporter.tell(events.DEAD_LETTERED, task, error)
+            log.warning("%s failed and was sent to the dead-letter topic: %s", what, describe(error))
+            self._reporter.emit(events.DEAD_LETTERED, task, error)
             return
         if callable(self._on_failure):
             await _ended(_call_on_failure(self._on_failure, task.record, error))
         else:
-            log.warning("%s failed and was skipped: %s", what, told(error))
-        self._reporter.tell(events.SKIPPED, task, error)
+            log.warning("%s failed and was skipped: %s", what, describe(error))
+        self._reporter.emit(events.SKIPPED, task, error)
 
 
 async def _call_on_failure(on_failure: Callable[..., Any], record: Any, error: BaseException) -> None:
     await resolve("on_failure", on_failure(record, error), asyncio.shield)
 
 
-async def _ended(answer: Any) -> None:
+async def _ended(result: Any) -> None:
     """Wait for what the application does. If something there was cancelled, that isn't who waits here."""
-    doing = asyncio.ensure_future(answer)
+    doing = asyncio.ensure_future(result)
     try:
         await asyncio.wait([doing])
     except asyncio.CancelledError:

@@ -29,7 +29,7 @@ MORE_BYTES = 64 * 1024
 LARGEST, KEPT_MS = "max.message.bytes", "retention.ms"
 
 # Brokers that haven't heard of a topic yet are asked again so soon, and hear of it within a time.
-AGAIN_SECONDS, HEARD_SECONDS = 0.1, 5.0
+RETRY_SECONDS, PROPAGATION_SECONDS = 0.1, 5.0
 
 # So much of a long name is left for its ending.
 ENDING_CHARACTERS = 16
@@ -61,7 +61,7 @@ class FailureTopics:
         self.producer, self._admin = producer, admin
         self.send: Callable[[Message, Any, Callable[[Any], None]], Awaitable[None]] = self._send
         # {topic that is there: the least number of its partitions}
-        self._there: Dict[str, int] = {}
+        self._known: Dict[str, int] = {}
 
     async def connect(self) -> None:
         await self._admin.connect()
@@ -94,7 +94,7 @@ class FailureTopics:
         cluster, wanted = self._admin.cluster, list(names)
         for name in wanted:
             cluster.track(name)
-        end = clock.now() + HEARD_SECONDS
+        end = clock.now() + PROPAGATION_SECONDS
         while True:
             await cluster.heal()
             found = {name: len(cluster.topics[name]) for name in wanted if name in cluster.topics}
@@ -103,9 +103,9 @@ class FailureTopics:
                 return found
             if clock.now() > end:
                 for name in lacking:
-                    self._there.pop(name, None)
+                    self._known.pop(name, None)
                 raise DeadlineError("timed out waiting for metadata for all partitions of topic %s" % lacking[0])
-            await asyncio.sleep(AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
 
     async def prepare(
         self,
@@ -118,17 +118,17 @@ class FailureTopics:
         They have as many partitions and replicas as that. Where there are `delays` ({name: ms}), records are kept so
         much longer than there (0: for good), and stay in their partitions. `needed` is {name: how many it has to have}.
         """
-        missing = {name for name in named if self._there.get(name, 0) < (needed or {}).get(name, 1)}
-        there = set(await self.list()) if missing else set()
+        missing = {name for name in named if self._known.get(name, 0) < (needed or {}).get(name, 1)}
+        existing = set(await self.list()) if missing else set()
         for name in sorted(missing):
             source = (await self._admin.describe_topics(named[name]))[named[name]].partitions
-            if name not in there:
-                await self._make(name, named[name], len(source), len(source[0].replicas), (delays or {}).get(name))
+            if name not in existing:
+                await self._create(name, named[name], len(source), len(source[0].replicas), (delays or {}).get(name))
             elif delays is not None:
-                await self._widen(name, len(source))
-            self._there[name] = len(source)
+                await self._add_partitions(name, len(source))
+            self._known[name] = len(source)
 
-    async def _make(self, name: str, source: str, partitions: int, replicas: int, delay: Optional[int]) -> None:
+    async def _create(self, name: str, source: str, partitions: int, replicas: int, delay: Optional[int]) -> None:
         try:
             configs = await self._configs(source, delay)
             await self._admin.create_topics(name, partitions, replicas, configs=configs)
@@ -144,16 +144,16 @@ class FailureTopics:
     async def _configs(self, topic: str, delay: Optional[int]) -> Dict[str, int]:
         """What the topic needs so that each record finds room, and is there when its time comes."""
         try:
-            told = (await self._admin.describe_configs("topic", topic, [LARGEST, KEPT_MS]))[topic]
+            source = (await self._admin.describe_configs("topic", topic, [LARGEST, KEPT_MS]))[topic]
         except (AuthorizationError, UnsupportedVersionError) as error:
             log.info("cannot read the configs of %s; its retry and dead-letter topics use defaults: %s", topic, error)
             return {}
-        configs, kept_ms = {LARGEST: int(told[LARGEST].value or 0) + MORE_BYTES}, int(told[KEPT_MS].value or -1)
+        configs, kept_ms = {LARGEST: int(source[LARGEST].value or 0) + MORE_BYTES}, int(source[KEPT_MS].value or -1)
         if delay is not None:
             configs[KEPT_MS] = kept_ms + delay if kept_ms >= 0 and delay else -1
         return configs
 
-    async def _widen(self, name: str, partitions: int) -> None:
+    async def _add_partitions(self, name: str, partitions: int) -> None:
         """The topic that the records are from may have got more partitions."""
         has = len((await self._admin.describe_topics(name))[name].partitions)
         if has < partitions:
@@ -171,7 +171,7 @@ class FailureTopics:
             await self.send(Message(name, record.value, record.key, partition, None, headers), origin, stored)
         except ProduceError:
             # (Somebody may have deleted the topic.)
-            self._there.pop(name, None)
+            self._known.pop(name, None)
             raise
 
     async def _send(self, message: Message, _: Any, stored: Callable[[Any], None]) -> None:

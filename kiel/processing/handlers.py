@@ -25,12 +25,12 @@ class Job:
     """
 
     __slots__ = (
-        "tasks", "handling", "since", "has_begun", "has_records", "has_answered", "is_overdue", "is_cancelled", "span",
+        "tasks", "handling", "since", "has_begun", "has_records", "has_returned", "is_overdue", "is_cancelled", "span",
     )  # fmt: skip
 
     def __init__(self, tasks: List[Task]) -> None:
         self.tasks, self.since = tasks, clock.now()
-        self.has_begun = self.has_records = self.has_answered = self.is_overdue = self.is_cancelled = False
+        self.has_begun = self.has_records = self.has_returned = self.is_overdue = self.is_cancelled = False
         self.handling: asyncio.Future[None]
         self.span: Any = None
 
@@ -54,24 +54,24 @@ class Handlers:
     """
 
     def __init__(
-        self, handler: Callable[..., Any], takes_lists: bool, deserialization: Deserialization, timeout: float,
+        self, handler: Callable[..., Any], takes_batches: bool, deserialization: Deserialization, timeout: float,
         spans: Spans, ended: Callable[[List[Task], Optional[BaseException], float], None],
         send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
     ) -> None:  # fmt: skip
-        self._handler, self._takes_lists, self._deserialization = handler, takes_lists, deserialization
+        self._handler, self._takes_batches, self._deserialization = handler, takes_batches, deserialization
         self._timeout, self._spans, self._ended, self._send = timeout, spans, ended, send
         self._loop = asyncio.get_running_loop()
-        self._at_work: Dict[Job, None] = {}
+        self._active: Dict[Job, None] = {}
         self.stuck: List[Job] = []
 
     def __len__(self) -> int:
         """How many are at work on what this member has."""
-        return sum(job.counts for job in self._at_work)
+        return sum(job.counts for job in self._active)
 
     def start(self, tasks: List[Task]) -> None:
         """Have the tasks' records handled."""
         job = Job(tasks)
-        self._at_work[job] = None
+        self._active[job] = None
         job.handling = self._loop.create_task(self._handle(job), name="handler")
 
     async def _handle(self, job: Job) -> None:
@@ -82,17 +82,17 @@ class Handlers:
             if records:
                 if self._spans.are_wanted:
                     job.span = await self._spans.begin([task.record for task in job.tasks])
-                answer = self._handler(records if self._takes_lists else records[0])
-                if type(answer) is CoroutineType:
+                result = self._handler(records if self._takes_batches else records[0])
+                if type(result) is CoroutineType:
                     # The usual case avoids the cost of resolve().
-                    answer = await answer
-                    is_final = answer is None or not is_work(answer)
+                    result = await result
+                    is_final = result is None or not is_work(result)
                 else:
-                    is_final = answer is None
+                    is_final = result is None
                 if not is_final:
-                    answer = await resolve("the handler", answer, partial(self._to_its_end, job))
-                if answer is not None and not job.is_overdue:
-                    await self._send_on(job, answer)
+                    result = await resolve("the handler", result, partial(self._await_uncancellable, job))
+                if result is not None and not job.is_overdue:
+                    await self._send_result(job, result)
         except (GeneratorExit, KeyboardInterrupt, SystemExit) as end:
             if job.span is not None:
                 self._spans.end(job.span, end)
@@ -106,12 +106,12 @@ class Handlers:
             # (A callback of the asyncio task would have the next record of its key wait for one more round.)
             self._handled(job, error)
 
-    async def _send_on(self, job: Job, answer: Any) -> None:
+    async def _send_result(self, job: Job, result: Any) -> None:
         """Have that sent which a handler has given. (However long that takes, the handler has ended.)"""
         if self._send is not None:
-            job.has_answered = True
-            await self._send(job.tasks, answer)
-        elif are_any(answer):
+            job.has_returned = True
+            await self._send(job.tasks, result)
+        elif are_any(result):
             raise NotSentError("the handler returned a Message; to produce it, process() needs a transactional_id")
 
     def _reject(self, task: Task, error: DeserializationError) -> None:
@@ -119,20 +119,20 @@ class Handlers:
         self._spans.unreadable(task.record, error)
         self._ended([task], error, 0.0)
 
-    async def _to_its_end(self, job: Job, answer: asyncio.Future[Any]) -> Any:
+    async def _await_uncancellable(self, job: Job, result: asyncio.Future[Any]) -> Any:
         """Nothing ends a gen.coroutine before its time: if it takes too long, its key and its place wait for it."""
         try:
-            return await asyncio.shield(answer)
+            return await asyncio.shield(result)
         except asyncio.CancelledError:
-            if job.is_overdue and not answer.done():
-                await asyncio.wait([answer])
+            if job.is_overdue and not result.done():
+                await asyncio.wait([result])
             raise
 
     def _handled(self, job: Job, error: Optional[BaseException]) -> None:
-        del self._at_work[job]
+        del self._active[job]
         if job.is_overdue:
             error = HandlerTimeoutError("the handler took longer than %g s (timeout_ms)" % self._timeout)
-        elif isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or _are_going(job.tasks)):
+        elif isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or _are_revoked(job.tasks)):
             error = KielError("a Future or task that the handler awaited was cancelled")
         if job.span is not None:
             self._spans.end(job.span, error)
@@ -142,11 +142,11 @@ class Handlers:
     def of(self, tasks: Iterable[Task]) -> List[Job]:
         """Those that have any of these."""
         chosen = set(tasks)
-        return [job for job in self._at_work if not chosen.isdisjoint(job.tasks)]
+        return [job for job in self._active if not chosen.isdisjoint(job.tasks)]
 
-    def handling(self, tasks: Iterable[Task], has_answered: bool) -> List[asyncio.Future[None]]:
+    def handling(self, tasks: Iterable[Task], has_returned: bool) -> List[asyncio.Future[None]]:
         """What ends with those that have any of these, of those whose answer is being sent, or of the others."""
-        return [job.handling for job in self.of(tasks) if job.has_answered == has_answered]
+        return [job.handling for job in self.of(tasks) if job.has_returned == has_returned]
 
     def cancel(self, tasks: Iterable[Task]) -> List[asyncio.Future[None]]:
         """Cancel those that have any of these, and give what ends with them: that is soon."""
@@ -167,16 +167,16 @@ class Handlers:
 
     async def end(self, tasks: Optional[Iterable[Task]] = None) -> None:
         """Cancel those of some tasks, by default all, and wait until they have ended, but not for long."""
-        handling = self._cancel(list(self._at_work)) if tasks is None else self.cancel(tasks)
+        handling = self._cancel(list(self._active)) if tasks is None else self.cancel(tasks)
         if handling:
             await asyncio.wait(handling, timeout=CANCELLED_SECONDS)
 
-    def look(self) -> None:
+    def check_timeouts(self) -> None:
         """Cancel those that take too long, and see which are ``stuck``."""
         before = clock.now() - self._timeout
         self.stuck = []
-        for job in self._at_work:
-            if job.has_answered or not job.has_records:
+        for job in self._active:
+            if job.has_returned or not job.has_records:
                 continue
             if job.since < before and not job.is_overdue:
                 job.is_overdue = True
@@ -185,6 +185,6 @@ class Handlers:
                 self.stuck.append(job)
 
 
-def _are_going(tasks: List[Task]) -> bool:
+def _are_revoked(tasks: List[Task]) -> bool:
     """A shutdown may cancel what handlers wait for."""
     return all(task.partition.is_closing or task.partition.is_over for task in tasks)

@@ -40,7 +40,7 @@ class KeyQueues(Generic[T]):
         self._first: Dict[Hashable, T] = {}
         self._waiting: Dict[Hashable, Deque[T]] = {}
         # {key: {delay: the offset of the last record with that key there}}
-        self._put_off: Dict[Hashable, Dict[int, int]] = {}
+        self._retry_offsets: Dict[Hashable, Dict[int, int]] = {}
 
     def enter(self, task: T) -> bool:
         """Whether the record may start; else it waits for others."""
@@ -55,21 +55,21 @@ class KeyQueues(Generic[T]):
 
     def _wait(self, task: T, is_new: bool) -> None:
         """Have it wait behind what is older; one that isn't new comes before all others of its own topic."""
-        line, delay = self._waiting.setdefault(task.key, collections.deque()), task.partition.delay
-        if is_new and (not line or line[-1].partition.delay >= delay):
-            line.append(task)
+        queue, delay = self._waiting.setdefault(task.key, collections.deque()), task.partition.delay
+        if is_new and (not queue or queue[-1].partition.delay >= delay):
+            queue.append(task)
         else:
-            longer = [other.partition.delay for other in line if other.partition.delay >= delay]
-            line.insert(len(longer) if is_new else len(longer) - longer.count(delay), task)
+            longer = [other.partition.delay for other in queue if other.partition.delay >= delay]
+            queue.insert(len(longer) if is_new else len(longer) - longer.count(delay), task)
 
     def leave(self, task: T) -> Optional[T]:
         """It is done, or has gone: the next one of its key, which may start."""
         key = task.key
         if key is None or task.is_following:
             return None
-        line = self._waiting.get(key)
-        while line:
-            following = line.popleft()
+        queue = self._waiting.get(key)
+        while queue:
+            following = queue.popleft()
             if not following.partition.is_over:
                 self._first[key] = following
                 return following
@@ -81,16 +81,16 @@ class KeyQueues(Generic[T]):
         """The first one of its key, which it waits for."""
         return self._first[task.key]
 
-    def elder(self, task: T) -> Optional[T]:
+    def older(self, task: T) -> Optional[T]:
         """One that has come since, and is to start in place of the first one, which waits again."""
-        line = self._waiting.get(task.key)
-        while line and line[0].partition.is_over:
-            line.popleft()
-        if not line or line[0].partition.delay <= task.partition.delay:
+        queue = self._waiting.get(task.key)
+        while queue and queue[0].partition.is_over:
+            queue.popleft()
+        if not queue or queue[0].partition.delay <= task.partition.delay:
             return None
-        elder = self._first[task.key] = line.popleft()
+        older = self._first[task.key] = queue.popleft()
         self._wait(task, False)
-        return elder
+        return older
 
     def drop(self, partition: Origin) -> List[T]:
         """The partition is over: those that may start now, of others."""
@@ -102,10 +102,10 @@ class KeyQueues(Generic[T]):
 
     def take(self, task: T, most: int) -> List[T]:
         """Up to so many of those behind the first one, to be handled along with it."""
-        line = self._waiting.get(task.key)
+        queue = self._waiting.get(task.key)
         taken: List[T] = []
-        while line and len(taken) < most and not line[0].is_alone:
-            taken.append(line.popleft())
+        while queue and len(taken) < most and not queue[0].is_alone:
+            taken.append(queue.popleft())
             taken[-1].is_following = True
         return taken
 
@@ -120,33 +120,33 @@ class KeyQueues(Generic[T]):
 
     # -- what was put off
 
-    def put_off(self, key: Optional[Hashable], delay: int, offset: int) -> None:
+    def note_retry(self, key: Optional[Hashable], delay: int, offset: int) -> None:
         """A record of the key is in the retry topic with that delay, at that offset."""
         partition = self.partitions.get(delay)
         # (Where it isn't read, since somebody has deleted the topic, nothing can follow.)
         if key is not None and partition is not None and offset >= partition.position:
-            told = self._put_off.setdefault(key, {})
-            told[delay] = max(offset, told.get(delay, 0))
+            offsets = self._retry_offsets.setdefault(key, {})
+            offsets[delay] = max(offset, offsets.get(delay, 0))
 
-    def came(self, key: Optional[Hashable], delay: int, offset: int) -> None:
+    def received(self, key: Optional[Hashable], delay: int, offset: int) -> None:
         """... and has come from there."""
-        told = self._put_off.get(key)
-        if told is not None and told.get(delay, offset + 1) <= offset:
-            del told[delay]
-            if not told:
-                del self._put_off[key]
+        offsets = self._retry_offsets.get(key)
+        if offsets is not None and offsets.get(delay, offset + 1) <= offset:
+            del offsets[delay]
+            if not offsets:
+                del self._retry_offsets[key]
 
     def delay_to_follow(self, task: T) -> Optional[int]:
         """That of the retry topic in which older records of its key are, and none in one with a shorter delay."""
-        told = self._put_off.get(task.key)
-        if told is None:
+        offsets = self._retry_offsets.get(task.key)
+        if offsets is None:
             return None
-        for delay in sorted(told):
-            if delay not in self.partitions or told[delay] < self.partitions[delay].position:
+        for delay in sorted(offsets):
+            if delay not in self.partitions or offsets[delay] < self.partitions[delay].position:
                 # They have come.
-                del told[delay]
+                del offsets[delay]
             elif delay > task.partition.delay:
                 return delay
-        if not told:
-            del self._put_off[task.key]
+        if not offsets:
+            del self._retry_offsets[task.key]
         return None

@@ -25,17 +25,17 @@ class NotSentError(UsageError):
     """A handler has given what can't be sent: it is no message, or there is nothing that would send it."""
 
 
-def are_any(answer: Any) -> bool:
+def are_any(result: Any) -> bool:
     """Whether a handler has given messages."""
-    return isinstance(answer, Message) or isinstance(answer, list) and any(isinstance(each, Message) for each in answer)
+    return isinstance(result, Message) or isinstance(result, list) and any(isinstance(each, Message) for each in result)
 
 
-def given(answer: Any, serialize: Callable[[Any], Any]) -> List[Message]:
+def to_messages(result: Any, serialize: Callable[[Any], Any]) -> List[Message]:
     """What a handler has given, a Message, a list of them or None, with values as they are sent."""
-    messages = [] if answer is None else [answer] if isinstance(answer, Message) else answer
+    messages = [] if result is None else [result] if isinstance(result, Message) else result
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
         text = "a transactional handler must return kiel.Message(topic, message), a list of them or None, not a %s"
-        raise NotSentError(text % type(answer).__name__)
+        raise NotSentError(text % type(result).__name__)
     try:
         return [each if each.message is None else each._replace(message=serialize(each.message)) for each in messages]
     except ConfigurationError as error:

@@ -29,8 +29,8 @@ from kiel.processing.partition import (
     TP,
     WAITING,
     Commit,
-    Hold,
     Partition,
+    PartitionHold,
     Task,
 )
 
@@ -49,32 +49,32 @@ class OffsetTracker:
         concurrency: int,
         max_attempts: int,
         backoff: Callable[[int], float],
-        most_characters: int = commit_metadata.MOST_CHARACTERS,
+        max_characters: int = commit_metadata.MAX_CHARACTERS,
         is_exact: bool = False,
     ) -> None:
         self._concurrency, self._max_attempts, self._backoff = concurrency, max_attempts, backoff
-        self.most_characters, self._is_exact, self._room = (
-            most_characters,
+        self.max_characters, self._is_exact, self._room = (
+            max_characters,
             is_exact,
-            commit_metadata.room(most_characters),
+            commit_metadata.room(max_characters),
         )
         self.running = self.load = 0
-        self.outage = CircuitBreaker(backoff)
+        self.breaker = CircuitBreaker(backoff)
         self._partitions: Dict[TP, Partition] = {}
-        self._lines: Dict[TP, KeyQueues[Task]] = {}
+        self._queues: Dict[TP, KeyQueues[Task]] = {}
         # Those that have something ready, in turn
         self._turns: Dict[Partition, None] = collections.OrderedDict()
         self._resting: List[Tuple[float, int, Task]] = []
         # Those of which there may be something new to commit
-        self._news: Dict[Partition, None] = collections.OrderedDict()
+        self._dirty: Dict[Partition, None] = collections.OrderedDict()
         self._numbers = itertools.count()
 
-    def have_less_text(self, most_characters: int) -> None:
+    def limit_metadata(self, max_characters: int) -> None:
         """Brokers take no longer ones."""
-        self.most_characters, self._room = most_characters, commit_metadata.room(most_characters)
+        self.max_characters, self._room = max_characters, commit_metadata.room(max_characters)
         if self._is_exact:
             for partition in self._partitions.values():
-                partition.look_again()
+                partition.reset_budget()
 
     # -- partitions
 
@@ -88,12 +88,12 @@ class OffsetTracker:
         if end <= offset:
             # Nothing was there that could have ended a process.
             earlier = earlier._replace(begun=0)
-        lines = self._lines.setdefault(source or tp, KeyQueues())
-        partition = Partition(tp, earlier, self._concurrency, lines, source or tp, delay)
+        queues = self._queues.setdefault(source or tp, KeyQueues())
+        partition = Partition(tp, earlier, self._concurrency, queues, source or tp, delay)
         if self._is_exact:
-            partition.look_again()
-        lines.partitions[delay] = self._partitions[tp] = partition
-        self._news[partition] = None
+            partition.reset_budget()
+        queues.partitions[delay] = self._partitions[tp] = partition
+        self._dirty[partition] = None
 
     def close(self, tps: Iterable[TP]) -> List[Task]:
         """These are about to go: nothing of them starts any more. Gives the Tasks that are at work."""
@@ -101,7 +101,7 @@ class OffsetTracker:
         for partition in closing:
             partition.is_closing = True
             self._turns.pop(partition, None)
-            self._news[partition] = None
+            self._dirty[partition] = None
         return [task for partition in closing for task in partition.tasks.values() if task.state == RUNNING]
 
     def drop(self, tps: Iterable[TP]) -> None:
@@ -112,12 +112,12 @@ class OffsetTracker:
             self.running -= partition.running
             self.load -= partition.load
             self._turns.pop(partition, None)
-            self._news.pop(partition, None)
+            self._dirty.pop(partition, None)
         for partition in dropped:
-            for task in partition.lines.drop(partition):
+            for task in partition.queues.drop(partition):
                 self._make_ready(task)
-            if not partition.lines.partitions:
-                del self._lines[partition.source]
+            if not partition.queues.partitions:
+                del self._queues[partition.source]
 
     # -- records
 
@@ -131,7 +131,7 @@ class OffsetTracker:
 
     def sources(self) -> Set[TP]:
         """What ``of`` knows."""
-        return set(self._lines)
+        return set(self._queues)
 
     def source_of(self, tp: TP) -> TP:
         """The partition that one of a retry topic belongs to; itself for any other."""
@@ -155,22 +155,22 @@ class OffsetTracker:
         counts for ``is_enough``, and `before` how often it has failed before it came into this topic.
         """
         partition = self._partitions[tp]
-        attempts = partition.came(offset)
+        attempts = partition.received(offset)
         if partition.delay != NONE:
-            partition.lines.came(key, partition.delay, offset)
+            partition.queues.received(key, partition.delay, offset)
         if attempts is None:
-            self._news[partition] = None
+            self._dirty[partition] = None
             return False
         task = partition.tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before)
         partition.load += weight
         self.load += weight
-        if partition.lines.enter(task):
+        if partition.queues.enter(task):
             self._make_ready(task)
         elif partition.delay != NONE:
             # Where a younger one has its key, and no room to start, this one goes first.
-            holder = partition.lines.holder(task)
+            holder = partition.queues.holder(task)
             if holder.state == WAITING and holder.partition is not partition:
-                holder.partition.may_have_elders = True
+                holder.partition.may_block_older = True
                 self._give_turn(holder.partition)
         return True
 
@@ -183,16 +183,16 @@ class OffsetTracker:
         if position > partition.position:
             partition.position = position
             if is_done:
-                partition.came_in_all += 1
+                partition.received_count += 1
                 partition.reach = position
-            self._news[partition] = None
+            self._dirty[partition] = None
 
-    def put_off(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
+    def note_retry(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
         """A record of `tp` (no retry topic's) is in the retry topic with that delay, at that offset.
 
         Later ones of its key go there, too, until it has come from there.
         """
-        self._lines[tp].put_off(key, delay, offset)
+        self._queues[tp].note_retry(key, delay, offset)
 
     def _make_ready(self, task: Task) -> None:
         task.state = WAITING
@@ -205,14 +205,14 @@ class OffsetTracker:
 
     def _make_ready_again(self, task: Task) -> None:
         # Older ones of its key may have come meanwhile.
-        task.partition.may_have_elders = True
+        task.partition.may_block_older = True
         self._make_ready(task)
 
     def _give_turn(self, partition: Partition) -> None:
         if partition.ready and not (partition.is_closing or partition.is_held):
             self._turns.setdefault(partition)
 
-    def is_enough(self, tp: TP, most: int) -> bool:
+    def is_full(self, tp: TP, most: int) -> bool:
         """Whether more of the partition would leave too little room for others, of `most` (by weight) in all.
 
         It may have half of what the others leave, and a fair part even where they leave nothing.
@@ -241,7 +241,7 @@ class OffsetTracker:
             if rested.state == RESTING and not rested.partition.is_over:
                 self._make_ready_again(rested)
         started = []
-        while self._turns and self._has_place(now):
+        while self._turns and self._has_slot(now):
             partition = next(iter(self._turns))
             del self._turns[partition]
             task = self._next(partition)
@@ -249,38 +249,38 @@ class OffsetTracker:
                 started.append(task)
                 self._give_turn(partition)
                 if task.state == RUNNING:
-                    self.outage.started(task)
+                    self.breaker.started(task)
         return started
 
-    def _has_place(self, now: float) -> bool:
-        return self._may_try() and (now >= self.outage.next_try or not self.outage.is_on)
+    def _has_slot(self, now: float) -> bool:
+        return self._may_try() and (now >= self.breaker.next_try or not self.breaker.is_open)
 
     def _may_try(self) -> bool:
-        return self.running < self._concurrency and self.outage.may_try()
+        return self.running < self._concurrency and self.breaker.may_try()
 
     def _next(self, partition: Partition) -> Optional[Task]:
         """What starts next of a partition that has something ready; None if that has to wait."""
         if partition.hold is not None and partition.hold.is_blocking:
             return None
-        if partition.careful and partition.running:
+        if partition.isolating and partition.running:
             return None
-        if self.outage.is_on and not partition.careful:
+        if self.breaker.is_open and not partition.isolating:
             # Those first that haven't failed: it may be the others' fault after all.
-            fresh = next((each for each in partition.ready if not self.outage.has_failed(each)), None)
+            fresh = next((each for each in partition.ready if not self.breaker.has_failed(each)), None)
             if fresh is not None:
                 partition.ready.remove(fresh)
                 partition.ready.appendleft(fresh)
         if partition.ready[0].offset >= partition.limit and not self._choose_fitting(partition):
             return None
         task = partition.ready[0]
-        if len(partition.lines.partitions) > 1 and task.key is not None:
-            elder = partition.lines.elder(task)
-            if elder is not None:
+        if len(partition.queues.partitions) > 1 and task.key is not None:
+            older = partition.queues.older(task)
+            if older is not None:
                 partition.ready.popleft()
                 self._give_turn(partition)
-                self._make_ready(elder)
+                self._make_ready(older)
                 return None
-            if partition.lines.delay_to_follow(task) is not None:
+            if partition.queues.delay_to_follow(task) is not None:
                 partition.ready.popleft()
                 task.state = TO_FOLLOW
                 return task
@@ -288,10 +288,10 @@ class OffsetTracker:
             partition.ready.popleft()
             task.state = GIVEN_UP
             return task
-        if partition.careful and partition.announced is not task:
+        if partition.isolating and partition.announced is not task:
             # The attempt is committed before it starts: should it end this process, the next owner knows.
             partition.announced, partition.is_held, partition.offered = task, True, None
-            self._news[partition] = None
+            self._dirty[partition] = None
             task.attempts, task.is_counted = task.attempts + 1, True
             return None
         partition.ready.popleft()
@@ -306,7 +306,7 @@ class OffsetTracker:
             if first.offset >= partition.seen or not partition.chances:
                 if partition.running > partition.few:
                     return False
-                partition.look(self._room)
+                partition.plan_budget(self._room)
             if first.offset < partition.limit:
                 return True
             if partition.chances:
@@ -314,7 +314,7 @@ class OffsetTracker:
             else:
                 found = next((each for each in partition.ready if each.offset in partition.harmless), None)
                 if found is None:
-                    self._let_elders_go_first(partition)
+                    self._yield_to_older(partition)
                     return False
                 partition.ready.remove(found)
                 partition.ready.appendleft(found)
@@ -322,22 +322,22 @@ class OffsetTracker:
         partition.reach = max(partition.reach, first.offset + 1)
         return True
 
-    def _let_elders_go_first(self, partition: Partition) -> None:
+    def _yield_to_older(self, partition: Partition) -> None:
         """Nothing that is ready has room to start, so nothing older, in a retry topic, is to wait for it.
 
         Else the two partitions could wait for each other for good.
         """
-        lines = partition.lines
-        if not partition.may_have_elders or len(lines.partitions) == 1:
+        queues = partition.queues
+        if not partition.may_block_older or len(queues.partitions) == 1:
             return
-        partition.may_have_elders = False
+        partition.may_block_older = False
         ready, partition.ready = partition.ready, collections.deque()
         for task in ready:
-            elder = None if task.key is None else lines.elder(task)
-            if elder is None:
+            older = None if task.key is None else queues.older(task)
+            if older is None:
                 partition.ready.append(task)
             else:
-                self._make_ready(elder)
+                self._make_ready(older)
 
     def _run(self, task: Task) -> None:
         task.state = RUNNING
@@ -346,7 +346,7 @@ class OffsetTracker:
 
     def follow(self, task: Task, most: int) -> List[Task]:
         """Up to so many that come right behind a Task that has started, of its key: they have started, too."""
-        following = task.partition.lines.take(task, most)
+        following = task.partition.queues.take(task, most)
         for each in following:
             self._run(each)
         return following
@@ -357,7 +357,7 @@ class OffsetTracker:
         if partition.is_over:
             return
         if task.state == RUNNING:
-            self.outage.end()
+            self.breaker.end()
         if partition.hold is not None:
             self.release(task)
         self._free(task)
@@ -365,9 +365,9 @@ class OffsetTracker:
         del partition.tasks[task.offset]
         partition.load -= task.weight
         self.load -= task.weight
-        if partition.careful:
-            partition.careful = partition.careful - 1 if partition.tasks else 0
-        following = partition.lines.leave(task)
+        if partition.isolating:
+            partition.isolating = partition.isolating - 1 if partition.tasks else 0
+        following = partition.queues.leave(task)
         if following is not None:
             self._make_ready(following)
         self._give_turn(partition)
@@ -382,10 +382,10 @@ class OffsetTracker:
         if partition.is_over:
             return False
         # (One that has failed before says nothing new, and most that are in retry topics will fail for good.)
-        is_news = not is_final and partition.delay == NONE and task.attempts == task.is_counted
-        self.outage.failed(task, now, is_news)
+        is_first = not is_final and partition.delay == NONE and task.attempts == task.is_counted
+        self.breaker.failed(task, now, is_first)
         self._free(task)
-        if self.outage.is_on and not is_final:
+        if self.breaker.is_open and not is_final:
             task.attempts -= task.is_counted
         else:
             task.attempts += not task.is_counted
@@ -412,7 +412,7 @@ class OffsetTracker:
         _refund_attempts(tasks)
         self._put_back(tasks, self._make_ready_again)
 
-    def hold(self, hold: Hold, tasks: List[Task], due: float) -> None:
+    def hold(self, hold: PartitionHold, tasks: List[Task], due: float) -> None:
         """Put `tasks` back without using an attempt, and hold their partition. The hold's task is retried at `due`."""
         hold.task.partition.hold = hold
         _refund_attempts(tasks)
@@ -435,14 +435,14 @@ class OffsetTracker:
             self._free(task)
             if task.is_following:
                 task.state = WAITING
-                task.partition.lines.part(task)
+                task.partition.queues.part(task)
             else:
                 start(task)
             # What isn't at work takes less room in the text, so others may fit by now.
             self._give_turn(task.partition)
 
     def _free(self, task: Task) -> None:
-        self._news[task.partition] = None
+        self._dirty[task.partition] = None
         if task.state == RUNNING:
             task.partition.running -= 1
             self.running -= 1
@@ -450,8 +450,8 @@ class OffsetTracker:
     def next_due(self) -> Optional[float]:
         """When ``take`` may give something though nothing has ended meanwhile; None if it won't."""
         due = [self._resting[0][0]] if self._resting else []
-        if self.outage.is_on and self._turns and self._may_try():
-            due.append(self.outage.next_try)
+        if self.breaker.is_open and self._turns and self._may_try():
+            due.append(self.breaker.next_try)
         return min(due, default=None)
 
     def counts(self) -> Dict[str, int]:
@@ -471,27 +471,27 @@ class OffsetTracker:
         return {tp: partition.confirmed_offset for tp, partition in self._partitions.items()}
 
     @property
-    def has_news(self) -> bool:
+    def has_changes(self) -> bool:
         """Whether ``commits`` may have something."""
-        return bool(self._news)
+        return bool(self._dirty)
 
     def commits(self) -> Dict[TP, Commit]:
         """What has changed since it was committed."""
         found = {}
-        for partition in list(self._news):
-            told = partition.progress()
-            commit = Commit(told.offset, commit_metadata.write(told, self.most_characters, self._is_exact))
+        for partition in list(self._dirty):
+            metadata = partition.metadata()
+            commit = Commit(metadata.offset, commit_metadata.write(metadata, self.max_characters, self._is_exact))
             if partition.is_held or commit != partition.committed:
                 found[partition.tp] = partition.offered = commit
             else:
-                del self._news[partition]
+                del self._dirty[partition]
         return found
 
     def commit_again(self, tps: Iterable[TP]) -> None:
         """What is committed of these may be forgotten."""
         for partition in [self._partitions[tp] for tp in tps]:
             partition.committed = None
-            self._news[partition] = None
+            self._dirty[partition] = None
 
     def confirm(self, tp: TP, commit: Commit) -> None:
         """It was committed. What has ended since ``commits`` gave it is in the next one."""

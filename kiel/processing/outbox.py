@@ -31,7 +31,7 @@ from kiel.producing.batching import may_pass
 log = logging.getLogger(__name__)
 
 # What isn't known is asked for again so soon.
-AGAIN_SECONDS = 0.2
+RETRY_SECONDS = 0.2
 
 # A message that was accepted before, and now isn't for a broker's fault, is sent again for so long.
 REFUSED_SECONDS = 30.0
@@ -47,7 +47,7 @@ _OF_RECORDS = (
 CLOSE_SECONDS = 3.0
 
 
-class Parcel:
+class OutboxEntry:
     """Messages that go together, for what was read from `partitions`. ``sender`` waits until they are ``accepted``, and
     ``context`` is what it runs in: they belong to the trace of its record, whoever has them sent. ``refused_since`` is
     when a broker began to refuse what was accepted before.
@@ -91,9 +91,9 @@ class Outbox:
         self._transaction: Any = None
         self._beginning: Optional[asyncio.Future[None]] = None
         # Those that belong to the transaction, and those that wait for the next one
-        self._sent: Dict[Parcel, None] = {}
-        self._waiting: Deque[Parcel] = deque()
-        self._is_ending = self._is_spoiled = self._is_closed = self.is_in_doubt = False
+        self._sent: Dict[OutboxEntry, None] = {}
+        self._waiting: Deque[OutboxEntry] = deque()
+        self._is_ending = self._must_abort = self._is_closed = self.is_in_doubt = False
         self._failure: Optional[BaseException] = None
         self._changed = asyncio.Event()
         self._finding: Dict[str, asyncio.Future[Any]] = {}
@@ -111,23 +111,23 @@ class Outbox:
             if topic not in self._producer.cluster.topics:
                 # (One that isn't there mustn't hold up what is in a transaction.)
                 await self._find(topic)
-        parcel = Parcel(partitions, messages, stored)
+        entry = OutboxEntry(partitions, messages, stored)
         if not messages:
             return
-        if not parcel.counts:
+        if not entry.counts:
             # Its records aren't done: another member may have some of them, and those that are left come again.
             raise asyncio.CancelledError()
-        self._waiting.append(parcel)
-        self._go_on()
+        self._waiting.append(entry)
+        self._flush()
         try:
-            await parcel.accepted
+            await entry.accepted
         except asyncio.CancelledError:
             # The record isn't done.
-            if parcel in self._sent:
-                del self._sent[parcel]
-                self._spoil()
-            elif parcel in self._waiting:
-                self._waiting.remove(parcel)
+            if entry in self._sent:
+                del self._sent[entry]
+                self._require_abort()
+            elif entry in self._waiting:
+                self._waiting.remove(entry)
             raise
 
     async def _find(self, topic: str) -> None:
@@ -140,18 +140,18 @@ class Outbox:
 
     # -- into a transaction
 
-    def _go_on(self) -> None:
+    def _flush(self) -> None:
         """Send what waits, as soon as there is a transaction for it."""
-        if self._is_ending or self._is_spoiled or self._is_closed or not self._waiting:
+        if self._is_ending or self._must_abort or self._is_closed or not self._waiting:
             return
         if self._transaction is None:
             if self._beginning is None:
                 self._beginning = asyncio.ensure_future(self._begin())
             return
-        while self._waiting and not self._is_spoiled:
-            parcel = self._waiting.popleft()
-            self._sent[parcel] = None
-            self._put(parcel)
+        while self._waiting and not self._must_abort:
+            entry = self._waiting.popleft()
+            self._sent[entry] = None
+            self._put(entry)
 
     async def _begin(self) -> None:
         transaction = self._producer.transaction()
@@ -163,63 +163,63 @@ class Outbox:
             self._stop(error)
         except KielError as error:
             log.warning("process() cannot begin a transaction; retrying: %s", error)
-            await asyncio.sleep(AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
         finally:
             self._beginning = None
         self._changed.set()
-        self._go_on()
+        self._flush()
 
-    def _put(self, parcel: Parcel) -> None:
-        parcel.left = len(parcel.messages)
-        for message in parcel.messages:
+    def _put(self, entry: OutboxEntry) -> None:
+        entry.left = len(entry.messages)
+        for message in entry.messages:
             try:
-                sending = parcel.context.run(functools.partial(self._transaction.produce, *message))
+                sending = entry.context.run(functools.partial(self._transaction.produce, *message))
             except KielError:
                 # (The transaction was aborted meanwhile.)
-                self._spoil()
+                self._require_abort()
                 return
-            sending.add_done_callback(functools.partial(self._ended, self._transaction, parcel))
+            sending.add_done_callback(functools.partial(self._ended, self._transaction, entry))
 
-    def _ended(self, transaction: Any, parcel: Parcel, sending: Any) -> None:
-        if transaction is not self._transaction or parcel not in self._sent:
+    def _ended(self, transaction: Any, entry: OutboxEntry, sending: Any) -> None:
+        if transaction is not self._transaction or entry not in self._sent:
             return
         error = sending.exception()
         if error is None:
-            parcel.left -= 1
-            if parcel.stored is not None:
-                parcel.stored(sending.result())
-            if not parcel.left:
-                parcel.refused_since = None
-                if not parcel.accepted.done():
-                    parcel.accepted.set_result(None)
+            entry.left -= 1
+            if entry.stored is not None:
+                entry.stored(sending.result())
+            if not entry.left:
+                entry.refused_since = None
+                if not entry.accepted.done():
+                    entry.accepted.set_result(None)
         else:
-            self._spoil()
+            self._require_abort()
             if _is_at_fault(error):
-                self._refuse(parcel, error)
+                self._refuse(entry, error)
         self._changed.set()
 
-    def _refuse(self, parcel: Parcel, error: BaseException) -> None:
+    def _refuse(self, entry: OutboxEntry, error: BaseException) -> None:
         """It can't be sent, whatever the transaction."""
-        if not parcel.accepted.done():
-            del self._sent[parcel]
-            parcel.accepted.set_exception(error)
+        if not entry.accepted.done():
+            del self._sent[entry]
+            entry.accepted.set_exception(error)
             return
         # Its record is done, so that no handler tries it again.
         now = clock.now()
-        if parcel.refused_since is None:
-            parcel.refused_since = now
-        if not _is_of_broker(error) or now - parcel.refused_since > REFUSED_SECONDS:
-            del self._sent[parcel]
-            self.break_off(error)
+        if entry.refused_since is None:
+            entry.refused_since = now
+        if not _is_of_broker(error) or now - entry.refused_since > REFUSED_SECONDS:
+            del self._sent[entry]
+            self.fail(error)
 
-    def break_off(self, error: BaseException) -> None:
+    def fail(self, error: BaseException) -> None:
         """What counts as done can't be committed: nothing is any more, so that it comes again."""
         self._failure = error
         self._stop(error)
 
-    def _spoil(self) -> None:
+    def _require_abort(self) -> None:
         """The transaction can't be committed: have it ended at once."""
-        self._is_spoiled = True
+        self._must_abort = True
         self._changed.set()
         self._wake()
 
@@ -235,8 +235,8 @@ class Outbox:
         self._is_ending = True
         try:
             await self._until_done()
-            made = {} if self._is_spoiled else commits()
-            if not (made or self._sent or self._is_spoiled):
+            made = {} if self._must_abort else commits()
+            if not (made or self._sent or self._must_abort):
                 return made
             if self._transaction is None:
                 transaction = self._producer.transaction()
@@ -253,25 +253,25 @@ class Outbox:
             await self._end()
             self._is_ending = False
             self._changed.set()
-            self._go_on()
+            self._flush()
 
     async def _until_done(self) -> None:
         """Wait until all records are done of which something was sent."""
         while self._beginning is not None:
             self._changed.clear()
             await self._changed.wait()
-        while not self._is_spoiled and any(parcel.left for parcel in self._sent):
+        while not self._must_abort and any(entry.left for entry in self._sent):
             self._changed.clear()
             await self._changed.wait()
-        if any(parcel.accepted.done() for parcel in self._waiting):
+        if any(entry.accepted.done() for entry in self._waiting):
             # Their records are done, so that their offsets mustn't be committed without them.
             raise TransactionAbortedError("the records of the previous aborted transaction have not been resent yet")
-        senders = {parcel.sender for parcel in self._sent if parcel.sender is not None and not parcel.sender.done()}
-        if senders and not self._is_spoiled:
+        senders = {entry.sender for entry in self._sent if entry.sender is not None and not entry.sender.done()}
+        if senders and not self._must_abort:
             await asyncio.wait(senders)
 
     async def _commit(self, made: Dict[TP, Commit]) -> None:
-        if self._is_spoiled or not all(parcel.counts for parcel in self._sent):
+        if self._must_abort or not all(entry.counts for entry in self._sent):
             raise TransactionAbortedError("a record could not be produced, or its input partition was revoked")
         if made:
             await self._send_offsets(self._transaction, made, {self._source_of(tp) for tp in made})
@@ -283,7 +283,7 @@ class Outbox:
                     self.is_in_doubt = True
                     raise
                 log.warning("the outcome of a process() transaction is unknown; retrying the commit: %s", error)
-                await asyncio.sleep(AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_SECONDS)
 
     async def _end(self) -> None:
         """After a commit, or in place of it."""
@@ -291,19 +291,19 @@ class Outbox:
         if transaction is not None:
             # (One that is committed stays so.)
             await transaction.abort()
-        sent, self._sent, self._is_spoiled = self._sent, {}, False
-        for parcel in sent:
-            if not parcel.counts:
-                self._leave_out(parcel)
-        self._waiting.extendleft(reversed([parcel for parcel in sent if parcel.counts]))
+        sent, self._sent, self._must_abort = self._sent, {}, False
+        for entry in sent:
+            if not entry.counts:
+                self._leave_out(entry)
+        self._waiting.extendleft(reversed([entry for entry in sent if entry.counts]))
 
-    def _leave_out(self, parcel: Parcel) -> None:
+    def _leave_out(self, entry: OutboxEntry) -> None:
         """Some of its records are another member's."""
-        if not parcel.accepted.done():
-            parcel.accepted.cancel()
-        elif not all(partition.is_over for partition in parcel.partitions):
+        if not entry.accepted.done():
+            entry.accepted.cancel()
+        elif not all(partition.is_over for partition in entry.partitions):
             text = "some partitions of a batch were revoked, so its output was aborted; call process() again to redo it"
-            self.break_off(KielError(text))
+            self.fail(KielError(text))
 
     async def close(self) -> None:
         """Abort what isn't committed; what takes too long ends with the producer."""
@@ -323,7 +323,7 @@ class Outbox:
         await self._end()
 
 
-class Sending(NamedTuple):
+class TransactionalOutput(NamedTuple):
     """What ``process()`` has transactions with: ``topics``, whose producer has a transactional_id, ``send_offsets`` as
     of the Outbox, and ``serialize`` for what handlers give.
     """
@@ -332,9 +332,9 @@ class Sending(NamedTuple):
     send_offsets: Callable[[Any, Dict[TP, Commit], Set[TP]], Any]
     serialize: Callable[[Any], Any]
 
-    def outbox(self, books: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
+    def outbox(self, tracker: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
         """The Outbox, by which all goes from now on that is put into other topics."""
-        made = Outbox(self.topics.producer, self.send_offsets, books.source_of, wake, stop)
+        made = Outbox(self.topics.producer, self.send_offsets, tracker.source_of, wake, stop)
 
         async def send(message: Message, origin: Partition, stored: Callable[[Any], None]) -> None:
             await made.send([origin], [message], stored)

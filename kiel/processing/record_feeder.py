@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 FINAL = (AuthenticationError, AuthorizationError, ConfigurationError, InvalidTopicError, UsageError)
 
 # After an error that the consumer gets over by itself it is asked again so soon.
-AGAIN_SECONDS = 1.0
+RETRY_SECONDS = 1.0
 
 
 async def taken(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
@@ -43,7 +43,7 @@ async def taken(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
             if isinstance(error, FINAL):
                 raise
             log.warning("group %s: consuming failed; retrying: %s", group.name, error)
-            await asyncio.sleep(AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
 
 
 def size_of(record: Any) -> int:
@@ -70,12 +70,13 @@ class RecordFeeder:
     """
 
     def __init__(
-        self, consumer: Any, group: Any, take: Callable[[int], Any], books: OffsetTracker, most: int,
-        key_of: Callable[[Any], Any], is_done: Callable[[Any], bool], began_anew: Callable[[TP], Any],
+        self, consumer: Any, group: Any, take: Callable[[int], Any], tracker: OffsetTracker, capacity: int,
+        key_of: Callable[[Any], Any], is_done: Callable[[Any], bool], on_rewind: Callable[[TP], Any],
         start: Callable[[], Any],
     ) -> None:  # fmt: skip
-        self._consumer, self._group, self._take, self._books, self._most = consumer, group, take, books, most
-        self._key_of, self._is_done, self._began_anew, self._start = key_of, is_done, began_anew, start
+        self._consumer, self._group, self._take = consumer, group, take
+        self._tracker, self._capacity = tracker, capacity
+        self._key_of, self._is_done, self._on_rewind, self._start = key_of, is_done, on_rewind, start
         self.known: Dict[TP, Any] = {}
         self.begun: Set[TP] = set()
         self.unready: Set[TP] = set()
@@ -84,10 +85,10 @@ class RecordFeeder:
     async def run(self) -> None:
         """Go on until the consumer closes."""
         while True:
-            records = await taken(self._group, lambda: self._take(self._books.room(self._most)))
+            records = await taken(self._group, lambda: self._take(self._tracker.room(self._capacity)))
             if records is None:
                 # Nothing new starts; what is at work is waited for when the partitions are given up.
-                self._books.close(self._books.of(self.begun))
+                self._tracker.close(self._tracker.of(self.begun))
                 return
             if records:
                 # (They are seen to here: a rebalance needn't wait for another call.)
@@ -97,44 +98,44 @@ class RecordFeeder:
             self._start()
 
     def _put(self, records: List[Any]) -> None:
-        passed_over, now = set(), clock.now()
+        skipped, now = set(), clock.now()
         for record in records:
             tp = record.topic, record.partition
-            if tp in passed_over:
+            if tp in skipped:
                 continue
-            if tp in self.begun and record.offset < self._books.position(tp):
+            if tp in self.begun and record.offset < self._tracker.position(tp):
                 # Its topic was made again, or a new leader lacks records.
-                first = self._books.offsets()[tp]
-                self._began_anew(tp)
+                first = self._tracker.offsets()[tp]
+                self._on_rewind(tp)
                 if first < record.offset:
                     # What isn't done before that comes again, too.
                     self._send_back(tp, first)
-                    passed_over.add(tp)
+                    skipped.add(tp)
                     continue
             if tp not in self.begun:
                 if tp in self.unready:
                     self._send_back(tp, record.offset)
                     self._throttle(tp)
-                if tp in self.unready or not self._is_mine(tp):
-                    passed_over.add(tp)
+                if tp in self.unready or not self._is_owned(tp):
+                    skipped.add(tp)
                     continue
                 self.begin(tp, record.offset)
             if self._is_done(record):
-                self._books.passed(tp, record.offset + 1, is_done=True)
+                self._tracker.passed(tp, record.offset + 1, is_done=True)
             else:
-                self._books.add(tp, record.offset, self._key_of(record), record, self.weight(record), now)
+                self._tracker.add(tp, record.offset, self._key_of(record), record, self.weight(record), now)
 
     def _send_back(self, tp: TP, offset: int) -> None:
         if not self._consumer.closing:
             self._consumer.seek(tp[0], tp[1], offset)
 
-    def _is_mine(self, tp: TP) -> bool:
+    def _is_owned(self, tp: TP) -> bool:
         """Not one that has gone since its records were handed out, or is going."""
         ownership = self._group.ownership
         return tp in ownership.tps and tp not in ownership.withheld
 
     def weight(self, record: Any) -> int:
-        return 1 + size_of(record) * self._most // int(self._consumer.prefetch_bytes)
+        return 1 + size_of(record) * self._capacity // int(self._consumer.prefetch_bytes)
 
     def started(self, tp: TP, offset: int, _: Optional[int]) -> None:
         """Reading begins where `auto_offset_reset` says, which is committed: "latest" is elsewhere a moment later."""
@@ -150,7 +151,7 @@ class RecordFeeder:
             offset, text = known.offset, known.metadata or ""
         reader = self._group.assignment.reader(tp)
         end = reader.high_watermark if reader is not None else None
-        self._books.begin(tp, offset, text, offset if end is None else end)
+        self._tracker.begin(tp, offset, text, offset if end is None else end)
         self.begun.add(tp)
 
     def _follow(self) -> None:
@@ -163,11 +164,11 @@ class RecordFeeder:
             if reader is None or reader.position is None or reader.high_watermark is None:
                 continue
             if tp not in self.begun:
-                if not self._is_mine(tp):
+                if not self._is_owned(tp):
                     continue
                 self.begin(tp, reader.position)
-            self._books.passed(tp, reader.position)
-            if BACKPRESSURE not in reader.paused_by and self._books.is_enough(tp, self._most):
+            self._tracker.passed(tp, reader.position)
+            if BACKPRESSURE not in reader.paused_by and self._tracker.is_full(tp, self._capacity):
                 self._throttle(tp)
 
     def _throttle(self, tp: TP) -> None:
@@ -175,10 +176,10 @@ class RecordFeeder:
             self._throttled.add(tp)
             self._group.assignment.throttle(tp, True)
 
-    def go_on(self) -> None:
+    def resume_ready(self) -> None:
         """Have more come of those that wait, where there is room."""
         for tp in self._throttled - self.unready if self._throttled else ():
-            if tp not in self.begun or not self._books.is_enough(tp, self._most // 2):
+            if tp not in self.begun or not self._tracker.is_full(tp, self._capacity // 2):
                 self.resume([tp])
 
     def resume(self, tps: Optional[Collection[TP]] = None) -> None:
@@ -188,7 +189,7 @@ class RecordFeeder:
             if not self._consumer.closing:
                 self._group.assignment.throttle(tp, False)
 
-    def leave_off(self, offsets: Dict[TP, int], is_in_doubt: bool = False) -> None:
+    def rewind(self, offsets: Dict[TP, int], is_in_doubt: bool = False) -> None:
         """The consumer goes on by itself, at these offsets; `is_in_doubt`: more of it may be committed."""
         here = {tp: offset for tp, offset in offsets.items() if self._group.assignment.reader(tp) is not None}
         if is_in_doubt:

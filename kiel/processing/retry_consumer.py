@@ -24,7 +24,7 @@ AT_A_TIME = 100
 BEGUN_AT_A_TIME = 50
 
 # Topics that have come up are looked for so often: somebody may send records once more.
-LOOK_SECONDS = 10.0
+CHECK_SECONDS = 10.0
 
 
 class _Source(NamedTuple):
@@ -101,12 +101,13 @@ class RetryConsumer:
     """
 
     def __init__(
-        self, topics: RetryTopics, reader: Any, group: Any, books: OffsetTracker, most: int,
-        is_mine: Callable[[TP], bool], put: Callable[[TP, int, Original], None],
+        self, topics: RetryTopics, reader: Any, group: Any, tracker: OffsetTracker, capacity: int,
+        is_owned: Callable[[TP], bool], put: Callable[[TP, int, Original], None],
         gone: Callable[[Collection[TP]], Any],
     ) -> None:  # fmt: skip
-        self._topics, self._reader, self._group, self._books, self._most = topics, reader, group, books, most
-        self._is_mine, self._put, self._gone = is_mine, put, gone
+        self._topics, self._reader, self._group = topics, reader, group
+        self._tracker, self._capacity = tracker, capacity
+        self._is_owned, self._put, self._gone = is_owned, put, gone
         self._loop = asyncio.get_running_loop()
         self._sources: Dict[TP, _Source] = {}
         self._reading: Dict[str, asyncio.Future[None]] = {}
@@ -114,9 +115,9 @@ class RetryConsumer:
         self._timer: Optional[asyncio.TimerHandle] = None
         # {partition that is looked through: the offset where that ends}
         self._ends: Dict[TP, int] = {}
-        self._looked_through = asyncio.Event()
+        self._scanned = asyncio.Event()
         # {partition of a topic: {offset: timestamp}} of what was put off, and isn't committed there
-        self._put_off: Dict[TP, Dict[int, int]] = {}
+        self._forwarded: Dict[TP, Dict[int, int]] = {}
         # (It may fail before `run` looks.)
         self._failed: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
 
@@ -124,20 +125,20 @@ class RetryConsumer:
         """Look for topics that come and go, and have no offset forgotten; what ends reading for good is raised."""
         committed_at = clock.now()
         while True:
-            await asyncio.wait([self._failed], timeout=LOOK_SECONDS)
+            await asyncio.wait([self._failed], timeout=CHECK_SECONDS)
             if self._failed.done():
                 self._failed.result()
             vanished = [tp for tp in self._sources if self._reader.vanished(tp[0])]
             if vanished:
                 self._gone(vanished)
             try:
-                await self._look({tp: 0 for tp in self._group.ownership.tps if self._is_mine(tp)})
+                await self._discover({tp: 0 for tp in self._group.ownership.tps if self._is_owned(tp)})
             except KielError as error:
                 log.warning("group %s: cannot look up the retry topics; retrying: %s", self._group.name, error)
             if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
                 # (Of topics that a group isn't subscribed to Kafka forgets them though it has members.)
                 committed_at = clock.now()
-                self._books.commit_again(self._sources)
+                self._tracker.commit_again(self._sources)
 
     # -- partitions come and go
 
@@ -146,22 +147,22 @@ class RetryConsumer:
 
         It ends when it is known which records that are. Gives partitions of which it can't be known yet.
         """
-        lacking = await self._look(committed, is_new=True)
+        lacking = await self._discover(committed, is_new=True)
         while not self._failed.done() and any(self._sources[tp].tp in committed for tp in self._ends):
-            self._looked_through.clear()
-            await self._looked_through.wait()
+            self._scanned.clear()
+            await self._scanned.wait()
         return lacking
 
-    async def _look(self, committed: Mapping[TP, int], is_new: bool = False) -> Set[TP]:
+    async def _discover(self, committed: Mapping[TP, int], is_new: bool = False) -> Set[TP]:
         """Begin with what is new of that; gives partitions of which a part has no leader now."""
         highest: Dict[str, int] = {}
         for topic, partition in committed:
             highest[topic] = max(partition, highest.get(topic, 0))
-        there = await self._topics.find(highest, is_new)
+        existing = await self._topics.find(highest, is_new)
         new = {
             (name, tp[1]): _Source(tp, delay, committed[tp])
             for tp in sorted(committed)
-            for name, (delay, partitions) in there[tp[0]].items()
+            for name, (delay, partitions) in existing[tp[0]].items()
             if tp[1] < partitions and (name, tp[1]) not in self._sources
         }
         if not new:
@@ -173,7 +174,7 @@ class RetryConsumer:
         for count, (tp, (first, end)) in enumerate(extents.items()):
             if count % BEGUN_AT_A_TIME == 0:
                 await asyncio.sleep(0)
-            if self._is_mine(new[tp].tp) and tp not in self._sources:
+            if self._is_owned(new[tp].tp) and tp not in self._sources:
                 offset, text = first, ""
                 if known[tp] is not None and first <= known[tp].offset <= end:
                     offset, text = known[tp].offset, known[tp].metadata or ""
@@ -183,7 +184,7 @@ class RetryConsumer:
     def _begin(self, tp: TP, source: _Source, offset: int, text: str, end: int) -> None:
         self._sources[tp] = source
         self._group.offsets.commits.hold([tp])
-        self._books.begin(tp, offset, text, end, source.tp, source.delay)
+        self._tracker.begin(tp, offset, text, end, source.tp, source.delay)
         self._reader.assign(tp, offset)
         if source.delay and offset < end:
             self._ends[tp] = end
@@ -203,24 +204,24 @@ class RetryConsumer:
             del self._sources[tp]
             self._ends.pop(tp, None)
         for tp in tps:
-            self._put_off.pop(tp, None)
-        self._looked_through.set()
+            self._forwarded.pop(tp, None)
+        self._scanned.set()
 
     # -- records
 
     def has(self, record: Any) -> bool:
         """Whether the record was put off already, though that isn't committed."""
-        put_off = self._put_off.get((record.topic, record.partition))
-        return put_off is not None and put_off.pop(record.offset, None) == record.timestamp
+        forwarded = self._forwarded.get((record.topic, record.partition))
+        return forwarded is not None and forwarded.pop(record.offset, None) == record.timestamp
 
     async def _read(self, name: str) -> None:
         while True:
-            records = await taken(self._group, lambda: self._reader.consume_records(name, max_records=self._room()))
+            records = await taken(self._group, lambda: self._reader.consume_records(name, max_records=self._limit()))
             if records is None:
                 return
             self._take(name, records)
 
-    def _room(self) -> int:
+    def _limit(self) -> int:
         """How many records to read next. One per partition is enough to know when it is due."""
         return AT_A_TIME if self._due.size < self._reader.prefetch_bytes else 1
 
@@ -229,7 +230,7 @@ class RetryConsumer:
             tp = name, record.partition
             if tp in self._ends:
                 self._note(tp, record)
-            elif tp in self._sources and record.offset < self._books.position(tp):
+            elif tp in self._sources and record.offset < self._tracker.position(tp):
                 # The topic was made again: it is begun with as a new one.
                 self._gone([tp])
             elif tp in self._sources:
@@ -238,13 +239,13 @@ class RetryConsumer:
         numbers = {record.partition for record in records}
         for tp in [tp for tp in self._sources if tp[0] == name and (tp[1] in numbers or not records)]:
             self._follow(tp)
-        self.hand_over()
+        self.deliver_due()
 
     def _ended(self, reading: asyncio.Future[None]) -> None:
         """Have ``run`` end as well, if it was an error."""
         if not reading.cancelled() and not self._failed.done():
             futures.pass_on(reading, self._failed)
-            self._looked_through.set()
+            self._scanned.set()
 
     def _note(self, tp: TP, record: Any) -> None:
         """It was put off by an earlier owner: what comes after it of its key has to follow it."""
@@ -252,9 +253,9 @@ class RetryConsumer:
         found = original(record, source.tp[0])
         if found is None:
             return
-        self._books.put_off(source.tp, record.key, source.delay, record.offset)
+        self._tracker.note_retry(source.tp, record.key, source.delay, record.offset)
         if found.record.offset >= source.committed:
-            self._put_off.setdefault(source.tp, {})[found.record.offset] = found.record.timestamp
+            self._forwarded.setdefault(source.tp, {})[found.record.offset] = found.record.timestamp
 
     def _follow(self, tp: TP) -> None:
         """See whether it is looked through, and have it wait while there are records here.
@@ -266,38 +267,38 @@ class RetryConsumer:
             # (The topic may have been made again, or a new leader lack records.)
             if position is not None and position >= min(self._ends[tp], self._reader.end(tp)):
                 del self._ends[tp]
-                self._reader.seek(tp[0], tp[1], self._books.position(tp))
-                self._looked_through.set()
+                self._reader.seek(tp[0], tp[1], self._tracker.position(tp))
+                self._scanned.set()
         elif self._due.has(tp):
             self._reader.pause(tp[0], [tp[1]])
         elif position is not None:
-            self._books.passed(tp, position)
+            self._tracker.passed(tp, position)
 
-    def go_on(self) -> None:
+    def resume_ready(self) -> None:
         """There may be room again."""
         if self._due.are_held:
-            self.hand_over()
+            self.deliver_due()
 
-    def hand_over(self) -> None:
+    def deliver_due(self) -> None:
         """Hand over what is due, where there is room."""
         now, unsure = time.time(), {self._sources[tp].tp for tp in self._ends}
 
         def has_room(tp: TP) -> bool:
             # (There may be older ones of its key where it isn't looked through yet.)
-            return self._sources[tp].tp not in unsure and not self._books.is_enough(tp, self._most)
+            return self._sources[tp].tp not in unsure and not self._tracker.is_full(tp, self._capacity)
 
-        for tp in self._due.take(now, has_room, self._hand_over):
+        for tp in self._due.take(now, has_room, self._deliver):
             if tp in self._sources:
                 self._reader.resume(tp[0], [tp[1]])
         due = self._due.next_due()
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = None if due is None else self._loop.call_later(max(0.0, due - now), self.hand_over)
+        self._timer = None if due is None else self._loop.call_later(max(0.0, due - now), self.deliver_due)
 
-    def _hand_over(self, tp: TP, record: Any) -> None:
+    def _deliver(self, tp: TP, record: Any) -> None:
         found = original(record, self._sources[tp].tp[0])
         if found is None:
-            self._books.passed(tp, record.offset + 1)
+            self._tracker.passed(tp, record.offset + 1)
         else:
             self._put(tp, record.offset, found)
 

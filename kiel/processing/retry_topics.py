@@ -38,8 +38,8 @@ def topic_for(dead_letters: str) -> Optional[str]:
 
 def headers_of(record: Any, attempts: int) -> List[Tuple[str, Optional[bytes]]]:
     """The record's own headers, with which record it is on top."""
-    told = {OFFSET: record.offset, TIMESTAMP: record.timestamp, ATTEMPTS: attempts}
-    numbers = [(name, b"%d" % number) for name, number in told.items()]
+    fields = {OFFSET: record.offset, TIMESTAMP: record.timestamp, ATTEMPTS: attempts}
+    numbers = [(name, b"%d" % number) for name, number in fields.items()]
     return _without_own(record.headers) + [(TOPIC, record.topic.encode("ascii"))] + numbers
 
 
@@ -65,10 +65,10 @@ def original(record: Any, topic: str) -> Optional[Original]:
 
     None for one of another topic: "a" of the group "b.c" has the same retry topics as "c.a" of the group "b".
     """
-    told = {name: value for name, value in record.headers if name in OWN}
-    if told.get(TOPIC) not in (None, topic.encode("ascii")):
+    fields = {name: value for name, value in record.headers if name in OWN}
+    if fields.get(TOPIC) not in (None, topic.encode("ascii")):
         return None
-    offset, timestamp, attempts = [_number(told.get(name)) for name in (OFFSET, TIMESTAMP, ATTEMPTS)]
+    offset, timestamp, attempts = [_number(fields.get(name)) for name in (OFFSET, TIMESTAMP, ATTEMPTS)]
     return Original(
         record._replace(
             topic=topic,
@@ -103,8 +103,8 @@ class RetryTopics:
         if not self._topics.are_possible:
             return {topic: {} for topic in highest}
         if is_new or any(topic not in self._names for topic in highest):
-            there = await self._topics.list()
-            self._names.update({topic: self._named(topic, there) for topic in highest})
+            existing = await self._topics.list()
+            self._names.update({topic: self._named(topic, existing) for topic in highest})
         named = {topic_of(self._group, topic, delay): (topic, delay) for topic in highest for delay in self._delays}
         needed = {name: highest[topic] + 1 for name, (topic, _) in named.items()}
         await self._topics.prepare(
@@ -119,11 +119,11 @@ class RetryTopics:
             for topic in highest
         }
 
-    def _named(self, topic: str, there: List[str]) -> Dict[str, int]:
+    def _named(self, topic: str, existing: List[str]) -> Dict[str, int]:
         """{name: delay} of its retry topics, with that of records that are sent once more, and those of old delays."""
         found = {topic_of(self._group, topic, delay): delay for delay in (AT_ONCE, *self._delays)}
         beginning = topic_of(self._group, topic, AT_ONCE)[: -len("0s")]
-        for name in there:
+        for name in existing:
             ending = re.match(r"(\d+)(m?)s$", name[len(beginning) :]) if name.startswith(beginning) else None
             if ending is not None:
                 delay = int(ending.group(1)) * (1 if ending.group(2) else 1000)

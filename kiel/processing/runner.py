@@ -13,18 +13,18 @@ from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Rejec
 from kiel.processing import events
 from kiel.processing.batches import Batches
 from kiel.processing.callback_results import RefusedResultError
-from kiel.processing.circuit_breaker import MOST_FAILURES_IN_A_ROW
+from kiel.processing.circuit_breaker import FAILURE_THRESHOLD
 from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.deserialization import Deserialization
-from kiel.processing.events import said, told
+from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handlers import CANCELLED_SECONDS, Handlers
-from kiel.processing.messages import NotSentError, given
+from kiel.processing.messages import NotSentError, to_messages
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.outbox import Sending
+from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import RUNNING, TO_FOLLOW, TP, Task
-from kiel.processing.record_feeder import AGAIN_SECONDS, FINAL, RecordFeeder
+from kiel.processing.record_feeder import FINAL, RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
@@ -32,10 +32,10 @@ from kiel.processing.spans import Spans, in_trace_of
 log = logging.getLogger(__name__)
 
 # Handlers that take too long are looked for so often.
-LOOK_SECONDS = 0.5
+CHECK_SECONDS = 0.5
 
 # So many records are here, or twice as many as there may be at work, and of one partition at most half of them.
-RECORDS_AT_LEAST = 1000
+MIN_BUFFERED_RECORDS = 1000
 
 
 class Options(NamedTuple):
@@ -68,26 +68,26 @@ class Runner:
     def __init__(
         self, consumer: Any, group: Any, take: Callable[[int], Any], deserialize: Callable[[bytes], Any],
         handler: Callable[..., Any], options: Options, dead_letters: Optional[DeadLetters],
-        retries: RetryTopics, reader: Any, transactions: Optional[Sending] = None,
+        retries: RetryTopics, reader: Any, transactions: Optional[TransactionalOutput] = None,
     ) -> None:  # fmt: skip
         self._consumer, self._group, self._options, self._retries = consumer, group, options, retries
-        at_work = options.concurrency * (options.batch_size or 1)
-        most = max(RECORDS_AT_LEAST, 2 * at_work)
-        self._books = books = OffsetTracker(
-            at_work, options.max_attempts, options.backoff, is_exact=transactions is not None
+        active = options.concurrency * (options.batch_size or 1)
+        limit = max(MIN_BUFFERED_RECORDS, 2 * active)
+        self._tracker = tracker = OffsetTracker(
+            active, options.max_attempts, options.backoff, is_exact=transactions is not None
         )  # fmt: skip
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
-            self._batches = Batches(books, options.batch_size, options.batch_wait, is_by_partition)
+            self._batches = Batches(tracker, options.batch_size, options.batch_wait, is_by_partition)
         self._reporter = events.Reporter(options.on_event, consumer._durations, self._start_soon)
-        self._committer, self._outbox = Committer(consumer, group, books), None
+        self._committer, self._outbox = Committer(consumer, group, tracker), None
         if transactions is not None:
             self._serialize = transactions.serialize
-            self._outbox = transactions.outbox(books, lambda: committer.hurry(), self._stop)
-            self._committer = committer = TransactionalCommitter(consumer, group, books, self._outbox)
+            self._outbox = transactions.outbox(tracker, lambda: committer.hurry(), self._stop)
+            self._committer = committer = TransactionalCommitter(consumer, group, tracker, self._outbox)
         self._deserialization = Deserialization(
-            group.name, deserialize, books,
+            group.name, deserialize, tracker,
             lambda failures, error: retry_delay(failures, consumer.retry_backoff_ms, error), self._start_soon,
         )  # fmt: skip
         self._handlers = Handlers(
@@ -95,44 +95,49 @@ class Runner:
             Spans(group.name, consumer.client_id, self._batches is not None), self._ended,
             self._send if transactions is not None else None,
         )  # fmt: skip
-        self._giving_up = FailurePolicy(
+        self._failure_policy = FailurePolicy(
             group.name, options.on_failure, dead_letters, retries, options.backoff, self._reporter,
-            self._given_up, self._put_off, self._stop,
+            self._failure_handled, self._note_retry, self._stop,
         )  # fmt: skip
-        self._later = RetryConsumer(
-            retries, reader, group, books, most, self._is_mine, self._add_original, self._end_at_once
+        self._retry_consumer = RetryConsumer(
+            retries, reader, group, tracker, limit, self._is_owned, self._add_original, self._abandon
         )  # fmt: skip
-        self.intake = RecordFeeder(
-            consumer, group, take, books, most, self._key_of, self._later.has,
-            lambda tp: self._end_at_once([tp]), self._start_soon,
+        self.feeder = RecordFeeder(
+            consumer, group, take, tracker, limit, self._key_of, self._retry_consumer.has,
+            lambda tp: self._abandon([tp]), self._start_soon,
         )  # fmt: skip
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
         # (It may end before `run` looks.)
         self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
         self._timer: Optional[asyncio.TimerHandle] = None
         self._due: Optional[float] = None  # when that is
-        self._parted: Set[TP] = set()  # what was given up, and hasn't come again
-        self._finding_out: Set[asyncio.Future[None]] = set()
-        self._is_to_start = self._is_over = self._is_outage = False
+        self._revoked: Set[TP] = set()  # what was given up, and hasn't come again
+        self._offset_loads: Set[asyncio.Future[None]] = set()
+        self._is_to_start = self._is_over = self._has_logged_breaker = False
 
     async def run(self, connect: Callable[[], Any]) -> None:
         """Until the consumer is closed, or something is raised that ends it; `connect` has it begin."""
         jobs: List[asyncio.Future[None]] = []
         try:
             await connect()
-            if self._consumer.closing and not self._books.sources():
+            if self._consumer.closing and not self._tracker.sources():
                 return
-            work = self.intake.run, lambda: self._committer.run(self._start), self._look_after, self._later.run
+            work = (
+                self.feeder.run,
+                lambda: self._committer.run(self._start),
+                self._enforce_timeouts,
+                self._retry_consumer.run,
+            )
             jobs += [asyncio.ensure_future(each()) for each in work]
             ended, _ = await asyncio.wait([self._stopped, *jobs], return_when=asyncio.FIRST_COMPLETED)
             for each in ended:
                 each.result()
             # The consumer closes: it parts with its partitions, which waits for handlers.
-            while self._books.sources() and not self._consumer.cluster.stopped:
+            while self._tracker.sources() and not self._consumer.cluster.stopped:
                 await asyncio.sleep(0.02)
         finally:
             self._is_over = True
-            jobs += self._finding_out
+            jobs += self._offset_loads
             for job in jobs:
                 job.cancel()
             if self._timer is not None:
@@ -140,15 +145,15 @@ class Runner:
             async with contextlib.AsyncExitStack() as cleanup:
                 # These run in reverse order, each of them even if process() is cancelled during an earlier step.
                 cleanup.push_async_callback(self._reporter.close)
-                cleanup.push_async_callback(self._later.close)
+                cleanup.push_async_callback(self._retry_consumer.close)
                 cleanup.callback(self._release_partitions)
                 if self._outbox is not None:
                     cleanup.push_async_callback(self._outbox.close)
-                cleanup.callback(self._giving_up.cancel)
+                cleanup.callback(self._failure_policy.cancel)
                 await self._handlers.end()
-                await asyncio.gather(*jobs, *self._giving_up.cancel(), return_exceptions=True)
-                if not self._consumer.closing and self.intake.begun:
-                    self._books.close(self._books.of(self._books.sources()))
+                await asyncio.gather(*jobs, *self._failure_policy.cancel(), return_exceptions=True)
+                if not self._consumer.closing and self.feeder.begun:
+                    self._tracker.close(self._tracker.of(self._tracker.sources()))
                     await self._committer.commit_last()
 
     def _release_partitions(self) -> None:
@@ -156,11 +161,11 @@ class Runner:
         if not self._consumer.closing:
             # (What was done, and couldn't be committed by a transaction, is undone.)
             if self._outbox is None:
-                self.intake.leave_off(self._books.offsets())
+                self.feeder.rewind(self._tracker.offsets())
             else:
-                self.intake.leave_off(self._books.confirmed(), self._outbox.is_in_doubt)
+                self.feeder.rewind(self._tracker.confirmed(), self._outbox.is_in_doubt)
         # (Handlers that go on find nothing to change.)
-        self._drop(self._books.of(self._books.sources()))
+        self._drop(self._tracker.of(self._tracker.sources()))
 
     def _stop(self, error: BaseException) -> None:
         """Have ``run`` end with an error."""
@@ -176,10 +181,10 @@ class Runner:
 
     # -- handlers
 
-    async def _send(self, tasks: List[Task], answer: Any) -> None:
+    async def _send(self, tasks: List[Task], result: Any) -> None:
         """Have that sent which the handler of these has given."""
         assert self._outbox is not None
-        messages = given(answer, self._serialize)
+        messages = to_messages(result, self._serialize)
         await self._outbox.send({task.partition for task in tasks}, messages)
 
     def _start_soon(self) -> None:
@@ -197,25 +202,25 @@ class Runner:
         if self._reporter.is_backlogged:
             self._committer.wake()
             return
-        self.intake.go_on()
-        self._later.go_on()
+        self.feeder.resume_ready()
+        self._retry_consumer.resume_ready()
         now = clock.now()
-        for task in self._books.take(now):
+        for task in self._tracker.take(now):
             if task.state != RUNNING:
-                self._see_to(task)
+                self._bypass_handler(task)
             elif self._batches is not None:
                 self._batches.add(task, now)
             else:
                 self._handlers.start([task])
-        due = self._books.next_due()
+        due = self._tracker.next_due()
         if self._batches is not None:
-            places = self._options.concurrency - len(self._handlers)
-            for tasks in self._batches.take(now, places):
+            slots = self._options.concurrency - len(self._handlers)
+            for tasks in self._batches.take(now, slots):
                 self._handlers.start(tasks)
-                places -= 1
-            full_at = self._batches.next_due() if places else None
+                slots -= 1
+            full_at = self._batches.next_due() if slots else None
             due = min((each for each in (due, full_at) if each is not None), default=None)
-        if self._books.has_news:
+        if self._tracker.has_changes:
             self._committer.wake()
         self._start_when(due, now)
 
@@ -226,33 +231,34 @@ class Runner:
             self._timer.cancel()
         self._due, self._timer = due, None if due is None else self._loop.call_later(max(0, due - now), self._start)
 
-    def _see_to(self, task: Task) -> None:
+    def _bypass_handler(self, task: Task) -> None:
         """No handler is to have it."""
         if task.state == TO_FOLLOW:
-            in_trace_of(task.record, self._giving_up.begin, task, None, task.partition.lines.delay_to_follow(task))
+            delay = task.partition.queues.delay_to_follow(task)
+            in_trace_of(task.record, self._failure_policy.begin, task, None, delay)
         else:
             error = KielError("retries exhausted: the record failed %d times before this assignment" % task.attempts)
-            in_trace_of(task.record, self._give_up, task, error)
+            in_trace_of(task.record, self._handle_failure, task, error)
 
     def _ended(self, tasks: List[Task], error: Optional[BaseException], seconds: float) -> None:
-        is_told = not isinstance(error, (NotSentError, RefusedResultError, asyncio.CancelledError))
-        if is_told and not all(task.partition.is_over for task in tasks):
+        is_attempt = not isinstance(error, (NotSentError, RefusedResultError, asyncio.CancelledError))
+        if is_attempt and not all(task.partition.is_over for task in tasks):
             self._reporter.time(tasks, seconds, error)
         if isinstance(error, (NotSentError, RefusedResultError)):
-            self._books.cancelled(tasks)
+            self._tracker.cancelled(tasks)
             self._stop(error)
         elif error is None:
             for task in tasks:
                 if not task.partition.is_over:
-                    self._reporter.tell(events.DONE, task, None, seconds)
-                self._books.done(task)
-            self._is_outage = False
+                    self._reporter.emit(events.DONE, task, None, seconds)
+                self._tracker.done(task)
+            self._has_logged_breaker = False
         elif isinstance(error, asyncio.CancelledError):
-            self._books.cancelled(tasks)
+            self._tracker.cancelled(tasks)
         elif len(tasks) > 1:
             text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
-            log.warning(text, self._group.name, len(tasks), told(error))
-            self._books.part(tasks, clock.now() + _pause_of(error))
+            log.warning(text, self._group.name, len(tasks), describe(error))
+            self._tracker.part(tasks, clock.now() + _pause_of(error))
         else:
             self._failed(tasks[0], error, seconds)
         self._start_soon()
@@ -261,41 +267,41 @@ class Runner:
         if task.partition.is_over:
             return
         is_final = isinstance(error, (Reject, DeserializationError) + self._options.dont_retry)
-        record, task.error = task.record, said(error)
-        is_given_up = self._books.failed(task, clock.now(), _pause_of(error), is_final)
-        self._reporter.tell(
+        record, task.error = task.record, summarize(error)
+        is_given_up = self._tracker.failed(task, clock.now(), _pause_of(error), is_final)
+        self._reporter.emit(
             events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
         )
         if is_given_up:
-            self._give_up(task, error, is_final)
+            self._handle_failure(task, error, is_final)
             return
         log.warning(
             "group %s: the handler failed for %s[%d] at offset %d; retrying: %s",
-            self._group.name, record.topic, record.partition, record.offset, told(error),
+            self._group.name, record.topic, record.partition, record.offset, describe(error),
         )  # fmt: skip
-        if self._books.outage.is_on and not self._is_outage:
-            self._is_outage = True
+        if self._tracker.breaker.is_open and not self._has_logged_breaker:
+            self._has_logged_breaker = True
             text = "group %s: circuit breaker open after %d records failed in a row; trying one at a time"
-            log.warning(text, self._group.name, MOST_FAILURES_IN_A_ROW)
+            log.warning(text, self._group.name, FAILURE_THRESHOLD)
 
-    def _give_up(self, task: Task, error: BaseException, is_final: bool = False) -> None:
+    def _handle_failure(self, task: Task, error: BaseException, is_final: bool = False) -> None:
         """It isn't tried again in place, nor later if that `is_final`."""
         delay = None if is_final else self._retries.next_delay(task.partition.delay)
-        self._giving_up.begin(task, error, delay)
+        self._failure_policy.begin(task, error, delay)
 
-    def _given_up(self, task: Task) -> None:
-        self._books.done(task)
+    def _failure_handled(self, task: Task) -> None:
+        self._tracker.done(task)
         self._start_soon()
 
-    async def _look_after(self) -> None:
+    async def _enforce_timeouts(self) -> None:
         """Have handlers end that take too long, and end it all if none of them can be ended."""
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            self._handlers.look()
+            await asyncio.sleep(CHECK_SECONDS)
+            self._handlers.check_timeouts()
             stuck = self._handlers.stuck
             for job in stuck:
                 for task in job.tasks:
-                    self._books.outage.hangs(task, clock.now())
+                    self._tracker.breaker.hangs(task, clock.now())
                 self._start_soon()
             if len(stuck) >= self._options.concurrency:
                 text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation; "
@@ -304,54 +310,54 @@ class Runner:
 
     # -- what is tried much later
 
-    def _put_off(self, task: Task, delay: int, offset: int) -> None:
+    def _note_retry(self, task: Task, delay: int, offset: int) -> None:
         if not task.partition.is_over:
-            self._books.put_off(task.partition.source, task.key, delay, offset)
+            self._tracker.note_retry(task.partition.source, task.key, delay, offset)
 
     def _add_original(self, tp: TP, offset: int, found: Original) -> None:
         """A record has come from a retry topic: `tp` and `offset` are its place there."""
         record = found.record
-        self._books.add(
-            tp, offset, self._key_of(record), record, self.intake.weight(record), clock.now(), found.attempts
+        self._tracker.add(
+            tp, offset, self._key_of(record), record, self.feeder.weight(record), clock.now(), found.attempts
         )
         self._start_soon()
 
     # -- partitions come and go
 
-    def _is_mine(self, tp: TP) -> bool:
-        return tp in self._group.ownership.tps and tp not in self._parted and not self._is_over
+    def _is_owned(self, tp: TP) -> bool:
+        return tp in self._group.ownership.tps and tp not in self._revoked and not self._is_over
 
     async def own(self, tps: Collection[TP]) -> None:
         """These are this consumer's from now on, and no others."""
-        intake = self.intake
-        had = intake.begun.union(intake.known)
-        await self._lose(had.union(self._books.sources()).difference(tps))
+        feeder = self.feeder
+        had = feeder.begun.union(feeder.known)
+        await self._lose(had.union(self._tracker.sources()).difference(tps))
         gained = set(tps) - had
         if not gained:
             return
-        self._parted.difference_update(gained)
-        intake.unready.update(gained)
-        lacking = await self._find_out(gained)
+        self._revoked.difference_update(gained)
+        feeder.unready.update(gained)
+        lacking = await self._load_offsets(gained)
         if lacking:
             # (A rebalance doesn't wait for that.)
-            job = asyncio.ensure_future(self._go_on_finding_out(lacking))
-            self._finding_out.add(job)
-            job.add_done_callback(self._finding_out.discard)
+            job = asyncio.ensure_future(self._retry_load_offsets(lacking))
+            self._offset_loads.add(job)
+            job.add_done_callback(self._offset_loads.discard)
 
-    async def _go_on_finding_out(self, tps: Set[TP]) -> None:
+    async def _retry_load_offsets(self, tps: Set[TP]) -> None:
         while tps and not self._is_over:
-            await asyncio.sleep(AGAIN_SECONDS)
-            tps = await self._find_out(tps)
+            await asyncio.sleep(RETRY_SECONDS)
+            tps = await self._load_offsets(tps)
 
-    async def _find_out(self, tps: Set[TP]) -> Set[TP]:
+    async def _load_offsets(self, tps: Set[TP]) -> Set[TP]:
         """Find out where to begin with partitions; gives those where that has to be tried again."""
         # (Some may have gone again.)
-        mine = {tp for tp in tps if self._is_mine(tp)}
-        lacking = set(mine)
+        owned = {tp for tp in tps if self._is_owned(tp)}
+        lacking = set(owned)
         try:
-            known = await self._group.offsets.fetch(mine, self._consumer.api_timeout_ms / 1000.0)
-            lacking = await self._later.begin({tp: known[tp].offset if known[tp] else 0 for tp in mine})
-            self.intake.known.update({tp: known[tp] for tp in mine - lacking if self._is_mine(tp)})
+            known = await self._group.offsets.fetch(owned, self._consumer.api_timeout_ms / 1000.0)
+            lacking = await self._retry_consumer.begin({tp: known[tp].offset if known[tp] else 0 for tp in owned})
+            self.feeder.known.update({tp: known[tp] for tp in owned - lacking if self._is_owned(tp)})
         except KielError as error:
             if self._is_over:
                 # A rebalance callback can outlive process() and its internal clients.
@@ -361,26 +367,26 @@ class Runner:
                 return set()
             text = "group %s: cannot determine the starting offsets of newly assigned partitions; retrying: %s"
             log.warning(text, self._group.name, error)
-        self.intake.unready.difference_update(tps - lacking)
+        self.feeder.unready.difference_update(tps - lacking)
         self._start_soon()
         return lacking
 
-    async def part_with(self, tps: Collection[TP]) -> None:
+    async def revoke(self, tps: Collection[TP]) -> None:
         """These are given up: let their handlers end, and commit what is done."""
-        self._parted.update(tps)
-        mine = self._books.of(tps)
-        tasks = self._books.close(mine)
+        self._revoked.update(tps)
+        owned = self._tracker.of(tps)
+        tasks = self._tracker.close(owned)
         self._handlers.cancel_deserializing(tasks)
         # A callback has no longer, and what comes after this takes its time, too.
         stages = 2 if self._outbox is None else 3
-        most = self._group.ownership.callback_seconds - stages * LAST_SECONDS - CANCELLED_SECONDS
-        await self._wait(lambda: self._handlers.handling(tasks, has_answered=False), min(self._options.drain, most))
+        limit = self._group.ownership.callback_seconds - stages * LAST_SECONDS - CANCELLED_SECONDS
+        await self._wait(lambda: self._handlers.handling(tasks, has_returned=False), min(self._options.drain, limit))
         # (What is on its way to other topics has as long as the last commit.)
-        await self._wait(lambda: self._handlers.handling(tasks, has_answered=True), LAST_SECONDS)
+        await self._wait(lambda: self._handlers.handling(tasks, has_returned=True), LAST_SECONDS)
         await self._handlers.end(tasks)
-        await self._wait(lambda: self._giving_up.of(mine), LAST_SECONDS)
+        await self._wait(lambda: self._failure_policy.of(owned), LAST_SECONDS)
         await self._committer.commit_last()
-        self._drop({*tps, *self._books.of(tps)})
+        self._drop({*tps, *self._tracker.of(tps)})
 
     async def _wait(self, find: Callable[[], Collection[asyncio.Future[None]]], seconds: float) -> None:
         """Until `find` gives none, for so long at most; a consumer that is closed meanwhile may have less."""
@@ -389,45 +395,45 @@ class Runner:
             left = min(end, self._group.ownership.commits_end) - clock.now()
             if left <= 0:
                 return
-            await asyncio.wait(jobs, timeout=min(left, LOOK_SECONDS))
+            await asyncio.wait(jobs, timeout=min(left, CHECK_SECONDS))
             jobs = find()
 
     async def _lose(self, tps: Collection[TP]) -> None:
         """These may be another member's already: nothing of them is committed."""
-        handling = self._end_at_once({*tps, *self._books.of(tps)})
+        handling = self._abandon({*tps, *self._tracker.of(tps)})
         if handling:
             await asyncio.wait(handling, timeout=CANCELLED_SECONDS)
 
-    def made_again(self, topic: str) -> None:
+    def topic_recreated(self, topic: str) -> None:
         """Nothing that was committed or is at work says anything of its partitions now.
 
         The next owner would pass over records by what was committed of the old topic: so the beginning is.
         """
-        intake = self.intake
-        tps = {tp for tp in intake.begun.union(intake.known) if tp[0] == topic}
-        self._end_at_once(tps)
-        intake.known.update(dict.fromkeys(tps))
+        feeder = self.feeder
+        tps = {tp for tp in feeder.begun.union(feeder.known) if tp[0] == topic}
+        self._abandon(tps)
+        feeder.known.update(dict.fromkeys(tps))
         for tp in tps:
             # (No broker takes an offset of one that the new topic hasn't got.)
             if tp[1] in self._consumer.cluster.topics.get(topic, ()):
-                intake.begin(tp, 0)
+                feeder.begin(tp, 0)
         self._start_soon()
 
-    def _end_at_once(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
+    def _abandon(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
         """What becomes of their records counts for nothing; gives the handlers, which end soon."""
-        begun = [tp for tp in tps if self._books.has(tp)]
-        tasks = self._books.close(begun)
+        begun = [tp for tp in tps if self._tracker.has(tp)]
+        tasks = self._tracker.close(begun)
         self._drop(tps)
         return self._handlers.cancel(tasks)
 
     def _drop(self, tps: Collection[TP]) -> None:
-        self._books.drop([tp for tp in tps if self._books.has(tp)])
-        self._later.drop(tps)
-        self.intake.drop(tps)
+        self._tracker.drop([tp for tp in tps if self._tracker.has(tp)])
+        self._retry_consumer.drop(tps)
+        self.feeder.drop(tps)
 
     def health(self) -> Dict[str, Any]:
         """What there is to see of it: as NOTHING_YET, which docs/processing.rst explains."""
-        counts = self._books.counts()
+        counts = self._tracker.counts()
         if self._batches is not None:
             counts["running"] -= len(self._batches)
             counts["waiting"] += len(self._batches)
@@ -436,16 +442,16 @@ class Runner:
             counts,
             stuck=len(self._handlers.stuck),
             stuck_at=["%s[%d] at %d" % (each.topic, each.partition, each.offset) for each in stuck if each is not None],
-            given_up=len(self._giving_up),
-            is_outage=self._books.outage.is_on,
+            given_up=len(self._failure_policy),
+            is_outage=self._tracker.breaker.is_open,
             held=self._deserialization.health(),
             events=self._reporter.counts(),
-            partitions=events.partitions(self._books),
+            partitions=events.partitions(self._tracker),
         )
 
 
 # What there is to see before it has begun
-NOTHING_YET = dict(
+INITIAL_HEALTH = dict(
     dict.fromkeys(("running", "waiting", "retrying", "stuck", "given_up"), 0),
     stuck_at=[], is_outage=False, held={}, events=dict.fromkeys(events.KINDS, 0), partitions={},
 )  # fmt: skip

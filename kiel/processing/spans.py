@@ -15,8 +15,8 @@ class Spans:
     :param are_lists: whether handlers get lists of records
     """
 
-    def __init__(self, group: str, client_id: str, are_lists: bool) -> None:
-        self._group, self._client_id, self._are_lists = group, client_id, are_lists
+    def __init__(self, group: str, client_id: str, are_batches: bool) -> None:
+        self._group, self._client_id, self._are_batches = group, client_id, are_batches
 
     @property
     def are_wanted(self) -> bool:
@@ -32,7 +32,7 @@ class Spans:
         try:
             import opentelemetry.context
 
-            if self._are_lists:
+            if self._are_batches:
                 links = await futures.in_slices(_links_to_all(trace, records))
                 context, span = tracing.context_in(()), self._start_for_all(trace, records, links)
             else:
@@ -73,7 +73,7 @@ class Spans:
     def _start(self, trace: Any, record: Any, context: Any) -> Any:
         """It goes on with the trace of the record's producer, and is linked to that as one of a list is."""
         attributes = self._attributes()
-        attributes.update(_place(record))
+        attributes.update(_location(record))
         tracing.add_content(attributes, record.key, record.value)
         links = _links(trace, context, None)
         return tracing.tracer().start_span(
@@ -117,7 +117,7 @@ def in_trace_of(record: Any, function: Callable[..., Any], *arguments: Any) -> N
     contextvars.copy_context().run(call)
 
 
-def _place(record: Any) -> Dict[str, Any]:
+def _location(record: Any) -> Dict[str, Any]:
     return {
         tracing.TOPIC: record.topic, tracing.PARTITION: str(record.partition), tracing.OFFSET: record.offset,
     }  # fmt: skip
@@ -127,7 +127,7 @@ def _links_to_all(trace: Any, records: List[Any]) -> Iterator[List[Any]]:
     """Short steps to the links to what the records belong to."""
     links: List[Any] = []
     for record in records:
-        links += _links(trace, tracing.context_in(record.headers), _place(record))
+        links += _links(trace, tracing.context_in(record.headers), _location(record))
         yield links
 
 

@@ -8,7 +8,7 @@ import kiel
 from kiel.clients.serializing import serialized
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
-from kiel.processing.messages import given
+from kiel.processing.messages import to_messages
 from tests.support.handling import SOON, committed, member, sent, until
 
 pytestmark = pytest.mark.embedded
@@ -119,7 +119,7 @@ def test_async_on_event_runs_with_backpressure(orders, monkeypatch):
 
 def test_async_serializer_is_not_blamed_on_the_record():
     with pytest.raises(RefusedResultError, match="serializer"):
-        given(kiel.Message("invoices", 1), lambda value: serialized(value, returning))
+        to_messages(kiel.Message("invoices", 1), lambda value: serialized(value, returning))
 
 
 def test_awaitable_that_returns_itself_is_awaited_once():

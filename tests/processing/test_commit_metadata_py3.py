@@ -57,7 +57,7 @@ def test_what_counts_as_room_is_room(told):
     for first, behind in told.done:
         lengths += [first - at, behind - first]
         at = behind
-    needed = commit_metadata.most_bytes(len(lengths), sum(lengths))
+    needed = commit_metadata.max_varint_bytes(len(lengths), sum(lengths))
     most = next(most for most in range(0, 10**5, 4) if commit_metadata.room(most) >= needed)
     assert len(commit_metadata.write(told, most, is_exact=True)) <= most
 
@@ -69,8 +69,8 @@ def test_as_much_is_said_as_fits():
         at = first + chance.randint(1, 99)
         ranges.append((first, at))
     told = CommitMetadata(0, 0, ranges, {})
-    assert len(commit_metadata.write(told, 10**9)) > 2 * commit_metadata.MOST_CHARACTERS
-    assert 0.95 * commit_metadata.MOST_CHARACTERS < len(commit_metadata.write(told)) <= commit_metadata.MOST_CHARACTERS
+    assert len(commit_metadata.write(told, 10**9)) > 2 * commit_metadata.MAX_CHARACTERS
+    assert 0.95 * commit_metadata.MAX_CHARACTERS < len(commit_metadata.write(told)) <= commit_metadata.MAX_CHARACTERS
 
 
 @pytest.mark.parametrize(

@@ -38,56 +38,56 @@ class Member:
 
     def __init__(self, cluster):
         self.cluster, self.chance = cluster, cluster.chance
-        self.books = OffsetTracker(
+        self.tracker = OffsetTracker(
             cluster.chance.randint(1, 8), 1, lambda attempts: 1, cluster.chance.choice([60, 4096])
         )
         self.put_off, self.busy = set(), []
         for delay in DELAYS:
             tp = cluster.retry(delay)
             commit, log = cluster.committed[tp], cluster.logs[tp]
-            self.books.begin(tp, commit.offset, commit.text, len(log), SOURCE, delay)
+            self.tracker.begin(tp, commit.offset, commit.text, len(log), SOURCE, delay)
             for offset, (key, source, _) in enumerate(log[commit.offset :], commit.offset):
-                self.books.put_off(SOURCE, key, delay, offset)
+                self.tracker.note_retry(SOURCE, key, delay, offset)
                 self.put_off.add(source)
         commit = cluster.committed[SOURCE]
-        self.books.begin(SOURCE, commit.offset, commit.text, len(cluster.logs[SOURCE]))
+        self.tracker.begin(SOURCE, commit.offset, commit.text, len(cluster.logs[SOURCE]))
 
     def step(self):
         self._read()
-        for task in self.books.take(self.cluster.now):
+        for task in self.tracker.take(self.cluster.now):
             self.busy.append((task, None if task.state == RUNNING else self._delay(task)))
         at_work = [task.key for task, _ in self.busy if task.key is not None]
         assert len(at_work) == len(set(at_work))
         if self.busy and self.chance.random() < 0.8:
             self._end(*self.busy.pop(self.chance.randrange(len(self.busy))))
         if self.chance.random() < 0.4:
-            for tp, commit in self.books.commits().items():
+            for tp, commit in self.tracker.commits().items():
                 if self.chance.random() < 0.9:
                     self.cluster.committed[tp] = commit
-                    self.books.confirm(tp, commit)
+                    self.tracker.confirm(tp, commit)
 
     def _read(self):
         """Some of what there is, and is due."""
         for tp, log in self.cluster.logs.items():
-            for offset in range(self.books.position(tp), len(log)):
+            for offset in range(self.tracker.position(tp), len(log)):
                 key, source, due = log[offset]
                 if due > self.cluster.now or self.chance.random() < 0.3:
                     break
                 if tp == SOURCE and source in self.put_off:
-                    self.books.passed(tp, offset + 1)
+                    self.tracker.passed(tp, offset + 1)
                 else:
-                    self.books.add(tp, offset, key, source)
+                    self.tracker.add(tp, offset, key, source)
 
     def _delay(self, task):
         """Where it goes that isn't to be handled here; 0 if it is given up."""
         if task.state == TO_FOLLOW:
-            return task.partition.lines.delay_to_follow(task)
+            return task.partition.queues.delay_to_follow(task)
         assert task.state == GIVEN_UP
         return next((delay for delay in DELAYS if delay > task.partition.delay), 0)
 
     def _end(self, task, delay):
         if delay is None and self.chance.random() < 0.3:
-            assert self.books.failed(task, self.cluster.now)
+            assert self.tracker.failed(task, self.cluster.now)
             self.busy.append((task, self._delay(task)))
             return
         if delay:
@@ -96,10 +96,10 @@ class Member:
             # (It may be killed between the two.)
             if self.chance.random() < 0.02:
                 raise InterruptedError
-            self.books.put_off(SOURCE, task.key, delay, len(log) - 1)
+            self.tracker.note_retry(SOURCE, task.key, delay, len(log) - 1)
         else:
             self.cluster.ended.append(task.record)
-        self.books.done(task)
+        self.tracker.done(task)
 
 
 @pytest.mark.parametrize("first", range(0, 2000, 200))
@@ -136,33 +136,33 @@ class Full:
 
     def __init__(self):
         self.retry = Cluster.retry(DELAYS[0])
-        self.books = OffsetTracker(10**6, 5, lambda attempts: 1, most_characters=80, is_exact=True)
-        self.books.begin(SOURCE, 0, "", 0)
-        self.books.begin(self.retry, 0, "", 0, SOURCE, DELAYS[0])
+        self.tracker = OffsetTracker(10**6, 5, lambda attempts: 1, max_characters=80, is_exact=True)
+        self.tracker.begin(SOURCE, 0, "", 0)
+        self.tracker.begin(self.retry, 0, "", 0, SOURCE, DELAYS[0])
         self.commit()
 
     def commit(self):
-        for tp, commit in self.books.commits().items():
+        for tp, commit in self.tracker.commits().items():
             assert len(commit.text) <= 80
-            self.books.confirm(tp, commit)
+            self.tracker.confirm(tp, commit)
 
     def add(self, tp, keys):
-        for offset, key in enumerate(keys, self.books.position(tp)):
-            self.books.add(tp, offset, key, "record")
+        for offset, key in enumerate(keys, self.tracker.position(tp)):
+            self.tracker.add(tp, offset, key, "record")
 
     def handle_all(self, slow=()):
         """... that start, but for those with `slow` keys, which it gives."""
         left = []
         while True:
             self.commit()
-            started = self.books.take(0)
+            started = self.tracker.take(0)
             if not started:
                 return left
             for task in started:
                 if task.key in slow:
                     left.append(task)
                 else:
-                    self.books.done(task)
+                    self.tracker.done(task)
 
 
 def test_a_topic_and_its_retry_topic_do_not_wait_for_each_other():
@@ -171,20 +171,20 @@ def test_a_topic_and_its_retry_topic_do_not_wait_for_each_other():
     (slow,) = full.handle_all(slow=["a"])
     full.add(full.retry, ["b"] + ["b", None] * 20 + ["a"])
     full.handle_all()
-    full.books.done(slow)
+    full.tracker.done(slow)
     full.handle_all()
-    assert full.books.counts() == {"running": 0, "waiting": 0, "retrying": 0}
+    assert full.tracker.counts() == {"running": 0, "waiting": 0, "retrying": 0}
 
 
 def test_what_comes_from_a_retry_topic_waits_for_none_that_has_no_room():
     full = Full()
     full.add(SOURCE, ["a", None] * 20 + ["b"])
     (slow,) = full.handle_all(slow=["a"])
-    full.books.failed(slow, 0, after=3600)
+    full.tracker.failed(slow, 0, after=3600)
     full.handle_all()
-    assert full.books.counts()["waiting"]
+    assert full.tracker.counts()["waiting"]
     full.add(full.retry, ["b"])
-    (task,) = full.books.take(0)
+    (task,) = full.tracker.take(0)
     assert (task.tp, task.key) == (full.retry, "b")
 
 
@@ -195,8 +195,8 @@ def test_what_has_come_from_a_retry_topic_meanwhile_goes_before_one_that_starts_
     full.add(SOURCE, [None, "a"] * 20)
     full.handle_all()
     full.add(full.retry, ["b"])
-    assert full.books.take(0) == []
+    assert full.tracker.take(0) == []
     # The text has no room for it any more.
-    full.books.cancelled([slow])
-    (task,) = full.books.take(0)
+    full.tracker.cancelled([slow])
+    (task,) = full.tracker.take(0)
     assert (task.tp, task.key) == (full.retry, "b")

@@ -71,8 +71,8 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
 def test_partitions_resume_only_while_consumer_is_open(closing):
     """Handlers may still finish between close() and the revocation."""
     consumer, group = mock.Mock(closing=False), mock.Mock()
-    intake = RecordFeeder(consumer, group, None, None, 1000, None, None, None, None)
-    intake._throttle(("orders", 0))
+    feeder = RecordFeeder(consumer, group, None, None, 1000, None, None, None, None)
+    feeder._throttle(("orders", 0))
     consumer.closing = closing
-    intake.go_on()
+    feeder.resume_ready()
     group.assignment.throttle.assert_called_with(("orders", 0), closing)

@@ -6,24 +6,24 @@ import random
 import pytest
 
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import GIVEN_UP, MOST_BEGINNINGS, Commit, Partition
+from kiel.processing.partition import GIVEN_UP, MAX_STARTS, Commit, Partition
 
 TP = ("orders", 0)
 
 
 def begun(offset=0, text="", end=1000, concurrency=10, max_attempts=3):
     """A OffsetTracker with one partition, of which what it begins with is committed."""
-    books = OffsetTracker(concurrency, max_attempts, lambda attempts: float(attempts))
-    books.begin(TP, offset, text, end)
-    confirmed(books)
-    return books
+    tracker = OffsetTracker(concurrency, max_attempts, lambda attempts: float(attempts))
+    tracker.begin(TP, offset, text, end)
+    confirmed(tracker)
+    return tracker
 
 
-def confirmed(books):
+def confirmed(tracker):
     """Have all committed that there is, and give it."""
-    made = books.commits()
+    made = tracker.commits()
     for tp, commit in made.items():
-        books.confirm(tp, commit)
+        tracker.confirm(tp, commit)
     return made.get(TP)
 
 
@@ -32,62 +32,62 @@ def offsets(tasks):
 
 
 def test_the_offset_is_that_of_the_first_record_that_is_not_done():
-    books = begun()
+    tracker = begun()
     for offset in range(5):
-        assert books.add(TP, offset, None, b"")
-    tasks = books.take(0)
+        assert tracker.add(TP, offset, None, b"")
+    tasks = tracker.take(0)
     assert offsets(tasks) == [0, 1, 2, 3, 4]
-    books.done(tasks[1])
-    books.done(tasks[3])
-    made = confirmed(books)
+    tracker.done(tasks[1])
+    tracker.done(tasks[3])
+    made = confirmed(tracker)
     assert made.offset == 0 and made.text.startswith("kiel1:")
     # Whoever goes on repeats nothing of that.
     later = begun(made.offset, made.text)
     assert [offset for offset in range(5) if later.add(TP, offset, None, b"")] == [0, 2, 4]
-    books.done(tasks[0])
-    assert confirmed(books).offset == 2
-    books.done(tasks[2])
-    books.done(tasks[4])
-    assert confirmed(books) == Commit(5, "")
-    assert books.commits() == {}
+    tracker.done(tasks[0])
+    assert confirmed(tracker).offset == 2
+    tracker.done(tasks[2])
+    tracker.done(tasks[4])
+    assert confirmed(tracker) == Commit(5, "")
+    assert tracker.commits() == {}
 
 
 def test_records_of_a_key_come_one_after_the_other():
-    books = begun()
+    tracker = begun()
     for offset, key in enumerate("aabab"):
-        books.add(TP, offset, key, b"")
-    first = books.take(0)
+        tracker.add(TP, offset, key, b"")
+    first = tracker.take(0)
     assert offsets(first) == [0, 2]
-    books.done(first[1])
-    assert offsets(books.take(0)) == [4]
-    assert not books.failed(first[0], now=0)
+    tracker.done(first[1])
+    assert offsets(tracker.take(0)) == [4]
+    assert not tracker.failed(first[0], now=0)
     # The key waits, and nothing else does.
-    assert books.take(0.9) == [] and books.next_due() == 1
-    (again,) = books.take(1)
+    assert tracker.take(0.9) == [] and tracker.next_due() == 1
+    (again,) = tracker.take(1)
     assert (again.offset, again.attempts) == (0, 1)
-    books.done(again)
-    assert offsets(books.take(1)) == [1]
+    tracker.done(again)
+    assert offsets(tracker.take(1)) == [1]
 
 
 def test_a_record_is_given_up_and_keeps_its_key_until_that_is_seen_to():
-    books = begun(max_attempts=2)
-    books.add(TP, 0, "a", b"")
-    books.add(TP, 1, "a", b"")
-    (task,) = books.take(0)
-    assert not books.failed(task, now=0)
-    (task,) = books.take(1)
-    assert books.failed(task, now=1) and task.state == GIVEN_UP
-    assert books.take(100) == [] and confirmed(books).offset == 0
-    books.done(task)
-    assert offsets(books.take(100)) == [1] and confirmed(books).offset == 1
+    tracker = begun(max_attempts=2)
+    tracker.add(TP, 0, "a", b"")
+    tracker.add(TP, 1, "a", b"")
+    (task,) = tracker.take(0)
+    assert not tracker.failed(task, now=0)
+    (task,) = tracker.take(1)
+    assert tracker.failed(task, now=1) and task.state == GIVEN_UP
+    assert tracker.take(100) == [] and confirmed(tracker).offset == 0
+    tracker.done(task)
+    assert offsets(tracker.take(100)) == [1] and confirmed(tracker).offset == 1
 
 
 def test_attempts_of_an_earlier_owner_count():
-    books = begun(max_attempts=2)
-    books.add(TP, 0, None, b"")
-    (task,) = books.take(0)
-    books.failed(task, now=0)
-    made = confirmed(books)
+    tracker = begun(max_attempts=2)
+    tracker.add(TP, 0, None, b"")
+    (task,) = tracker.take(0)
+    tracker.failed(task, now=0)
+    made = confirmed(tracker)
     later = begun(made.offset, made.text, max_attempts=2)
     later.add(TP, 0, None, b"")
     (task,) = later.take(0)
@@ -95,139 +95,139 @@ def test_attempts_of_an_earlier_owner_count():
 
 
 def test_being_cancelled_is_no_attempt():
-    books = begun(max_attempts=1)
-    books.add(TP, 0, None, b"")
-    (task,) = books.take(0)
-    assert books.close([TP]) == [task]
-    books.cancelled([task])
-    assert books.take(0) == [] and books.running == 0 and task.attempts == 0
+    tracker = begun(max_attempts=1)
+    tracker.add(TP, 0, None, b"")
+    (task,) = tracker.take(0)
+    assert tracker.close([TP]) == [task]
+    tracker.cancelled([task])
+    assert tracker.take(0) == [] and tracker.running == 0 and task.attempts == 0
 
 
 def test_what_ends_after_its_partition_has_gone_counts_for_nothing():
-    books = begun(concurrency=1)
-    books.add(TP, 0, "a", b"")
-    (old,) = books.take(0)
-    books.drop([TP])
-    books.begin(TP, 0, "", 1000)
-    confirmed(books)
-    books.add(TP, 0, "a", b"")
+    tracker = begun(concurrency=1)
+    tracker.add(TP, 0, "a", b"")
+    (old,) = tracker.take(0)
+    tracker.drop([TP])
+    tracker.begin(TP, 0, "", 1000)
+    confirmed(tracker)
+    tracker.add(TP, 0, "a", b"")
     # The slot is free again, and the old result isn't the new one's.
-    (new,) = books.take(0)
-    books.done(old)
-    assert books.running == 1 and books.commits() == {}
-    books.done(new)
-    assert books.running == 0 and confirmed(books).offset == 1
+    (new,) = tracker.take(0)
+    tracker.done(old)
+    assert tracker.running == 1 and tracker.commits() == {}
+    tracker.done(new)
+    assert tracker.running == 0 and confirmed(tracker).offset == 1
 
 
 def test_offsets_that_are_not_there_count_as_done():
-    books = begun(5)
-    books.add(TP, 7, None, b"")
-    (task,) = books.take(0)
-    books.done(task)
-    assert confirmed(books).offset == 8
-    books.passed(TP, 12)
-    assert confirmed(books).offset == 12
+    tracker = begun(5)
+    tracker.add(TP, 7, None, b"")
+    (task,) = tracker.take(0)
+    tracker.done(task)
+    assert confirmed(tracker).offset == 8
+    tracker.passed(TP, 12)
+    assert confirmed(tracker).offset == 12
 
 
 def test_what_ends_during_a_commit_is_in_the_next_one():
-    books = begun()
-    books.add(TP, 0, None, b"")
-    books.add(TP, 1, None, b"")
-    first, second = books.take(0)
-    books.done(first)
-    made = books.commits()
-    books.done(second)
-    books.confirm(TP, made[TP])
-    assert made[TP].offset == 1 and confirmed(books).offset == 2
+    tracker = begun()
+    tracker.add(TP, 0, None, b"")
+    tracker.add(TP, 1, None, b"")
+    first, second = tracker.take(0)
+    tracker.done(first)
+    made = tracker.commits()
+    tracker.done(second)
+    tracker.confirm(TP, made[TP])
+    assert made[TP].offset == 1 and confirmed(tracker).offset == 2
 
 
 def test_nothing_starts_before_it_is_known_who_begins():
-    books = OffsetTracker(10, 3, float)
-    books.begin(TP, 0, "", 10)
-    books.add(TP, 0, None, b"")
-    assert books.take(0) == []
-    assert confirmed(books).offset == 0
-    assert offsets(books.take(0)) == [0]
+    tracker = OffsetTracker(10, 3, float)
+    tracker.begin(TP, 0, "", 10)
+    tracker.add(TP, 0, None, b"")
+    assert tracker.take(0) == []
+    assert confirmed(tracker).offset == 0
+    assert offsets(tracker.take(0)) == [0]
 
 
 def test_an_outage_uses_up_no_attempts():
-    books = begun(concurrency=100, max_attempts=2)
+    tracker = begun(concurrency=100, max_attempts=2)
     for offset in range(60):
-        books.add(TP, offset, None, b"")
+        tracker.add(TP, offset, None, b"")
     now, tried = 0.0, collections.Counter()
     while now < 100:
-        tasks = books.take(now)
+        tasks = tracker.take(now)
         for task in tasks:
             tried[now > 0] += 1
-            assert not books.failed(task, now)
-        now = max(now + 0.01, books.next_due() or 0)
-    assert books.outage.is_on
+            assert not tracker.failed(task, now)
+        now = max(now + 0.01, tracker.next_due() or 0)
+    assert tracker.breaker.is_open
     # From then on one at a time.
     assert tried[False] == 60
     assert tried[True] < 20
-    (task,) = books.take(1000)
-    assert books.take(1000) == []
-    books.done(task)
-    assert not books.outage.is_on and len(books.take(1000)) == 59
+    (task,) = tracker.take(1000)
+    assert tracker.take(1000) == []
+    tracker.done(task)
+    assert not tracker.breaker.is_open and len(tracker.take(1000)) == 59
 
 
 def test_what_fails_again_after_a_delay_is_no_outage():
     """Nothing else may come for hours, and all of these are to be given up."""
-    books = begun(max_attempts=1)
+    tracker = begun(max_attempts=1)
     retry = ("retry.orders.60s", 0)
-    books.begin(retry, 0, "", 100, TP, 60000)
-    confirmed(books)
+    tracker.begin(retry, 0, "", 100, TP, 60000)
+    confirmed(tracker)
     given_up = 0
     for offset in range(100):
-        books.add(retry, offset, None, b"")
-        (task,) = books.take(0)
-        given_up += books.failed(task, now=0)
-        books.done(task)
-    assert given_up == 100 and not books.outage.is_on
+        tracker.add(retry, offset, None, b"")
+        (task,) = tracker.take(0)
+        given_up += tracker.failed(task, now=0)
+        tracker.done(task)
+    assert given_up == 100 and not tracker.breaker.is_open
 
 
 def test_an_outage_that_is_none_ends_with_the_first_good_record():
     """Many bad ones look like an outage. Whoever hasn't failed yet comes first, also beside a handler that hangs."""
-    books = begun(concurrency=100, max_attempts=2)
+    tracker = begun(concurrency=100, max_attempts=2)
     for offset in range(30):
-        books.add(TP, offset, None, b"")
-    for task in books.take(0):
-        books.failed(task, 0)
-    (hanging,) = books.take(1000)
-    books.add(TP, 30, None, b"")
-    assert books.take(1000) == [] and books.next_due() is None
-    books.outage.hangs(hanging, 1000)
-    assert books.take(1000) == [] and books.next_due() > 1000
-    (good,) = books.take(books.next_due())
+        tracker.add(TP, offset, None, b"")
+    for task in tracker.take(0):
+        tracker.failed(task, 0)
+    (hanging,) = tracker.take(1000)
+    tracker.add(TP, 30, None, b"")
+    assert tracker.take(1000) == [] and tracker.next_due() is None
+    tracker.breaker.hangs(hanging, 1000)
+    assert tracker.take(1000) == [] and tracker.next_due() > 1000
+    (good,) = tracker.take(tracker.next_due())
     assert good.offset == 30
-    books.done(good)
-    assert len(books.take(1001)) == 29
+    tracker.done(good)
+    assert len(tracker.take(1001)) == 29
 
 
 def test_a_record_that_ends_its_process_is_found_out():
     """Each owner is gone as soon as the handler of offset 1 has started."""
     offset, text, started = 0, "", []
     for owner in range(20):
-        books = OffsetTracker(10, 3, float)
-        books.begin(TP, offset, text, 10)
+        tracker = OffsetTracker(10, 3, float)
+        tracker.begin(TP, offset, text, 10)
         for number in range(offset, 4):
-            books.add(TP, number, None, b"")
+            tracker.add(TP, number, None, b"")
         while True:
-            made = confirmed(books)
+            made = confirmed(tracker)
             if made is not None:
                 offset, text = made
-            tasks = books.take(owner)
+            tasks = tracker.take(owner)
             if any(task.offset == 1 and task.state != GIVEN_UP for task in tasks):
                 started.append(owner)
                 break
             for task in tasks:
-                books.done(task)
-            if not tasks and not books.commits():
+                tracker.done(task)
+            if not tasks and not tracker.commits():
                 break
         if offset == 4:
             break
     # It was run as often as was known of, and all others are done.
-    assert offset == 4 and len(started) <= MOST_BEGINNINGS + 3
+    assert offset == 4 and len(started) <= MAX_STARTS + 3
 
 
 @pytest.mark.parametrize("first", range(0, 3000, 300))
@@ -245,36 +245,36 @@ def check_members(seed):
     done, order = set(), collections.defaultdict(list)
     for owner in range(10000):
         patience = chance.randint(1, 200) if owner < 8 else 10**6
-        books = OffsetTracker(chance.randint(1, 12), 10**6, lambda attempts: 0.1, chance.choice([40, 200, 4096]))
-        books.begin(TP, kept.offset, kept.text, count)
+        tracker = OffsetTracker(chance.randint(1, 12), 10**6, lambda attempts: 0.1, chance.choice([40, 200, 4096]))
+        tracker.begin(TP, kept.offset, kept.text, count)
         for offset, key in log:
             if offset >= kept.offset:
-                books.add(TP, offset, key, offset)
-        books.passed(TP, count)
+                tracker.add(TP, offset, key, offset)
+        tracker.passed(TP, count)
         running, now, since = [], 0.0, set()
         for _ in range(patience):
             now += 0.05
-            started = books.take(now)
+            started = tracker.take(now)
             running += started
             at_work = [task.key for task in running if task.key is not None]
-            assert len(at_work) == len(set(at_work)) and len(running) == books.running
+            assert len(at_work) == len(set(at_work)) and len(running) == tracker.running
             if running and chance.random() < 0.7:
                 task = running.pop(chance.randrange(len(running)))
                 if chance.random() < 0.2:
-                    books.failed(task, now)
+                    tracker.failed(task, now)
                 elif chance.random() < 0.1:
-                    books.cancelled([task])
+                    tracker.cancelled([task])
                 else:
-                    books.done(task)
+                    tracker.done(task)
                     done.add(task.offset)
                     since.add(task.offset)
                     if task.key is not None:
                         order[task.key].append(task.offset)
             if chance.random() < 0.3 or not running:
-                made = books.commits()
+                made = tracker.commits()
                 if made and chance.random() < 0.8:
                     kept = made[TP]
-                    books.confirm(TP, kept)
+                    tracker.confirm(TP, kept)
                     since.clear()
                     undone = [offset for offset, _ in log if offset not in done]
                     assert kept.offset <= min(undone + [count])
@@ -300,98 +300,98 @@ def test_where_nothing_done_may_be_missing_the_text_has_room_for_it(most, gap):
     # These wait for a service that is down.
     waiting, done, kept, now = {each for each in log if chance.random() < 0.6}, set(), Commit(0, ""), 0.0
     for member in range(4):
-        books = OffsetTracker(700, 10**6, lambda attempts: 1.0, most_characters=most, is_exact=True)
-        books.begin(TP, kept.offset, kept.text, log[-1] + 1)
-        books.confirm(TP, books.commits()[TP])
+        tracker = OffsetTracker(700, 10**6, lambda attempts: 1.0, max_characters=most, is_exact=True)
+        tracker.begin(TP, kept.offset, kept.text, log[-1] + 1)
+        tracker.confirm(TP, tracker.commits()[TP])
         coming, running = [each for each in log if each >= kept.offset], []
         if member == 3:
             waiting.clear()
         for _ in range(20 if waiting else 10**6):
             for each in coming[:150]:
                 # Nothing that was done comes again.
-                assert books.add(TP, each, None, "record") == (each not in done)
+                assert tracker.add(TP, each, None, "record") == (each not in done)
             del coming[:150]
             now += 1.5
-            running += books.take(now)
+            running += tracker.take(now)
             assert running or waiting or kept.offset > log[-1]
             chance.shuffle(running)
             for task in running[len(running) // 4 :]:
                 if task.offset in waiting:
-                    books.failed(task, now)
+                    tracker.failed(task, now)
                 else:
-                    books.done(task)
+                    tracker.done(task)
                     done.add(task.offset)
             del running[len(running) // 4 :]
-            for kept in books.commits().values():
+            for kept in tracker.commits().values():
                 assert len(kept.text) <= most
-                books.confirm(TP, kept)
+                tracker.confirm(TP, kept)
             if kept.offset > log[-1]:
                 break
     assert done == set(log)
 
 
 def test_a_text_that_became_too_long_holds_back_what_would_make_it_longer():
-    books = OffsetTracker(1000, 5, lambda attempts: 1.0, is_exact=True)
-    books.begin(TP, 0, "", 0)
-    confirmed(books)
+    tracker = OffsetTracker(1000, 5, lambda attempts: 1.0, is_exact=True)
+    tracker.begin(TP, 0, "", 0)
+    confirmed(tracker)
     for offset in range(900):
-        books.add(TP, offset, None, "record")
-    running = books.take(0.0)
+        tracker.add(TP, offset, None, "record")
+    running = tracker.take(0.0)
     assert len(running) == 900
-    books.cancelled(running[2::2])
+    tracker.cancelled(running[2::2])
     for task in running[1::2]:
-        books.done(task)
-    books.have_less_text(100)
+        tracker.done(task)
+    tracker.limit_metadata(100)
     # Each of these makes it shorter.
-    assert sorted(offsets(books.take(0.0))) == offsets(running[2::2])
+    assert sorted(offsets(tracker.take(0.0))) == offsets(running[2::2])
     for offset in range(900, 1000):
-        books.add(TP, offset, None, "record")
-    assert books.take(0.0) == []
+        tracker.add(TP, offset, None, "record")
+    assert tracker.take(0.0) == []
     for task in running[::2]:
-        books.done(task)
-    assert books.take(0.0) and len(confirmed(books).text) <= 100
+        tracker.done(task)
+    assert tracker.take(0.0) and len(confirmed(tracker).text) <= 100
 
 
 def test_where_much_is_at_work_it_is_seldom_looked_what_else_fits(monkeypatch):
     """That takes longer the more there is."""
-    looks, look, chance = [], Partition.look, random.Random(1)
-    monkeypatch.setattr(Partition, "look", lambda self, room: looks.append(room) or look(self, room))
-    books = OffsetTracker(10**6, 5, lambda attempts: 1.0, is_exact=True)
-    books.begin(TP, 0, "", 0)
-    confirmed(books)
+    looks, look, chance = [], Partition.plan_budget, random.Random(1)
+    monkeypatch.setattr(Partition, "plan_budget", lambda self, room: looks.append(room) or look(self, room))
+    tracker = OffsetTracker(10**6, 5, lambda attempts: 1.0, is_exact=True)
+    tracker.begin(TP, 0, "", 0)
+    confirmed(tracker)
     for offset in range(8000):
-        books.add(TP, offset, None, "record")
-    running, ended = books.take(0.0), 0
+        tracker.add(TP, offset, None, "record")
+    running, ended = tracker.take(0.0), 0
     assert 1000 < len(running) < 4000
     while running:
-        books.done(running.pop(chance.randrange(len(running))))
-        running += books.take(0.0)
+        tracker.done(running.pop(chance.randrange(len(running))))
+        running += tracker.take(0.0)
         ended += 1
     assert ended == 8000 and len(looks) < ended / 10
 
 
 def test_transactions_markers_take_no_room_in_the_text():
-    books = begun()
+    tracker = begun()
     for offset in range(0, 2000, 2):
-        books.add(TP, offset, None, "record")
-        books.passed(TP, offset + 2)
-    assert books.commits() == {}
+        tracker.add(TP, offset, None, "record")
+        tracker.passed(TP, offset + 2)
+    assert tracker.commits() == {}
     # One that is done elsewhere is told.
-    books.passed(TP, 2001, is_done=True)
-    made = confirmed(books)
+    tracker.passed(TP, 2001, is_done=True)
+    made = confirmed(tracker)
     later = begun(made.offset, made.text, end=3000)
     assert later.add(TP, 1998, None, "record") and not later.add(TP, 2000, None, "record")
 
 
 def test_where_lists_fail_others_start_that_the_text_has_room_for():
-    books = OffsetTracker(10**6, 5, lambda attempts: 1.0, most_characters=300, is_exact=True)
-    books.begin(TP, 0, "", 0)
-    confirmed(books)
+    tracker = OffsetTracker(10**6, 5, lambda attempts: 1.0, max_characters=300, is_exact=True)
+    tracker.begin(TP, 0, "", 0)
+    confirmed(tracker)
     for offset in range(1000):
-        books.add(TP, offset, None, "record")
-    running = books.take(0.0)
-    assert len(running) < 500 and books.take(0.0) == []
-    books.part(running, 15.0)
+        tracker.add(TP, offset, None, "record")
+    running = tracker.take(0.0)
+    assert len(running) < 500 and tracker.take(0.0) == []
+    tracker.part(running, 15.0)
     # They are not at work for these 15 s, and the text needs less room for them.
-    others = books.take(0.0)
+    others = tracker.take(0.0)
     assert others and not set(offsets(others)) & set(offsets(running))

@@ -38,21 +38,21 @@ class Member:
 
     def __init__(self, world, tps=TPS):
         self.world, self.jobs = world, []
-        self.books = OffsetTracker(8, 5, lambda attempts: 0.001, is_exact=True)
+        self.tracker = OffsetTracker(8, 5, lambda attempts: 0.001, is_exact=True)
         self.outbox = Outbox(
-            world.producer, lambda transaction, made, _: transaction.send_offsets(made), self.books.source_of,
+            world.producer, lambda transaction, made, _: transaction.send_offsets(made), self.tracker.source_of,
             lambda: None, world.stopped.append,
         )  # fmt: skip
         self.lock = asyncio.Lock()
         for tp in tps:
             told = world.offsets.get(tp)
             offset, text = (0, "") if told is None else told
-            self.books.begin(tp, offset, text, RECORDS)
+            self.tracker.begin(tp, offset, text, RECORDS)
             for number in range(offset, RECORDS):
-                self.books.add(tp, number, number % 7, "%s-%d" % (tp[1], number))
+                self.tracker.add(tp, number, number % 7, "%s-%d" % (tp[1], number))
 
     def start(self):
-        for task in self.books.take(asyncio.get_running_loop().time()):
+        for task in self.tracker.take(asyncio.get_running_loop().time()):
             self.jobs.append(asyncio.ensure_future(self.handle([task])))
 
     async def handle(self, tasks):
@@ -60,34 +60,34 @@ class Member:
         messages = [Message("out", task.record) for task in tasks]
         await self.outbox.send({task.partition for task in tasks}, messages)
         for task in tasks:
-            self.books.done(task)
+            self.tracker.done(task)
         self.start()
 
     async def commit(self):
         async with self.lock:
             with contextlib.suppress(KielError):
-                for tp, made in (await self.outbox.commit(self.books.commits)).items():
-                    self.books.confirm(tp, made)
+                for tp, made in (await self.outbox.commit(self.tracker.commits)).items():
+                    self.tracker.confirm(tp, made)
         self.start()
 
     async def work(self, seconds):
         """Until all is done, or so long."""
         end = asyncio.get_running_loop().time() + seconds
-        while any(offset < RECORDS for offset in self.books.confirmed().values()):
+        while any(offset < RECORDS for offset in self.tracker.confirmed().values()):
             await self.commit()
             await asyncio.sleep(self.world.chance.random() * 0.01)
             if asyncio.get_running_loop().time() > end:
                 return
 
     async def end(self, is_graceful):
-        tps = self.books.of(TPS)
-        self.books.close(tps)
+        tps = self.tracker.of(TPS)
+        self.tracker.close(tps)
         for job in self.jobs:
             job.cancel()
         await asyncio.gather(*self.jobs, return_exceptions=True)
         if is_graceful:
             await self.commit()
-        self.books.drop(tps)
+        self.tracker.drop(tps)
         await self.outbox.close()
 
 
@@ -95,8 +95,8 @@ async def begun(world, tps=TPS):
     """A member whose records may start."""
     member = Member(world, tps)
     await member.outbox.commit(lambda: {})
-    for tp, made in member.books.commits().items():
-        member.books.confirm(tp, made)
+    for tp, made in member.tracker.commits().items():
+        member.tracker.confirm(tp, made)
     return member
 
 
@@ -128,8 +128,8 @@ def test_a_commit_that_is_cancelled_is_not_made_twice():
         member = await begun(world, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
         group = SimpleNamespace(name="g", offsets=SimpleNamespace(shortest_refused_text=None))
-        committer = TransactionalCommitter(consumer, group, member.books, member.outbox)
-        await asyncio.ensure_future(member.handle(member.books.take(0.0)[:1]))
+        committer = TransactionalCommitter(consumer, group, member.tracker, member.outbox)
+        await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
         committer.wake()
         running = asyncio.ensure_future(committer.run(lambda: None))
         while world.producer.current is None or world.producer.current.state != "ending":
@@ -147,12 +147,12 @@ def test_a_list_of_which_a_part_has_gone_ends_it():
     async def scene():
         world = World(2)
         member = await begun(world)
-        tasks = member.books.take(0.0)
+        tasks = member.tracker.take(0.0)
         both = [next(task for task in tasks if task.tp == tp) for tp in TPS]
         await asyncio.ensure_future(member.handle(both))
-        gone = member.books.of([TPS[0]])
-        member.books.close(gone)
-        member.books.drop(gone)
+        gone = member.tracker.of([TPS[0]])
+        member.tracker.close(gone)
+        member.tracker.drop(gone)
         await member.commit()
         assert len(world.stopped) == 1 and "partitions of a batch" in str(world.stopped[0])
         await member.commit()
@@ -169,9 +169,9 @@ def test_who_waits_for_a_partition_that_has_gone_waits_no_more():
         member.start()
         while not member.outbox._sent:
             await asyncio.sleep(0.001)
-        tps = member.books.of(TPS)
-        member.books.close(tps)
-        member.books.drop(tps)
+        tps = member.tracker.of(TPS)
+        member.tracker.close(tps)
+        member.tracker.drop(tps)
         await member.commit()
         await asyncio.wait(member.jobs, timeout=5)
         assert all(job.done() for job in member.jobs) and world.out == []
@@ -200,7 +200,7 @@ def test_a_topic_that_is_not_there_holds_up_nothing_else():
     async def scene():
         world = World(5)
         member = await begun(world)
-        (task, other) = member.books.take(0.0)[:2]
+        (task, other) = member.tracker.take(0.0)[:2]
         with pytest.raises(UnknownTopicError):
             await member.outbox.send([task.partition], [Message("missing", "x")])
         await asyncio.ensure_future(member.handle([other]))
@@ -229,7 +229,7 @@ async def sent_again(name, times):
         raise TransactionAbortedError("the group rebalances")
 
     world.producer.produce = refuse
-    await asyncio.ensure_future(member.handle(member.books.take(0.0)[:1]))
+    await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
     with pytest.raises(TransactionAbortedError):
         await member.outbox.commit(abort)
     while not (world.out or world.stopped):

@@ -33,16 +33,16 @@ def unclosed(brokers):
 
 
 def test_partitions_that_come_and_go_leave_no_place_taken():
-    books = OffsetTracker(5, 3, float)
+    tracker = OffsetTracker(5, 3, float)
     for _ in range(100):
-        books.begin(TP, 0, "", 10)
-        for tp, commit in books.commits().items():
-            books.confirm(tp, commit)
+        tracker.begin(TP, 0, "", 10)
+        for tp, commit in tracker.commits().items():
+            tracker.confirm(tp, commit)
         for offset in range(10):
-            books.add(TP, offset, offset % 3, b"")
-        assert len(books.take(0)) == 3
-        books.drop([TP])
-    assert (books.running, books.load, books.take(0), books.next_due()) == (0, 0, [], None)
+            tracker.add(TP, offset, offset % 3, b"")
+        assert len(tracker.take(0)) == 3
+        tracker.drop([TP])
+    assert (tracker.running, tracker.load, tracker.take(0), tracker.next_due()) == (0, 0, [], None)
 
 
 def test_records_that_always_fail_hold_up_no_other_partition(brokers, logbook):

@@ -19,10 +19,10 @@ from kiel.exc import ClosedError, ConfigurationError, KielError, UnsupportedVers
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_topics import DEAD_LETTERS, RETRIES, FailureTopics, name_of
-from kiel.processing.outbox import Sending
+from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import TP, Commit
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.runner import NOTHING_YET, Options, Runner
+from kiel.processing.runner import INITIAL_HEALTH, Options, Runner
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 
 log = logging.getLogger(__name__)
@@ -115,7 +115,7 @@ class Processing(Processor):
         topics, transactions = side_topics(client_settings, self._transactional_id), None
         if self._transactional_id is not None:
             serializer = self._serializer or to_json
-            transactions = Sending(topics, self._send_offsets, lambda value: serialized(value, serializer))
+            transactions = TransactionalOutput(topics, self._send_offsets, lambda value: serialized(value, serializer))
         retries = RetryTopics(consumer.group_name, topics, options.retry_later)
         dead_letters = DeadLetters(consumer.group_name, topics) if options.on_failure == DEAD_LETTER else None
         # (Else a group that consumes all topics would get these, too.)
@@ -127,8 +127,8 @@ class Processing(Processor):
             AssignedConsumer(**client_settings), transactions,
         )  # fmt: skip
         assignment.processor = self
-        assignment.on_start.append(runner.intake.started)
-        assignment.on_topic_made_again.append(runner.made_again)
+        assignment.on_start.append(runner.feeder.started)
+        assignment.on_topic_made_again.append(runner.topic_recreated)
         try:
             # Output derived from aborted input would break exactly-once processing.
             assignment.fetcher.set_read_committed(transactions is not None)
@@ -140,8 +140,8 @@ class Processing(Processor):
             if not consumer.closing:
                 raise
         finally:
-            assignment.on_start.remove(runner.intake.started)
-            assignment.on_topic_made_again.remove(runner.made_again)
+            assignment.on_start.remove(runner.feeder.started)
+            assignment.on_topic_made_again.remove(runner.topic_recreated)
             assignment.processor = None
             if not consumer.closing:
                 assignment.fetcher.set_read_committed(False)
@@ -157,8 +157,8 @@ class Processing(Processor):
         if dead_letters is not None and not self._group.subscription.is_open:
             topics.check()
             # What is missing is told now, not when the first record has failed.
-            there = set(await topics.list())
-            await dead_letters.prepare([topic for topic in self._consumer.subscribed if topic in there])
+            existing = set(await topics.list())
+            await dead_letters.prepare([topic for topic in self._consumer.subscribed if topic in existing])
 
     async def _unless_closed(self, work: Awaitable[None]) -> None:
         """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
@@ -197,11 +197,11 @@ class Processing(Processor):
 
     def health(self) -> Dict[str, Any]:
         """What Runner.health() says."""
-        return self._runner.health() if self._runner is not None else dict(NOTHING_YET)
+        return self._runner.health() if self._runner is not None else dict(INITIAL_HEALTH)
 
     async def pre_rebalance_callback(self, consumer: Any, revoked: Collection[TP]) -> None:
         if self._runner is not None and self._is_ready:
-            await self._runner.part_with(revoked)
+            await self._runner.revoke(revoked)
         await self._call(consumer.pre_rebalance_callback, revoked)
 
     async def post_rebalance_callback(self, consumer: Any, old: Collection[TP], new: Collection[TP]) -> Any:

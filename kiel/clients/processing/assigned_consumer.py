@@ -36,10 +36,10 @@ class AssignedConsumer(BaseConsumer):
         wanted = list(tps)
         for topic in {topic for topic, _ in wanted}:
             await self.cluster.topic(topic, self.api_timeout_ms)
-        there = [tp for tp in wanted if self.cluster.leader(*tp) is not None]
-        first = await self._find_offsets(dict.fromkeys(there, EARLIEST), in_part=True)
-        ends = await self._find_offsets(dict.fromkeys(there, LATEST), in_part=True)
-        return {tp: (first[tp].offset, ends[tp].offset) for tp in there if tp in first and tp in ends}
+        existing = [tp for tp in wanted if self.cluster.leader(*tp) is not None]
+        first = await self._find_offsets(dict.fromkeys(existing, EARLIEST), in_part=True)
+        ends = await self._find_offsets(dict.fromkeys(existing, LATEST), in_part=True)
+        return {tp: (first[tp].offset, ends[tp].offset) for tp in existing if tp in first and tp in ends}
 
     def end(self, tp: TP) -> float:
         """The offset after its last record, as far as that is known."""
