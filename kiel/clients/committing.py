@@ -1,4 +1,4 @@
-"""What a consumer and its group agree on by way of Kafka: committed offsets."""
+"""The offset commit and offset fetch methods of group consumers."""
 import six
 from tornado import gen
 
@@ -8,17 +8,17 @@ from kiel.coordination import arguments
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import UsageError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Set, Union  # noqa: F401
 
 
 class CommittingConsumer(BaseConsumer):
-    """A consumer whose group has offsets; ``_group.offsets`` are its GroupOffsets, None before it is connected."""
+    """A consumer with committed offsets. ``_group.offsets`` is its GroupOffsets, or None until it connects."""
 
-    autocommit = True  # whether it commits without being asked
+    autocommit = True  # whether acknowledged offsets are committed automatically
     _has_generations = False  # whether Kafka knows the group's members
     _group = None  # type: Any
-    _processing = None  # type: Any  # the call of process() that is at work
+    _processing = None  # type: Any  # the running process() call
 
     def _check_not_processing(self):
         # type: () -> None
@@ -64,7 +64,7 @@ class CommittingConsumer(BaseConsumer):
 
     def _transaction_input(self):
         # type: () -> TransactionInput
-        """For a producer's transaction that takes records of this consumer."""
+        """Return the TransactionInput through which a transaction commits this consumer's offsets."""
         self.check_usable()
         self._check_not_processing()
         if self._group.offsets.are_in_zookeeper:
@@ -92,9 +92,9 @@ class CommittingConsumer(BaseConsumer):
     @gen.coroutine
     def _check_known(self, topic, partitions):
         # type: (str, Set[int]) -> Any
-        """UsageError if the topic is there, and hasn't all of these."""
+        """Raise UsageError if the topic exists but lacks any of these partitions."""
         if not partitions.issubset(self.cluster.topics.get(topic, partitions)):
-            # There may be more of them by now.
+            # Partitions may have been added.
             yield self.cluster.heal()
         known = self.cluster.topics.get(topic, partitions)
         if not partitions.issubset(known):

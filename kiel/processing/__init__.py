@@ -1,1 +1,1 @@
-"""Handing each record to a coroutine, many side by side."""
+"""The engine of ``process()``: concurrent record handlers with ordering, retries and offset tracking."""

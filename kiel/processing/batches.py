@@ -1,6 +1,6 @@
-"""Puts records that may be handled now into lists, for handlers that take many at a time.
+"""Groups runnable records into batches for batch handlers.
 
-As the OffsetTracker this knows no clock: `now` (seconds) is handed in.
+Like the OffsetTracker, it has no clock: callers pass `now` in seconds.
 """
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ from kiel.processing.partition import Task
 
 
 class Batches:
-    """:param size: the most records of a list
-    :param wait: seconds that a record waits for others
-    :param is_by_partition: whether a list has records of one partition that follow each other, and not any
+    """Collects started tasks until a batch is full or due.
+
+    :param size: maximum number of records in a batch
+    :param wait: seconds that a record waits for its batch to fill
+    :param is_by_partition: whether a batch holds consecutive records of one partition
     """
 
     def __init__(self, tracker: OffsetTracker, size: int, wait: float, is_by_partition: bool) -> None:
@@ -24,25 +26,25 @@ class Batches:
         self._waiting: Deque[Tuple[float, Task]] = collections.deque()
 
     def __len__(self) -> int:
-        """How many records are in no list yet."""
+        """The number of records that are not in a batch yet."""
         return len(self._alone) + len(self._waiting)
 
     def add(self, task: Task, now: float) -> None:
-        """The record may be handled."""
-        # One that may end its process, or is at fault, mustn't take others along.
+        """Queue a record that is ready for its handler."""
+        # A possible poison pill or failing record must not make other records fail with it.
         if task.is_alone or task.is_counted or self._tracker.breaker.is_open:
             self._alone.append(task)
         else:
             self._waiting.append((now, task))
 
     def take(self, now: float, slots: int) -> List[List[Task]]:
-        """The lists that are to be handled now, so many at most."""
+        """Return at most `slots` batches to handle now."""
         found: List[List[Task]] = []
         while len(found) < slots:
             tasks = [self._alone.popleft()] if self._alone else self._gather(now)
             if not tasks:
                 break
-            # (Of a partition that goes nothing starts any more.)
+            # No handler starts for a partition that is being revoked.
             tasks = [task for task in tasks if not (task.partition.is_closing or task.partition.is_over)]
             if tasks:
                 found.append(tasks)
@@ -52,13 +54,13 @@ class Batches:
         return bool(self._waiting) and now >= self._waiting[0][0] + self._wait
 
     def _of_all(self, now: float) -> List[Task]:
-        """A list of the oldest ones, if it is full or has waited long enough."""
+        """Return a batch of the oldest records if it is full or due."""
         if len(self._waiting) < self._size and not self._is_due(now):
             return []
         return [self._waiting.popleft()[1] for _ in range(min(self._size, len(self._waiting)))]
 
     def _of_one(self, now: float) -> List[Task]:
-        """The same for a partition: what waits is the first record of each."""
+        """Return a full or due batch of one partition. Only each partition's first record is queued here."""
         for index, (_, first) in enumerate(self._waiting):
             if (index == 0 and self._is_due(now)) or first.partition.queues.count(first) >= self._size - 1:
                 del self._waiting[index]
@@ -66,5 +68,5 @@ class Batches:
         return []
 
     def next_due(self) -> Optional[float]:
-        """When a list is to be handled though it isn't full."""
+        """Return the time at which an incomplete batch is due."""
         return self._waiting[0][0] + self._wait if self._waiting else None

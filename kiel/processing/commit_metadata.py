@@ -1,14 +1,14 @@
-"""What is done beyond a committed offset, as the text that Kafka keeps along with that.
+"""Encodes the finished records beyond a committed offset as commit metadata.
 
-A group commits the offset of the first record that isn't done. Handlers work side by side, so that many after it are:
-the text says which, and whoever has the partition next repeats little. It is ``kiel1:`` and then, deflated and in
-base64, whole numbers as varints:
+A group commits the offset of the first unfinished record. Handlers run concurrently, so many later records may be
+finished. The metadata lists them so that the next owner can skip them. The format is ``kiel1:`` followed by these
+varints, deflated and base64-encoded:
 
-- the offset that it belongs to, and how often the partition was begun with since that offset came up
-- the number of runs, and the length of each: not done, done, not done, ..., from that offset on
-- the number of records that have failed, and for each how far it is behind the one before, and how often it has
+- the committed offset, and the number of times processing has started at that offset
+- the number of runs, then each run's length: unfinished, finished, unfinished, ..., starting at that offset
+- the number of failed records, then for each its distance from the previous one and its failed attempts
 
-``kiel1`` changes with the format: a text that isn't known is passed over, and its records come again.
+The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered.
 """
 from __future__ import annotations
 
@@ -22,27 +22,27 @@ from kiel.protocol.records import varints
 
 MARK = "kiel1:"
 
-# What brokers take unless they are told otherwise (offset.metadata.max.bytes)
+# The brokers' default offset.metadata.max.bytes
 MAX_CHARACTERS = 4096
 
-# What zlib's data begins with, and a block of nothing, which may come right after that
+# The length of the zlib header, and an empty deflate block that may follow it
 _HEADER, _EMPTY_BLOCK = 2, b"\x00\x00\x00\xff\xff"
 
-# No text that was written so inflates to more.
+# Valid metadata never inflates to more than this.
 _MAX_BYTES = 1024 * 1024
 
-# What there is in the text at most beside the runs, in bytes: numbers, zlib's frame, and what the last run may grow by
+# An upper bound on the bytes besides the runs: counts, zlib framing, and growth of the last run
 _OTHER_BYTES = 48
 
-# The varints that nearly all numbers have
+# Precomputed one-byte varints, which cover nearly all values
 _SMALL = [uvarint(number) for number in range(128)]
 
 
 class CommitMetadata(NamedTuple):
-    """``done`` are the ranges (first, behind the last) of offsets that are done beyond ``offset``, in order.
+    """A partition's progress beyond ``offset``.
 
-    ``attempts`` is {offset: how often its handler has failed}, and ``begun`` how often the partition was begun with
-    since ``offset`` came up.
+    ``done`` lists the finished offsets as ascending half-open ranges. ``attempts`` is {offset: failed attempts}.
+    ``begun`` counts how often processing has started at ``offset``.
     """
 
     offset: int
@@ -52,10 +52,10 @@ class CommitMetadata(NamedTuple):
 
 
 def write(metadata: CommitMetadata, most: int = MAX_CHARACTERS, is_exact: bool = False) -> str:
-    """The text, of at most so many characters; an empty one if there is nothing to say.
+    """Encode the metadata in at most `most` characters. Return "" if there is nothing to record.
 
-    What doesn't fit is left out from the far end: those records may come again. If it `is_exact`, only attempts are
-    left out, and the text is longer than that if it has to be.
+    The highest ranges are dropped to fit, so their records may be redelivered. With `is_exact`, only attempts are
+    dropped, and the result may exceed the limit.
     """
     if not (metadata.begun or metadata.done or metadata.attempts):
         return ""
@@ -76,12 +76,12 @@ def write(metadata: CommitMetadata, most: int = MAX_CHARACTERS, is_exact: bool =
 
 
 def _with_attempts(metadata: CommitMetadata, count: int) -> CommitMetadata:
-    """The same with the first `count` of the attempts."""
+    """Return a copy with only the first `count` entries of ``attempts``."""
     return metadata._replace(attempts=dict(sorted(metadata.attempts.items())[:count]))
 
 
 def _with_ranges(metadata: CommitMetadata, count: int) -> CommitMetadata:
-    """The same with the first `count` ranges, and the attempts up to there."""
+    """Return a copy with only the first `count` ranges and the attempts before their end."""
     done = metadata.done[:count]
     end = done[-1][1] if done else metadata.offset
     return metadata._replace(
@@ -106,7 +106,7 @@ def _write(metadata: CommitMetadata) -> str:
 
 
 def padded(offset: int, text: str, most: int) -> str:
-    """One that says the same beside `offset`, and is about as long as it may be: that shows what a broker takes."""
+    """Return equivalent metadata of nearly `most` characters, to probe the broker's size limit."""
     packed = base64.b64decode((text or _write(CommitMetadata(offset, 0, [], {})))[len(MARK) :])
     count = (_bytes_in(most) - len(packed)) // len(_EMPTY_BLOCK)
     longer = MARK + base64.b64encode(packed[:_HEADER] + _EMPTY_BLOCK * count + packed[_HEADER:]).decode("ascii")
@@ -114,30 +114,30 @@ def padded(offset: int, text: str, most: int) -> str:
 
 
 def _bytes_in(characters: int) -> int:
-    """So many bytes can be told by so many characters."""
+    """Return the number of bytes that metadata of this length can encode."""
     return (characters - len(MARK)) // 4 * 3
 
 
 def room(characters: int) -> int:
-    """So many bytes of runs surely fit into a text of that length, however badly they can be deflated."""
+    """Return how many bytes of runs always fit in metadata of this length, even if they do not compress."""
     return _bytes_in(characters) - _OTHER_BYTES
 
 
 def max_varint_bytes(count: int, total: int) -> int:
-    """What so many varints take at most that add up to `total`."""
+    """Return an upper bound on the encoded size of `count` varints whose sum is `total`."""
     found = count
     while total >= 128:
-        # (So many of them can have another byte.)
+        # At most this many of them need another byte.
         total >>= 7
         found += min(count, total)
     return found
 
 
 def read(text: str, offset: int, end: int) -> CommitMetadata:
-    """The CommitMetadata that a committed text tells for `offset`, in a partition that ends at `end`.
+    """Decode the metadata committed with `offset` for a partition whose end offset is `end`.
 
-    It says nothing if the text is somebody else's, is damaged, or belongs to another offset or to a partition that
-    was longer.
+    The result is empty if the metadata is foreign or corrupt, belongs to another offset, or refers to records beyond
+    the end.
     """
     nothing = CommitMetadata(offset, 0, [], {})
     if not text.startswith(MARK):

@@ -1,4 +1,4 @@
-"""Commits what the OffsetTracker says, whenever there is something new."""
+"""Commits the OffsetTracker's offsets and metadata when they change."""
 from __future__ import annotations
 
 import asyncio
@@ -15,24 +15,26 @@ from kiel.processing.waiting import until_set
 
 log = logging.getLogger(__name__)
 
-# One commit takes no longer before it is looked whether it still holds: a rebalance may wait for the next one.
+# The timeout of one commit. It is short because the offsets may become stale and a rebalance may await the next commit.
 COMMIT_SECONDS = 1.0
 
-# After one that failed it is tried again so soon.
+# The backoff after a failed commit
 RETRY_SECONDS = 0.2
 
 _TEXT_TOO_LARGE = "OFFSET_METADATA_TOO_LARGE"
 
-# The last commit before partitions are given up is tried for so long.
+# How long the final commit before a revocation is retried
 LAST_SECONDS = 3.0
 
-# Where all that is done doesn't fit into a text that brokers take, it may in a while: for so long that is waited for.
+# How long to wait for metadata that exceeds the brokers' limit to shrink as records finish
 TOO_LONG_SECONDS = 30.0
 
 
 class Committer:
-    """:param consumer: the consumer in a group, connected
-    :param group: its Group
+    """Commits offsets without transactions.
+
+    :param consumer: the connected group consumer
+    :param group: its GroupContext
     """
 
     def __init__(self, consumer: Any, group: Any, tracker: OffsetTracker) -> None:
@@ -41,11 +43,11 @@ class Committer:
         self._changed = asyncio.Event()
 
     def wake(self) -> None:
-        """There may be something to commit."""
+        """Signal that there may be something to commit."""
         self._changed.set()
 
     async def run(self, committed: Callable[[], Any]) -> None:
-        """Commit, but not more often than the consumer is set to, and say so: what waits for that may start."""
+        """Commit at most every `auto_commit_interval_ms`. Call `committed` afterwards to start waiting records."""
         is_failing = False
         while True:
             await self._changed.wait()
@@ -63,11 +65,11 @@ class Committer:
             await self._pause(self._consumer.auto_commit_interval_ms / 1000.0)
 
     async def _pause(self, seconds: float) -> None:
-        """Let some time pass between two commits."""
+        """Wait between two commits."""
         await asyncio.sleep(seconds)
 
     async def commit_last(self) -> None:
-        """Commit what is done before its partitions go."""
+        """Commit finished records before their partitions are revoked."""
         end = clock.now() + LAST_SECONDS
         while True:
             try:
@@ -96,13 +98,13 @@ class Committer:
                 done,
             )
         finally:
-            # (One that fails holds up no other.)
+            # A failed partition does not block the others.
             self._confirm({tp: made[tp] for tp in done})
 
     def _confirm(self, made: Dict[TP, Commit]) -> None:
         refused = self._group.offsets.shortest_refused_text
         if refused is not None and refused <= self._tracker.max_characters:
-            # The brokers take less text than usual, and have left it out.
+            # The brokers' metadata limit is below the default, so the offset was committed without metadata.
             self._tracker.limit_metadata(refused // 2)
             self._changed.set()
         for tp, commit in made.items():
@@ -111,21 +113,21 @@ class Committer:
 
 
 class TransactionalCommitter(Committer):
-    """Commits along with what records have brought about, which `outbox` has.
+    """Commits offsets in the same transaction as the records' output in `outbox`.
 
-    So nothing that is done may be missing in a text. The first one, before any handler starts, is as long as may be,
-    which shows how much brokers take.
+    The metadata must therefore list every finished record. The first commit, before any handler starts, is padded to
+    the maximum length to discover the brokers' limit.
     """
 
     def __init__(self, consumer: Any, group: Any, tracker: OffsetTracker, outbox: Outbox) -> None:
         super().__init__(consumer, group, tracker)
         self._outbox = outbox
         self._hurried = asyncio.Event()
-        self._is_known = False  # how much text brokers take
+        self._is_known = False  # whether the brokers' metadata limit is known
         self._refused_since: Optional[float] = None
 
     def hurry(self) -> None:
-        """The transaction can't be committed, and others wait for the next one."""
+        """End the transaction now: it cannot be committed, and records are waiting for the next one."""
         self._hurried.set()
         self.wake()
 
@@ -134,14 +136,14 @@ class TransactionalCommitter(Committer):
 
     async def commit_last(self) -> None:
         try:
-            # (What is under way goes on: see _commit.)
+            # A commit in flight continues after the timeout; see _commit.
             await asyncio.wait_for(super().commit_last(), LAST_SECONDS)
         except asyncio.TimeoutError:
             text = "group %s: the outcome of the final transaction is unknown; uncommitted records will be redelivered"
             log.warning(text, self._group.name)
 
     async def _commit(self) -> None:
-        # (What is cancelled may be committed all the same.)
+        # A cancelled commit could still take effect, so it runs to completion.
         await asyncio.shield(futures.keep_quiet(asyncio.ensure_future(super()._commit())))
 
     async def _commit_now(self) -> None:
@@ -167,19 +169,20 @@ class TransactionalCommitter(Committer):
             self._tracker.confirm(tp, commit)
 
     def _with_padding(self, made: Dict[TP, Commit]) -> Dict[TP, Commit]:
-        """The same, but for one text that says no more, and is as long as may be."""
+        """Return the commits with one partition's metadata padded to the maximum length."""
         longer = dict(made)
         for tp, (offset, text) in list(made.items())[:1]:
             longer[tp] = Commit(offset, commit_metadata.padded(offset, text, self._tracker.max_characters))
         return longer
 
     def _lower_limit(self, longest: int) -> bool:
-        """The brokers take less text: gives whether the same is shorter at once; `longest` is what it needed."""
+        """Lower the metadata limit and return whether to retry immediately. `longest` is the unpadded length."""
         most = self._tracker.max_characters
         if not self._is_known and longest < most:
             self._tracker.limit_metadata(most // 2)
             return True
-        # What is done is to be told. Nothing starts now that would make that longer, and what ends may make it shorter.
+        # Finished records cannot be omitted. The lower limit blocks records that would lengthen the metadata, and
+        # running ones may shorten it.
         self._tracker.limit_metadata(min(most, longest // 2))
         now = clock.now()
         if self._refused_since is None:

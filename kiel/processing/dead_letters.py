@@ -1,4 +1,4 @@
-"""Where records go that can't be handled: a topic for each topic of each group, ``dlq.GROUP.TOPIC``."""
+"""Writes permanently failed records to the dead-letter topic, ``dlq.GROUP.TOPIC``."""
 from __future__ import annotations
 
 import time
@@ -11,24 +11,23 @@ from kiel.processing.events import message_of
 from kiel.processing.failure_topics import DEAD_LETTERS, FailureTopics, name_of
 from kiel.processing.partition import Partition
 
-# So much of an error's text is kept, and of its traceback: the end.
+# Headers keep this much of the start of an error message and of the end of its traceback.
 ERROR_CHARACTERS = 4096
 
-# What stands before the headers that say where a record comes from, as Kafka's own dead letters have them (KIP-1191),
-# and before those that only kiel writes
+# Header prefixes: Kafka's standard dead-letter headers (KIP-1191), and kiel's own
 KAFKA, KIEL = "__dlq.errors.", "kiel."
-# What is told of a record's place, and of its error
+# The headers that identify the original record and its error
 ORIGIN_FIELDS = "topic", "partition", "offset"
 ERROR_TYPE, ERROR_MESSAGE = KIEL + "error.type", KAFKA + "message"
 
 
 def topic_of(group: str, topic: str) -> str:
-    """The name of the topic with the dead letters."""
+    """Return the name of the dead-letter topic."""
     return name_of(DEAD_LETTERS, group, topic)
 
 
 def headers_of(record: Any, group: str, attempts: int, error: BaseException, with_traceback: bool = True) -> List[Any]:
-    """The record's own headers, with what has become of it on top."""
+    """Return the record's headers followed by those that describe its origin and failure."""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
     fields: Dict[str, Optional[str]] = {
         KAFKA + "topic": record.topic,
@@ -47,9 +46,9 @@ def headers_of(record: Any, group: str, attempts: int, error: BaseException, wit
 
 
 def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
-    """A dead letter as the record that it was, and the headers with which a retry topic has it.
+    """Return a dead letter's original record and the headers for replaying it through a retry topic.
 
-    ValueError for a record that is no dead letter.
+    Raises ValueError if the record is not a dead letter.
     """
     fields = {name: value for name, value in dead.headers if name.startswith((KAFKA, KIEL))}
     try:
@@ -67,17 +66,17 @@ def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
 
 
 class DeadLetters:
-    """:param group: the group's name"""
+    """The dead-letter topics of the consumer group named `group`."""
 
     def __init__(self, group: str, topics: FailureTopics) -> None:
         self._group, self._topics = group, topics
 
     async def prepare(self, topics: List[str]) -> None:
-        """Make what isn't there yet for the dead letters of some topics."""
+        """Create the missing dead-letter topics for these source topics."""
         await self._topics.prepare({topic_of(self._group, topic): topic for topic in topics})
 
     async def put(self, record: Any, attempts: int, error: BaseException, origin: Partition) -> None:
-        """Keep a record with its own key, value (bytes) and headers; KielError if that can't be done now."""
+        """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""
         await self.prepare([record.topic])
         name = topic_of(self._group, record.topic)
         try:

@@ -1,4 +1,4 @@
-"""Tells what becomes of records: counts of it, and a call of the application's function for each."""
+"""Reports record outcomes: counters, ``on_event`` calls, log text and partition status."""
 from __future__ import annotations
 
 import asyncio
@@ -29,7 +29,7 @@ MAX_PENDING_EVENTS = 1000
 # When process() ends, on_event coroutines get this long to finish.
 EVENT_DRAIN_SECONDS = 1.0
 
-# Where code lies that isn't the application's
+# Directories that do not contain application code
 _KIEL = os.path.dirname(os.path.dirname(os.path.abspath(__file__))) + os.sep
 _LIBRARIES = tuple({sysconfig.get_path(name) + os.sep for name in ("stdlib", "platstdlib", "purelib", "platlib")})
 
@@ -54,8 +54,10 @@ class ProcessingEvent(NamedTuple):
 
 
 class Reporter:
-    """:param on_event: the application's function of a ProcessingEvent, or None
-    :param durations: where it is noted how long handlers take
+    """Counts events and passes them to the application.
+
+    :param on_event: callback that receives each ProcessingEvent, or None
+    :param durations: records handler durations
     :param resume: called when ``is_backlogged`` may have become false
     """
 
@@ -68,7 +70,7 @@ class Reporter:
         self._has_failed = False
 
     def time(self, tasks: List[Task], seconds: float, error: Optional[BaseException]) -> None:
-        """A handler has ended, which had the records of all of these; the topic is "" where that isn't the same."""
+        """Record one handler call's duration. A batch from several topics counts under the topic ""."""
         topic = tasks[0].record.topic
         if len(tasks) > 1 and any(task.record.topic != topic for task in tasks):
             topic = ""
@@ -92,7 +94,7 @@ class Reporter:
                 # A Future is already running and belongs to the application, so it is only watched for errors.
                 if not gen.is_future(result):
                     self._pending.add(future)
-        except Exception as failure:  # it is the application's, and no record's fault
+        except Exception as failure:  # an on_event error must not fail the record
             self._log_failure(failure)
 
     def _event_finished(self, future: asyncio.Future[Any]) -> None:
@@ -124,25 +126,25 @@ class Reporter:
                 future.cancel()
 
     def counts(self) -> Dict[str, int]:
-        """How often there was which kind of event."""
+        """Return the number of events of each kind."""
         return dict(self._counts)
 
 
 def message_of(error: BaseException) -> str:
-    """What an error says; it may be the application's, and say nothing."""
+    """Return the error's message, even if its ``__str__`` fails."""
     try:
         return text_of(error)
-    except Exception:  # its __str__ may raise any
+    except Exception:  # __str__ may raise anything
         return "(no message: str() failed)"
 
 
 def summarize(error: BaseException) -> str:
-    """An error in the log, with its kind."""
+    """Return the error's type and message."""
     return "%s: %s" % (type(error).__name__, message_of(error))
 
 
 def describe(error: BaseException) -> str:
-    """The same, with the line of the application's that it comes from."""
+    """Return the error's summary and the line of application code that raised it."""
     frames = [(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__)]
     outside = [each for each in frames if not each[0].startswith(_KIEL)]
     own = [each for each in outside if not each[0].startswith(_LIBRARIES)] or outside
@@ -153,7 +155,7 @@ def describe(error: BaseException) -> str:
 
 
 def partitions(tracker: OffsetTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
-    """{topic: {partition: how far it is, and what the oldest record waits for}}."""
+    """Return {topic: {partition: its progress and the state of its oldest unfinished record}}."""
     found: Dict[str, Dict[int, Dict[str, Any]]] = {}
     for partition in tracker.partitions():
         status: Dict[str, Any] = {

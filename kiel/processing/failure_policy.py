@@ -1,4 +1,4 @@
-"""What becomes of records that can't be handled now: they are put off, or given up."""
+"""Routes failed records to a retry topic, the dead-letter topic or ``on_failure``."""
 from __future__ import annotations
 
 import asyncio
@@ -17,15 +17,15 @@ log = logging.getLogger(__name__)
 
 
 class FailurePolicy:
-    """Puts records into retry topics, or does what `on_failure` says; its length is how many are under way.
+    """Sends records to retry topics or applies `on_failure`. Its length is the number of records in flight.
 
-    :param group: the group's name
+    :param group: the consumer group's name
     :param on_failure: as for ``process()``
-    :param dead_letters: None unless that is "dead-letter"
-    :param backoff: number of failures (from 1) -> seconds until it is tried again
-    :param done: called with a Task when that has worked: no sooner is it done
-    :param put_off: called before that, with the delay and the offset, where it is in a retry topic
-    :param stop: called with the error that ``process()`` is to end with
+    :param dead_letters: None unless `on_failure` is "dead-letter"
+    :param backoff: number of failures (from 1) -> seconds until the next attempt
+    :param done: called with the Task once its failure is handled; only then is the record finished
+    :param note_retry: called before `done` with the Task, delay and offset of a record stored in a retry topic
+    :param stop: called with the error that ends ``process()``
     """
 
     def __init__(
@@ -43,13 +43,13 @@ class FailurePolicy:
         return len(self._in_flight)
 
     def begin(self, task: Task, error: Optional[BaseException], delay: Optional[int] = None) -> None:
-        """The task's record can't be handled, as `error` says; it goes into the retry topic with that delay, if any.
+        """Send the record to the retry topic for `delay`, or apply `on_failure` if `delay` is None.
 
-        Without an error it only follows others there.
+        `error` is None if the record only follows older records of its key to the retry topic.
         """
         if delay is None and self._on_failure == "raise":
             assert error is not None
-            # (Next time the handler gets it again.)
+            # The handler must receive the record again after a restart.
             task.attempts = 0
             self._stop(error)
             return
@@ -58,11 +58,11 @@ class FailurePolicy:
         job.add_done_callback(self._in_flight.pop)
 
     def of(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
-        """What is under way for some partitions."""
+        """Return the jobs in flight for these partitions."""
         return [job for job, task in self._in_flight.items() if task.tp in tps]
 
     def cancel(self) -> List[asyncio.Future[None]]:
-        """End all that is under way, and give it."""
+        """Cancel and return all jobs in flight."""
         jobs = list(self._in_flight)
         for job in jobs:
             job.cancel()
@@ -78,14 +78,14 @@ class FailurePolicy:
                 elif error is not None:
                     await self._fail_permanently(task, error, what)
                 break
-            except Exception as failure:  # on_failure may be the application's
+            except Exception as failure:  # an on_failure callback may raise anything
                 cause = getattr(failure, "cause", failure)
                 if isinstance(cause, (UnsupportedVersionError, RefusedResultError)):
                     # Retrying cannot help: headers require Kafka 0.11, and a generator never runs.
                     self._stop(failure)
                     return
                 if isinstance(cause, RecordTooLargeError) and delay is not None:
-                    # It can't wait there.
+                    # The retry topic cannot store it, so it fails permanently.
                     return self.begin(task, error or cause)
                 attempt += 1
                 text = "%s: failure handling (dead-letter topic, retry topic or on_failure) failed; retrying: %s"
@@ -121,7 +121,7 @@ async def _call_on_failure(on_failure: Callable[..., Any], record: Any, error: B
 
 
 async def _ended(result: Any) -> None:
-    """Wait for what the application does. If something there was cancelled, that isn't who waits here."""
+    """Await the callback. A cancellation inside it raises KielError instead of cancelling the caller."""
     doing = asyncio.ensure_future(result)
     try:
         await asyncio.wait([doing])

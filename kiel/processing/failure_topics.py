@@ -1,4 +1,4 @@
-"""Topics that process() writes to, beside those that it reads: it makes them, and puts records into them."""
+"""Creates retry and dead-letter topics and produces records to them."""
 from __future__ import annotations
 
 import asyncio
@@ -21,26 +21,26 @@ from kiel.protocol.produce import ProduceRequest
 
 log = logging.getLogger(__name__)
 
-# What the names of the topics begin with
+# Topic name prefixes
 DEAD_LETTERS, RETRIES = "dlq", "retry"
 
-# The records are that much larger than they were, with their new headers.
+# The size allowance for the added headers
 MORE_BYTES = 64 * 1024
 LARGEST, KEPT_MS = "max.message.bytes", "retention.ms"
 
-# Brokers that haven't heard of a topic yet are asked again so soon, and hear of it within a time.
+# The poll interval and timeout while a new topic's metadata propagates
 RETRY_SECONDS, PROPAGATION_SECONDS = 0.1, 5.0
 
-# So much of a long name is left for its ending.
+# Characters reserved for the suffix when a long name is truncated
 ENDING_CHARACTERS = 16
 
-# From this version of Produce on records can have headers. (The same Kafka lets clients ask for topics without making
-# them.)
+# The first Produce version with record headers. The same Kafka release added metadata requests that do not auto-create
+# topics.
 HAS_HEADERS = 3
 
 
 def name_of(kind: str, group: str, topic: str, ending: str = "") -> str:
-    """The name of such a topic, KIND.GROUP.TOPIC; what no topic's name can have is in hexadecimal."""
+    """Return the topic name KIND.GROUP.TOPIC, with illegal characters escaped in hexadecimal."""
 
     def escaped(found: Any) -> str:
         return "".join("-%02x" % each for each in found.group().encode("utf-8"))
@@ -50,17 +50,19 @@ def name_of(kind: str, group: str, topic: str, ending: str = "") -> str:
 
 
 class FailureTopics:
-    """:param producer: a Producer of bytes that isn't connected yet
-    :param admin: an Admin that isn't connected yet: it makes the topics
+    """Owns the clients that manage and write to retry and dead-letter topics.
 
-    ``send`` takes a Message, the Partition of the record that it comes of, and what is to be called with its
-    RecordMetadata; it ends when the message is stored. (With transactions it goes by an Outbox.)
+    ``send`` takes a Message, the input record's Partition and a callback for the RecordMetadata. It returns once the
+    message is stored. With transactions, it goes through an Outbox.
+
+    :param producer: an unconnected Producer of bytes
+    :param admin: an unconnected Admin, which creates the topics
     """
 
     def __init__(self, producer: Any, admin: Any) -> None:
         self.producer, self._admin = producer, admin
         self.send: Callable[[Message, Any, Callable[[Any], None]], Awaitable[None]] = self._send
-        # {topic that is there: the least number of its partitions}
+        # {existing topic: a lower bound on its partition count}
         self._known: Dict[str, int] = {}
 
     async def connect(self) -> None:
@@ -69,27 +71,27 @@ class FailureTopics:
 
     @property
     def are_possible(self) -> bool:
-        """Whether records can have headers, which they need there."""
+        """Whether the cluster supports record headers, which these topics require."""
         spoken = self._admin.cluster.spoken_by_all(ProduceRequest.key)
         return spoken is None or spoken >= HAS_HEADERS
 
     def check(self) -> None:
-        """UnsupportedVersionError unless they are."""
+        """Raise UnsupportedVersionError if the cluster does not support record headers."""
         if not self.are_possible:
             text = "retry and dead-letter topics require record headers (Kafka 0.11 or later); "
             text += "remove retry_later_ms, and set on_failure to 'skip', 'raise' or a callback"
             raise UnsupportedVersionError(text)
 
     async def list(self) -> List[str]:
-        """The names of all topics of the cluster."""
+        """Return the names of all topics in the cluster."""
         found: List[str] = await self._admin.list_topics()
         return found
 
     async def find(self, names: Iterable[str], needed: Mapping[str, int]) -> Dict[str, int]:
-        """{name: number of partitions} of those of some topics that are there; none is made by that.
+        """Return {name: partition count} for those of `names` that exist, without creating any.
 
-        `needed` is {name: how many partitions there are by now}: brokers may take a while to hear of them. After that
-        it is a DeadlineError, and ``prepare`` sees to them again.
+        Waits until the metadata shows the partition counts in `needed`. On timeout it raises DeadlineError, and the
+        next ``prepare`` checks those topics again.
         """
         cluster, wanted = self._admin.cluster, list(names)
         for name in wanted:
@@ -113,10 +115,11 @@ class FailureTopics:
         delays: Optional[Mapping[str, int]] = None,
         needed: Optional[Mapping[str, int]] = None,
     ) -> None:
-        """Make the topics that aren't there yet: {name: the topic that its records are from}.
+        """Create the missing topics of `named`, which is {name: source topic}.
 
-        They have as many partitions and replicas as that. Where there are `delays` ({name: ms}), records are kept so
-        much longer than there (0: for good), and stay in their partitions. `needed` is {name: how many it has to have}.
+        Each gets its source's partition count and replication factor. `delays` is {name: ms} for retry topics: their
+        retention is the source's plus the delay (unlimited for 0), and they grow with the source because records keep
+        their partition number. `needed` is {name: minimum partition count}.
         """
         missing = {name for name in named if self._known.get(name, 0) < (needed or {}).get(name, 1)}
         existing = set(await self.list()) if missing else set()
@@ -142,7 +145,7 @@ class FailureTopics:
             raise ConfigurationError(text % (name, error))
 
     async def _configs(self, topic: str, delay: Optional[int]) -> Dict[str, int]:
-        """What the topic needs so that each record finds room, and is there when its time comes."""
+        """Return configs under which every source record fits and is retained until it is due."""
         try:
             source = (await self._admin.describe_configs("topic", topic, [LARGEST, KEPT_MS]))[topic]
         except (AuthorizationError, UnsupportedVersionError) as error:
@@ -154,7 +157,7 @@ class FailureTopics:
         return configs
 
     async def _add_partitions(self, name: str, partitions: int) -> None:
-        """The topic that the records are from may have got more partitions."""
+        """Match the source topic's partition count, which may have grown."""
         has = len((await self._admin.describe_topics(name))[name].partitions)
         if has < partitions:
             await self._admin.create_partitions({name: partitions})
@@ -163,14 +166,14 @@ class FailureTopics:
         self, name: str, record: Any, headers: List[Any], origin: Optional[Partition] = None,
         partition: Optional[int] = None, stored: Callable[[Any], None] = lambda metadata: None,
     ) -> None:  # fmt: skip
-        """Put a record there with its own key and value (bytes); `stored` is called with its RecordMetadata.
+        """Produce the record's key and raw value to topic `name`, and call `stored` with the RecordMetadata.
 
-        `origin` is the Partition that it was read from, where it is to be done by that.
+        `origin` is the input Partition, if this write finishes one of its records.
         """
         try:
             await self.send(Message(name, record.value, record.key, partition, None, headers), origin, stored)
         except ProduceError:
-            # (Somebody may have deleted the topic.)
+            # The topic may have been deleted.
             self._known.pop(name, None)
             raise
 
@@ -179,7 +182,7 @@ class FailureTopics:
 
     async def close(self) -> None:
         try:
-            # What is still under way belongs to records that aren't done: they come again.
+            # Writes in flight belong to unfinished records, which are redelivered.
             await self.producer.close(timeout_ms=0)
         except DeadlineError as error:
             log.info("process() ended with writes in flight; their input records will be redelivered: %s", error)

@@ -1,4 +1,4 @@
-"""The handlers that are at work: begun, ended where they take too long, and told of when they are over."""
+"""Starts handler calls, cancels them on timeout, and reports their outcomes."""
 from __future__ import annotations
 
 import asyncio
@@ -14,14 +14,18 @@ from kiel.processing.messages import NotSentError, are_any
 from kiel.processing.partition import Task
 from kiel.processing.spans import Spans
 
-# One that was cancelled has so long to end before it is gone on without it.
+# How long to wait for a cancelled handler before continuing without it
 CANCELLED_SECONDS = 1.0
 
 
 class Job:
-    """A handler at work on some records; ``is_overdue``: it takes too long. ``is_cancelled``: so that it ends.
-    ``has_answered``: what it has given is being sent. ``span`` is what Spans have begun for it.
-    ``has_records``: deserialization has finished, and the timeout runs from ``since``.
+    """One handler call.
+
+    - ``has_records``: deserialization has finished, and the timeout runs from ``since``
+    - ``has_returned``: the handler's result is being produced
+    - ``is_overdue``: it has exceeded the timeout
+    - ``is_cancelled``: kiel has cancelled it for a rebalance or shutdown
+    - ``span``: its tracing span, or None
     """
 
     __slots__ = (
@@ -36,21 +40,21 @@ class Job:
 
     @property
     def counts(self) -> bool:
-        """Whether anything is to come of it: its partitions may have gone."""
+        """Whether its outcome matters: at least one of its partitions is still owned."""
         return any(not task.partition.is_over for task in self.tasks)
 
 
 class Handlers:
-    """``stuck`` are the Jobs that were cancelled since they take too long, and go on.
+    """The running handler calls. ``stuck`` lists the Jobs that timed out and ignore cancellation.
 
-    :param handler: the application's, a function of a Record, or of a list of them
-    :param takes_lists: which of them
-    :param deserialization: provides the Records that it gets
-    :param timeout: how many seconds one may take
-    :param spans: in which they are at work
-    :param send: None, or has what a handler gives sent
-    :param ended: called with Tasks, the error that their handler has ended with, and how many seconds it took: None if
-        all went well, CancelledError if it was ended here
+    :param handler: the application's callback
+    :param takes_batches: whether it takes a list of Records instead of one
+    :param deserialization: provides its Records
+    :param timeout: seconds that one call may take
+    :param spans: traces the calls
+    :param send: produces a handler's result; None without transactions
+    :param ended: called with the Tasks, the error and the duration in seconds. The error is None on success, and
+        CancelledError if kiel cancelled the call
     """
 
     def __init__(
@@ -65,11 +69,11 @@ class Handlers:
         self.stuck: List[Job] = []
 
     def __len__(self) -> int:
-        """How many are at work on what this member has."""
+        """The number of running calls for partitions that are still owned."""
         return sum(job.counts for job in self._active)
 
     def start(self, tasks: List[Task]) -> None:
-        """Have the tasks' records handled."""
+        """Start one handler call for the tasks' records."""
         job = Job(tasks)
         self._active[job] = None
         job.handling = self._loop.create_task(self._handle(job), name="handler")
@@ -97,17 +101,18 @@ class Handlers:
             if job.span is not None:
                 self._spans.end(job.span, end)
             raise
-        except BaseException as raised:  # the handler is the application's
+        except BaseException as raised:  # the handler may raise anything
             error = raised
         if isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or job.is_overdue):
-            # It may be that the program ends, and all tasks are cancelled: `end` says so in this round of the loop.
+            # The program may be exiting and cancelling all tasks. If so, `end` marks the job in this event-loop
+            # iteration.
             self._loop.call_soon(self._handled, job, error)
         else:
-            # (A callback of the asyncio task would have the next record of its key wait for one more round.)
+            # A done callback would delay the key's next record by one event-loop iteration.
             self._handled(job, error)
 
     async def _send_result(self, job: Job, result: Any) -> None:
-        """Have that sent which a handler has given. (However long that takes, the handler has ended.)"""
+        """Produce the handler's result. The handler timeout does not apply to this."""
         if self._send is not None:
             job.has_returned = True
             await self._send(job.tasks, result)
@@ -120,7 +125,7 @@ class Handlers:
         self._ended([task], error, 0.0)
 
     async def _await_uncancellable(self, job: Job, result: asyncio.Future[Any]) -> Any:
-        """Nothing ends a gen.coroutine before its time: if it takes too long, its key and its place wait for it."""
+        """Await work that cannot be cancelled. After a timeout, its key and concurrency slot still wait for it."""
         try:
             return await asyncio.shield(result)
         except asyncio.CancelledError:
@@ -140,16 +145,16 @@ class Handlers:
             self._ended(job.tasks, error, clock.now() - job.since)
 
     def of(self, tasks: Iterable[Task]) -> List[Job]:
-        """Those that have any of these."""
+        """Return the jobs that contain any of these tasks."""
         chosen = set(tasks)
         return [job for job in self._active if not chosen.isdisjoint(job.tasks)]
 
     def handling(self, tasks: Iterable[Task], has_returned: bool) -> List[asyncio.Future[None]]:
-        """What ends with those that have any of these, of those whose answer is being sent, or of the others."""
+        """Return the Futures of these tasks' jobs that match `has_returned`."""
         return [job.handling for job in self.of(tasks) if job.has_returned == has_returned]
 
     def cancel(self, tasks: Iterable[Task]) -> List[asyncio.Future[None]]:
-        """Cancel those that have any of these, and give what ends with them: that is soon."""
+        """Cancel these tasks' jobs and return their Futures."""
         return self._cancel(self.of(tasks))
 
     def cancel_deserializing(self, tasks: Iterable[Task]) -> None:
@@ -161,18 +166,18 @@ class Handlers:
             job.is_cancelled = True
             job.handling.cancel()
             if not job.has_begun:
-                # (It never will.)
+                # A task that is cancelled before it starts never runs _handle.
                 self._handled(job, asyncio.CancelledError())
         return [job.handling for job in jobs]
 
     async def end(self, tasks: Optional[Iterable[Task]] = None) -> None:
-        """Cancel those of some tasks, by default all, and wait until they have ended, but not for long."""
+        """Cancel these tasks' jobs, by default all, and wait up to CANCELLED_SECONDS for them."""
         handling = self._cancel(list(self._active)) if tasks is None else self.cancel(tasks)
         if handling:
             await asyncio.wait(handling, timeout=CANCELLED_SECONDS)
 
     def check_timeouts(self) -> None:
-        """Cancel those that take too long, and see which are ``stuck``."""
+        """Cancel overdue jobs and update ``stuck``."""
         before = clock.now() - self._timeout
         self.stuck = []
         for job in self._active:
@@ -186,5 +191,5 @@ class Handlers:
 
 
 def _are_revoked(tasks: List[Task]) -> bool:
-    """A shutdown may cancel what handlers wait for."""
+    """Whether all their partitions are being revoked. A shutdown may cancel what their handlers await."""
     return all(task.partition.is_closing or task.partition.is_over for task in tasks)

@@ -1,8 +1,8 @@
-"""Which record of a key comes next: one at a time, and the oldest first.
+"""Per-key ordering: one record of a key runs at a time, oldest first.
 
-A record that is to be tried much later goes into a retry topic, and what comes after it of its key goes there behind
-it. So what has the longer delay is always older: of the records of a key that are here, the one of the topic with the
-longest delay is first. While some are in such a topic and aren't here, those with a shorter delay have to follow them.
+When a record goes to a retry topic, later records of its key follow it there. A record from a topic with a longer delay
+is therefore always older, and runs first. While a retry topic has unread records of a key, records of that key from
+topics with a shorter delay must follow them.
 """
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ T = TypeVar("T", bound=Queued)
 
 
 class KeyQueues(Generic[T]):
-    """Those of a partition and of what was put off of it: ``partitions`` is {delay: Partition}."""
+    """The queues shared by a source partition and its retry partitions. ``partitions`` holds these by delay."""
 
     def __init__(self) -> None:
         self.partitions: Dict[int, Origin] = {}
         self._first: Dict[Hashable, T] = {}
         self._waiting: Dict[Hashable, Deque[T]] = {}
-        # {key: {delay: the offset of the last record with that key there}}
+        # {key: {delay: offset of the key's last record in that retry topic}}
         self._retry_offsets: Dict[Hashable, Dict[int, int]] = {}
 
     def enter(self, task: T) -> bool:
-        """Whether the record may start; else it waits for others."""
+        """Add a record and return whether it is the head of its key's queue, and so may start."""
         key = task.key
         if key is None:
             return True
@@ -54,7 +54,7 @@ class KeyQueues(Generic[T]):
         return False
 
     def _wait(self, task: T, is_new: bool) -> None:
-        """Have it wait behind what is older; one that isn't new comes before all others of its own topic."""
+        """Queue the record behind older ones. A requeued record precedes all others from its own topic."""
         queue, delay = self._waiting.setdefault(task.key, collections.deque()), task.partition.delay
         if is_new and (not queue or queue[-1].partition.delay >= delay):
             queue.append(task)
@@ -63,7 +63,7 @@ class KeyQueues(Generic[T]):
             queue.insert(len(longer) if is_new else len(longer) - longer.count(delay), task)
 
     def leave(self, task: T) -> Optional[T]:
-        """It is done, or has gone: the next one of its key, which may start."""
+        """Remove a finished or dropped record. Return its key's next record, which may now start."""
         key = task.key
         if key is None or task.is_following:
             return None
@@ -78,11 +78,11 @@ class KeyQueues(Generic[T]):
         return None
 
     def holder(self, task: T) -> T:
-        """The first one of its key, which it waits for."""
+        """Return the head of the queue for the task's key."""
         return self._first[task.key]
 
     def older(self, task: T) -> Optional[T]:
-        """One that has come since, and is to start in place of the first one, which waits again."""
+        """If an older record of the key has arrived, make it the head, requeue `task`, and return the new head."""
         queue = self._waiting.get(task.key)
         while queue and queue[0].partition.is_over:
             queue.popleft()
@@ -93,15 +93,15 @@ class KeyQueues(Generic[T]):
         return older
 
     def drop(self, partition: Origin) -> List[T]:
-        """The partition is over: those that may start now, of others."""
+        """Remove a partition. Return the records of other partitions that this unblocks."""
         del self.partitions[partition.delay]
         found = [self.leave(task) for task in list(self._first.values()) if task.partition is partition]
         return [task for task in found if task is not None]
 
-    # -- lists of records of one key
+    # -- batches of one key
 
     def take(self, task: T, most: int) -> List[T]:
-        """Up to so many of those behind the first one, to be handled along with it."""
+        """Remove and return up to `most` records behind the head, to join its batch."""
         queue = self._waiting.get(task.key)
         taken: List[T] = []
         while queue and len(taken) < most and not queue[0].is_alone:
@@ -110,26 +110,26 @@ class KeyQueues(Generic[T]):
         return taken
 
     def count(self, task: T) -> int:
-        """How many wait behind it."""
+        """Return the number of records queued behind the head."""
         return len(self._waiting.get(task.key, ()))
 
     def part(self, following: T) -> None:
-        """It was in a list, and waits again: the last one of that comes first."""
+        """Requeue a record from a batch. Call it for the batch's last record first."""
         following.is_following = False
         self._wait(following, False)
 
-    # -- what was put off
+    # -- retry topics
 
     def note_retry(self, key: Optional[Hashable], delay: int, offset: int) -> None:
-        """A record of the key is in the retry topic with that delay, at that offset."""
+        """Record that the retry topic for `delay` has a record of this key at `offset`."""
         partition = self.partitions.get(delay)
-        # (Where it isn't read, since somebody has deleted the topic, nothing can follow.)
+        # No record may follow it to a topic that is not being read because it was deleted.
         if key is not None and partition is not None and offset >= partition.position:
             offsets = self._retry_offsets.setdefault(key, {})
             offsets[delay] = max(offset, offsets.get(delay, 0))
 
     def received(self, key: Optional[Hashable], delay: int, offset: int) -> None:
-        """... and has come from there."""
+        """Record that the key's record at `offset` was read back from that retry topic."""
         offsets = self._retry_offsets.get(key)
         if offsets is not None and offsets.get(delay, offset + 1) <= offset:
             del offsets[delay]
@@ -137,13 +137,13 @@ class KeyQueues(Generic[T]):
                 del self._retry_offsets[key]
 
     def delay_to_follow(self, task: T) -> Optional[int]:
-        """That of the retry topic in which older records of its key are, and none in one with a shorter delay."""
+        """Return the shortest delay whose retry topic has older, unread records of the task's key, or None."""
         offsets = self._retry_offsets.get(task.key)
         if offsets is None:
             return None
         for delay in sorted(offsets):
             if delay not in self.partitions or offsets[delay] < self.partitions[delay].position:
-                # They have come.
+                # They have been read.
                 del offsets[delay]
             elif delay > task.partition.delay:
                 return delay

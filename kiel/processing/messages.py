@@ -1,4 +1,4 @@
-"""What handlers give to be sent."""
+"""Output records that handlers return."""
 from __future__ import annotations
 
 from typing import Any, Callable, List, NamedTuple, Optional
@@ -22,16 +22,16 @@ class Message(NamedTuple):
 
 
 class NotSentError(UsageError):
-    """A handler has given what can't be sent: it is no message, or there is nothing that would send it."""
+    """A handler's result cannot be produced: it is not a Message, or process() is not transactional."""
 
 
 def are_any(result: Any) -> bool:
-    """Whether a handler has given messages."""
+    """Whether a handler's result contains a Message."""
     return isinstance(result, Message) or isinstance(result, list) and any(isinstance(each, Message) for each in result)
 
 
 def to_messages(result: Any, serialize: Callable[[Any], Any]) -> List[Message]:
-    """What a handler has given, a Message, a list of them or None, with values as they are sent."""
+    """Convert a handler's result (a Message, a list of them or None) to a list with serialized values."""
     messages = [] if result is None else [result] if isinstance(result, Message) else result
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
         text = "a transactional handler must return kiel.Message(topic, message), a list of them or None, not a %s"

@@ -1,13 +1,11 @@
-"""What has become of each record that a handler is to have, and what may be committed.
+"""Tracks the state of each record, and decides which records may start and which offsets to commit.
 
-Nothing here knows of a loop, a socket, a clock or chance: `now` (seconds) is handed in. Records come in, handlers end,
-partitions come and go; the OffsetTracker says what may start, and what to commit. What holds at any time:
+This is a deterministic state machine without I/O or a clock: callers pass `now` in seconds. Its invariants are:
 
-- The offset to be committed is that of the first record that isn't done. The text beside it says what is done beyond.
-- Of one key and partition one record at a time is at work, in order, also while it waits to be tried again.
-- What ends after its partition has gone counts for nothing, also if the same offset is read anew.
-- Who begins with a partition says so first: that is committed before the first handler starts. So a record that ends
-  its process each time is found out.
+- The offset to commit is that of the first unfinished record. The commit metadata lists finished records beyond it.
+- Records with the same key and partition run one at a time, in order. A record keeps its key during retry backoff.
+- An outcome that arrives after its partition was dropped is ignored, even if the same offset is read again.
+- A new owner commits a start count before its first handler runs. This detects poison pills that crash the process.
 """
 from __future__ import annotations
 
@@ -36,12 +34,14 @@ from kiel.processing.partition import (
 
 
 class OffsetTracker:
-    """:param concurrency: the most records at work
-    :param max_attempts: after so many a record is given up
-    :param backoff: attempts that have failed (from 1) -> seconds until the next one
-    :param most_characters: of the text beside a committed offset
-    :param is_exact: whether nothing that is done may be missing in that text: no more records of a partition start than
-        it surely has room for
+    """Schedules the records of all owned partitions.
+
+    :param concurrency: maximum number of running records
+    :param max_attempts: number of attempts before a record's retries are exhausted
+    :param backoff: number of failed attempts (from 1) -> seconds until the next one
+    :param max_characters: maximum length of the commit metadata
+    :param is_exact: whether the metadata must list every finished record. A record then starts only if its completion
+        is certain to fit
     """
 
     def __init__(
@@ -62,15 +62,15 @@ class OffsetTracker:
         self.breaker = CircuitBreaker(backoff)
         self._partitions: Dict[TP, Partition] = {}
         self._queues: Dict[TP, KeyQueues[Task]] = {}
-        # Those that have something ready, in turn
+        # Partitions with ready records, in round-robin order
         self._turns: Dict[Partition, None] = collections.OrderedDict()
         self._resting: List[Tuple[float, int, Task]] = []
-        # Those of which there may be something new to commit
+        # Partitions that may have changed since their last commit
         self._dirty: Dict[Partition, None] = collections.OrderedDict()
         self._numbers = itertools.count()
 
     def limit_metadata(self, max_characters: int) -> None:
-        """Brokers take no longer ones."""
+        """Lower the maximum metadata length to what the brokers accept."""
         self.max_characters, self._room = max_characters, commit_metadata.room(max_characters)
         if self._is_exact:
             for partition in self._partitions.values():
@@ -79,14 +79,14 @@ class OffsetTracker:
     # -- partitions
 
     def begin(self, tp: TP, offset: int, text: str, end: int, source: Optional[TP] = None, delay: int = NONE) -> None:
-        """The partition is this member's, which goes on at `offset`; `text` is committed beside that.
+        """Start tracking a partition at `offset`, with the commit metadata `text` and the end offset `end`.
 
-        `end` is the partition's. Nothing of it starts before what ``commits`` says is confirmed. One of a retry topic
-        with that `delay` belongs to that of its `source`, whether that was begun with or not.
+        No record starts until the partition's first commit is confirmed. A retry partition has a `delay` and belongs to
+        its `source` partition, which need not be tracked yet.
         """
         earlier = commit_metadata.read(text, offset, end)
         if end <= offset:
-            # Nothing was there that could have ended a process.
+            # There was no record that could have crashed a process.
             earlier = earlier._replace(begun=0)
         queues = self._queues.setdefault(source or tp, KeyQueues())
         partition = Partition(tp, earlier, self._concurrency, queues, source or tp, delay)
@@ -96,7 +96,7 @@ class OffsetTracker:
         self._dirty[partition] = None
 
     def close(self, tps: Iterable[TP]) -> List[Task]:
-        """These are about to go: nothing of them starts any more. Gives the Tasks that are at work."""
+        """Start no more records of these partitions, which are being revoked. Return their running Tasks."""
         closing = [self._partitions[tp] for tp in tps]
         for partition in closing:
             partition.is_closing = True
@@ -105,7 +105,7 @@ class OffsetTracker:
         return [task for partition in closing for task in partition.tasks.values() if task.state == RUNNING]
 
     def drop(self, tps: Iterable[TP]) -> None:
-        """These have gone: whatever their handlers end with counts for nothing, and their slots are free."""
+        """Stop tracking these partitions, free their concurrency slots, and ignore their handlers' outcomes."""
         dropped = [self._partitions.pop(tp) for tp in tps]
         for partition in dropped:
             partition.is_over = True
@@ -122,37 +122,37 @@ class OffsetTracker:
     # -- records
 
     def has(self, tp: TP) -> bool:
-        """Whether it was begun with."""
+        """Whether the partition is tracked."""
         return tp in self._partitions
 
     def of(self, sources: Collection[TP]) -> List[TP]:
-        """Those that were begun with of these, and of what was put off of them."""
+        """Return the tracked partitions among `sources` and their retry partitions."""
         return [tp for tp, partition in self._partitions.items() if partition.source in sources]
 
     def sources(self) -> Set[TP]:
-        """What ``of`` knows."""
+        """Return the source partitions of all tracked partitions."""
         return set(self._queues)
 
     def source_of(self, tp: TP) -> TP:
-        """The partition that one of a retry topic belongs to; itself for any other."""
+        """Return a retry partition's source partition, or `tp` itself for any other."""
         return self._partitions[tp].source if tp in self._partitions else tp
 
     def partitions(self) -> List[Partition]:
-        """Those that are this member's, by topic and number."""
+        """Return the tracked partitions, sorted by topic and number."""
         return [self._partitions[tp] for tp in sorted(self._partitions)]
 
     def position(self, tp: TP) -> int:
-        """The offset behind the last record that came."""
+        """Return the offset after the last received record."""
         return self._partitions[tp].position
 
     def add(
         self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: int = 1, now: float = 0.0,
         before: int = 0,
     ) -> bool:  # fmt: skip
-        """A record has come; gives whether it is to be handled. Those of a partition come in order.
+        """Add a partition's next record, in offset order. Return False if a previous owner finished it.
 
-        Records with the same `key` are handled one after the other, those with None side by side. `weight` is what
-        counts for ``is_enough``, and `before` how often it has failed before it came into this topic.
+        Records with the same `key` run sequentially, and those with None concurrently. `weight` counts towards
+        ``is_full``. `before` is the number of attempts that failed before the record entered this topic.
         """
         partition = self._partitions[tp]
         attempts = partition.received(offset)
@@ -167,7 +167,7 @@ class OffsetTracker:
         if partition.queues.enter(task):
             self._make_ready(task)
         elif partition.delay != NONE:
-            # Where a younger one has its key, and no room to start, this one goes first.
+            # This record goes first if a newer one holds its key and has no metadata budget to start.
             holder = partition.queues.holder(task)
             if holder.state == WAITING and holder.partition is not partition:
                 holder.partition.may_block_older = True
@@ -175,9 +175,9 @@ class OffsetTracker:
         return True
 
     def passed(self, tp: TP, position: int, is_done: bool = False) -> None:
-        """There is nothing more before this offset: transactions' markers lie there, or what was compacted.
+        """Advance to `position`, past transaction markers or compacted offsets.
 
-        Or else a record that `is_done`, though it didn't come here.
+        With `is_done`, it skips a record that is finished although it was never added.
         """
         partition = self._partitions[tp]
         if position > partition.position:
@@ -188,9 +188,9 @@ class OffsetTracker:
             self._dirty[partition] = None
 
     def note_retry(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
-        """A record of `tp` (no retry topic's) is in the retry topic with that delay, at that offset.
+        """Record that a record of source partition `tp` is at `offset` in the retry topic for `delay`.
 
-        Later ones of its key go there, too, until it has come from there.
+        Later records of its key follow it there until it has been read back.
         """
         self._queues[tp].note_retry(key, delay, offset)
 
@@ -204,7 +204,7 @@ class OffsetTracker:
         self._give_turn(task.partition)
 
     def _make_ready_again(self, task: Task) -> None:
-        # Older ones of its key may have come meanwhile.
+        # Older records of its key may have arrived meanwhile.
         task.partition.may_block_older = True
         self._make_ready(task)
 
@@ -213,16 +213,16 @@ class OffsetTracker:
             self._turns.setdefault(partition)
 
     def is_full(self, tp: TP, most: int) -> bool:
-        """Whether more of the partition would leave too little room for others, of `most` (by weight) in all.
+        """Whether the partition has used its part of a buffer with a total weight of `most`.
 
-        It may have half of what the others leave, and a fair part even where they leave nothing.
+        It may use half of what the others leave free, and a minimum part even if they leave nothing.
         """
         partition = self._partitions[tp]
         left, fair = most - (self.load - partition.load), most / len(self._partitions)
         return partition.load > 0 and partition.load >= max(left / 2, fair / 4)
 
     def room(self, most: int) -> int:
-        """How many records to ask for next, of `most` in all: a few even where there is none, for new partitions."""
+        """Return how many records to request for a buffer of `most`. Never 0, so that new partitions can start."""
         if self.load >= 2 * most:
             # Large records: ten of every partition would exceed the memory limit many times over.
             return 1
@@ -231,10 +231,10 @@ class OffsetTracker:
     # -- handlers
 
     def take(self, now: float) -> List[Task]:
-        """The Tasks whose handlers are to start now.
+        """Return the Tasks to start now.
 
-        No handler starts for one that is GIVEN_UP, which has failed too often before, under an earlier owner, nor for
-        one that is TO_FOLLOW others into a retry topic.
+        Two states bypass the handler: GIVEN_UP, whose retries a previous owner exhausted, and TO_FOLLOW, which follows
+        older records to a retry topic.
         """
         while self._resting and self._resting[0][0] <= now:
             _, _, rested = heapq.heappop(self._resting)
@@ -259,13 +259,13 @@ class OffsetTracker:
         return self.running < self._concurrency and self.breaker.may_try()
 
     def _next(self, partition: Partition) -> Optional[Task]:
-        """What starts next of a partition that has something ready; None if that has to wait."""
+        """Return the next Task of a partition with ready records, or None if it must wait."""
         if partition.hold is not None and partition.hold.is_blocking:
             return None
         if partition.isolating and partition.running:
             return None
         if self.breaker.is_open and not partition.isolating:
-            # Those first that haven't failed: it may be the others' fault after all.
+            # Prefer a record that has not failed: the failures may be specific to the other records.
             fresh = next((each for each in partition.ready if not self.breaker.has_failed(each)), None)
             if fresh is not None:
                 partition.ready.remove(fresh)
@@ -289,7 +289,7 @@ class OffsetTracker:
             task.state = GIVEN_UP
             return task
         if partition.isolating and partition.announced is not task:
-            # The attempt is committed before it starts: should it end this process, the next owner knows.
+            # Commit the attempt before it starts, so that the next owner sees it if this process crashes.
             partition.announced, partition.is_held, partition.offered = task, True, None
             self._dirty[partition] = None
             task.attempts, task.is_counted = task.attempts + 1, True
@@ -300,7 +300,7 @@ class OffsetTracker:
         return task
 
     def _choose_fitting(self, partition: Partition) -> bool:
-        """Put one first whose end the text has room for; gives whether there is one."""
+        """Move a record whose completion fits in the metadata to the front. Return whether there is one."""
         first = partition.ready[0]
         if first.offset not in partition.harmless:
             if first.offset >= partition.seen or not partition.chances:
@@ -323,9 +323,9 @@ class OffsetTracker:
         return True
 
     def _yield_to_older(self, partition: Partition) -> None:
-        """Nothing that is ready has room to start, so nothing older, in a retry topic, is to wait for it.
+        """Release keys to older records from retry topics, because no ready record has the budget to start.
 
-        Else the two partitions could wait for each other for good.
+        Otherwise the two partitions could deadlock.
         """
         queues = partition.queues
         if not partition.may_block_older or len(queues.partitions) == 1:
@@ -345,14 +345,14 @@ class OffsetTracker:
         self.running += 1
 
     def follow(self, task: Task, most: int) -> List[Task]:
-        """Up to so many that come right behind a Task that has started, of its key: they have started, too."""
+        """Start and return up to `most` records that directly follow a started Task of the same key."""
         following = task.partition.queues.take(task, most)
         for each in following:
             self._run(each)
         return following
 
     def done(self, task: Task) -> None:
-        """The record was handled, or what was given up is kept elsewhere."""
+        """Mark the record as finished: its handler succeeded, or its failure has been handled."""
         partition = task.partition
         if partition.is_over:
             return
@@ -373,15 +373,15 @@ class OffsetTracker:
         self._give_turn(partition)
 
     def failed(self, task: Task, now: float, after: float = 0.0, is_final: bool = False) -> bool:
-        """The handler has failed: gives whether the record is given up.
+        """Record a handler failure and return whether the record's retries are exhausted.
 
-        Else it is tried again, `after` seconds from now or later. What is given up still keeps its key, until ``done``
-        says that it is seen to.
+        If not, it is retried after at least `after` seconds. An exhausted record keeps its key until ``done`` is
+        called.
         """
         partition = task.partition
         if partition.is_over:
             return False
-        # (One that has failed before says nothing new, and most that are in retry topics will fail for good.)
+        # Repeated failures do not indicate an outage. Nor do records from retry topics, most of which fail permanently.
         is_first = not is_final and partition.delay == NONE and task.attempts == task.is_counted
         self.breaker.failed(task, now, is_first)
         self._free(task)
@@ -402,13 +402,13 @@ class OffsetTracker:
         heapq.heappush(self._resting, (due, next(self._numbers), task))
 
     def part(self, tasks: List[Task], due: float) -> None:
-        """A list of records has failed: from `due` on each is tried alone, which tells whose fault it was."""
+        """Split a failed batch. From `due`, its records are retried individually to isolate the failure."""
         for task in tasks:
             task.is_alone = True
         self._put_back(tasks, lambda task: self._rest(task, due))
 
     def cancelled(self, tasks: List[Task]) -> None:
-        """Their handler was ended by a rebalance or a shutdown: that is no attempt."""
+        """Requeue records whose handler a rebalance or shutdown cancelled, without using an attempt."""
         _refund_attempts(tasks)
         self._put_back(tasks, self._make_ready_again)
 
@@ -428,7 +428,7 @@ class OffsetTracker:
             self._give_turn(partition)
 
     def _put_back(self, tasks: List[Task], start: Callable[[Task], None]) -> None:
-        """The last one first: of a key, the first one is to start again, and the others wait for it."""
+        """Requeue in reverse order, so that each key's first record restarts and the others wait for it."""
         for task in reversed(tasks):
             if task.partition.is_over:
                 continue
@@ -438,7 +438,7 @@ class OffsetTracker:
                 task.partition.queues.part(task)
             else:
                 start(task)
-            # What isn't at work takes less room in the text, so others may fit by now.
+            # A record that is not running reserves less metadata, so others may fit now.
             self._give_turn(task.partition)
 
     def _free(self, task: Task) -> None:
@@ -448,14 +448,14 @@ class OffsetTracker:
             self.running -= 1
 
     def next_due(self) -> Optional[float]:
-        """When ``take`` may give something though nothing has ended meanwhile; None if it won't."""
+        """Return when a backoff ends and ``take`` may have more Tasks, or None."""
         due = [self._resting[0][0]] if self._resting else []
         if self.breaker.is_open and self._turns and self._may_try():
             due.append(self.breaker.next_try)
         return min(due, default=None)
 
     def counts(self) -> Dict[str, int]:
-        """{"running", "waiting", "retrying"} records."""
+        """Return the numbers of "running", "waiting" and "retrying" records."""
         resting = sum(task.state == RESTING and not task.partition.is_over for _, _, task in self._resting)
         undone = sum(len(partition.tasks) for partition in self._partitions.values())
         return {"running": self.running, "waiting": undone - self.running - resting, "retrying": resting}
@@ -463,20 +463,20 @@ class OffsetTracker:
     # -- commits
 
     def offsets(self) -> Dict[TP, int]:
-        """Where each partition goes on if all begins anew."""
+        """Return the offset of each partition's first unfinished record."""
         return {tp: partition.offset for tp, partition in self._partitions.items()}
 
     def confirmed(self) -> Dict[TP, int]:
-        """Where each partition goes on by what is committed."""
+        """Return each partition's last confirmed committed offset."""
         return {tp: partition.confirmed_offset for tp, partition in self._partitions.items()}
 
     @property
     def has_changes(self) -> bool:
-        """Whether ``commits`` may have something."""
+        """Whether ``commits`` may return anything."""
         return bool(self._dirty)
 
     def commits(self) -> Dict[TP, Commit]:
-        """What has changed since it was committed."""
+        """Return a Commit for each partition that has changed since its last commit."""
         found = {}
         for partition in list(self._dirty):
             metadata = partition.metadata()
@@ -488,13 +488,13 @@ class OffsetTracker:
         return found
 
     def commit_again(self, tps: Iterable[TP]) -> None:
-        """What is committed of these may be forgotten."""
+        """Commit these partitions again so that their offsets do not expire."""
         for partition in [self._partitions[tp] for tp in tps]:
             partition.committed = None
             self._dirty[partition] = None
 
     def confirm(self, tp: TP, commit: Commit) -> None:
-        """It was committed. What has ended since ``commits`` gave it is in the next one."""
+        """Record a successful commit. Records that finished after ``commits`` returned it go into the next one."""
         partition = self._partitions.get(tp)
         if partition is None:
             return

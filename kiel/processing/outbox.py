@@ -1,7 +1,7 @@
-"""Sends what records bring about (messages of handlers, retries, dead letters) along with what is committed of them.
+"""Produces handler output, retries and dead letters in the transaction that commits their input offsets.
 
-A transaction is open from the first message on, until the Committer ends it: by then all that was sent in it belongs to
-records that are done. What is aborted is sent again in the next one, for their handlers don't run again.
+A transaction opens with the first message and stays open until the Committer ends it. By then, all its messages belong
+to finished records. Aborted messages are resent in the next transaction, because their handlers do not run again.
 """
 from __future__ import annotations
 
@@ -30,27 +30,28 @@ from kiel.producing.batching import may_pass
 
 log = logging.getLogger(__name__)
 
-# What isn't known is asked for again so soon.
+# The backoff before retrying to begin or commit a transaction
 RETRY_SECONDS = 0.2
 
-# A message that was accepted before, and now isn't for a broker's fault, is sent again for so long.
+# How long to resend a previously accepted message that now fails with a broker-side error
 REFUSED_SECONDS = 30.0
 
-# What brokers say of a record or its topic; whatever else they say may be another thing next time.
+# Errors caused by the record or its topic. Any other broker error may be transient.
 _OF_RECORDS = (
     "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP", "POLICY_VIOLATION",
     "UNSUPPORTED_FOR_MESSAGE_FORMAT", "UNSUPPORTED_COMPRESSION_TYPE", "INVALID_TOPIC_EXCEPTION",
     "TOPIC_AUTHORIZATION_FAILED",
 )  # fmt: skip
 
-# At its end no coordinator is waited for any longer.
+# How long close() waits for the transaction coordinator
 CLOSE_SECONDS = 3.0
 
 
 class OutboxEntry:
-    """Messages that go together, for what was read from `partitions`. ``sender`` waits until they are ``accepted``, and
-    ``context`` is what it runs in: they belong to the trace of its record, whoever has them sent. ``refused_since`` is
-    when a broker began to refuse what was accepted before.
+    """Messages that are produced together for input records from ``partitions``.
+
+    ``sender`` is the task that awaits ``accepted``. The messages are produced in its ``context``, so that they join the
+    input record's trace even when resent. ``refused_since`` is when a broker began to reject them after accepting them.
     """
 
     __slots__ = ("partitions", "messages", "stored", "sender", "context", "accepted", "left", "refused_since")
@@ -66,19 +67,20 @@ class OutboxEntry:
 
     @property
     def counts(self) -> bool:
-        """Whether its records are still this member's."""
+        """Whether all its input partitions are still owned."""
         return not any(partition.is_over for partition in self.partitions)
 
 
 class Outbox:
-    """:param producer: one with a transactional_id, of bytes
-    :param send_offsets: adds {(topic, partition): Commit} to a transaction, if this member still has the partitions
-        that are named beside it
-    :param source_of: the partition that one of a retry topic belongs to; itself for any other
-    :param wake: called when the transaction is to be ended at once, since it can't be committed
-    :param stop: called with the error that ``process()`` is to end with
+    """The current transaction and the messages that wait for the next one.
 
-    ``is_in_doubt`` says whether the last transaction may be committed though ``commit`` didn't say so.
+    ``is_in_doubt`` is true if the last transaction may have committed although ``commit`` did not succeed.
+
+    :param producer: a transactional Producer of bytes
+    :param send_offsets: adds {(topic, partition): Commit} to a transaction if the given partitions are still owned
+    :param source_of: maps a retry partition to its source partition, and any other to itself
+    :param wake: called when the transaction must be aborted immediately
+    :param stop: called with the error that ends ``process()``
     """
 
     def __init__(
@@ -90,7 +92,7 @@ class Outbox:
         self._wake, self._stop = wake, stop
         self._transaction: Any = None
         self._beginning: Optional[asyncio.Future[None]] = None
-        # Those that belong to the transaction, and those that wait for the next one
+        # Entries in the current transaction, and entries that wait for the next one
         self._sent: Dict[OutboxEntry, None] = {}
         self._waiting: Deque[OutboxEntry] = deque()
         self._is_ending = self._must_abort = self._is_closed = self.is_in_doubt = False
@@ -102,27 +104,27 @@ class Outbox:
         self, partitions: Collection[Partition], messages: Sequence[Message],
         stored: Optional[Callable[[Any], None]] = None,
     ) -> None:  # fmt: skip
-        """Send messages that records of these partitions have brought about: all are acknowledged then.
+        """Produce the output of records from `partitions` and wait until all of it is acknowledged.
 
-        The record is to be done right after. `stored` is called with the RecordMetadata of each message, and once more
-        when it is sent again. KielError if one can't be sent.
+        The caller must finish the records immediately afterwards. `stored` receives each message's RecordMetadata,
+        again after every resend. Raises KielError if a message cannot be produced.
         """
         for topic in {message.topic for message in messages}:
             if topic not in self._producer.cluster.topics:
-                # (One that isn't there mustn't hold up what is in a transaction.)
+                # A missing topic must not block the open transaction.
                 await self._find(topic)
         entry = OutboxEntry(partitions, messages, stored)
         if not messages:
             return
         if not entry.counts:
-            # Its records aren't done: another member may have some of them, and those that are left come again.
+            # The records stay unfinished: another member may own some, and the rest are redelivered.
             raise asyncio.CancelledError()
         self._waiting.append(entry)
         self._flush()
         try:
             await entry.accepted
         except asyncio.CancelledError:
-            # The record isn't done.
+            # The record is unfinished, so its output must not be committed.
             if entry in self._sent:
                 del self._sent[entry]
                 self._require_abort()
@@ -131,17 +133,17 @@ class Outbox:
             raise
 
     async def _find(self, topic: str) -> None:
-        """Wait until the topic is known; who asks first goes on first."""
+        """Wait for the topic's metadata. Callers resume in the order in which they arrived."""
         if topic not in self._finding:
             finding = self._producer.cluster.topic(topic, self._producer.api_timeout_ms)
             self._finding[topic] = futures.keep_quiet(asyncio.ensure_future(finding))
             self._finding[topic].add_done_callback(lambda _: self._finding.pop(topic))
         await asyncio.shield(self._finding[topic])
 
-    # -- into a transaction
+    # -- producing
 
     def _flush(self) -> None:
-        """Send what waits, as soon as there is a transaction for it."""
+        """Produce the waiting entries, beginning a transaction if necessary."""
         if self._is_ending or self._must_abort or self._is_closed or not self._waiting:
             return
         if self._transaction is None:
@@ -175,7 +177,7 @@ class Outbox:
             try:
                 sending = entry.context.run(functools.partial(self._transaction.produce, *message))
             except KielError:
-                # (The transaction was aborted meanwhile.)
+                # The transaction was aborted meanwhile.
                 self._require_abort()
                 return
             sending.add_done_callback(functools.partial(self._ended, self._transaction, entry))
@@ -199,12 +201,12 @@ class Outbox:
         self._changed.set()
 
     def _refuse(self, entry: OutboxEntry, error: BaseException) -> None:
-        """It can't be sent, whatever the transaction."""
+        """Handle an error that a new transaction would not fix."""
         if not entry.accepted.done():
             del self._sent[entry]
             entry.accepted.set_exception(error)
             return
-        # Its record is done, so that no handler tries it again.
+        # The input record is already finished, so no handler will retry it.
         now = clock.now()
         if entry.refused_since is None:
             entry.refused_since = now
@@ -213,22 +215,22 @@ class Outbox:
             self.fail(error)
 
     def fail(self, error: BaseException) -> None:
-        """What counts as done can't be committed: nothing is any more, so that it comes again."""
+        """Stop all commits because a finished record cannot be committed. It will be redelivered."""
         self._failure = error
         self._stop(error)
 
     def _require_abort(self) -> None:
-        """The transaction can't be committed: have it ended at once."""
+        """Mark the transaction as failed and request an immediate abort."""
         self._must_abort = True
         self._changed.set()
         self._wake()
 
-    # -- the transaction ends
+    # -- ending a transaction
 
     async def commit(self, commits: Callable[[], Dict[TP, Commit]]) -> Dict[TP, Commit]:
-        """End the transaction with what is done by then, `commits`, and give that.
+        """Commit the transaction with the offsets from `commits`, and return them.
 
-        KielError if it is aborted: what was sent goes with the next one.
+        Raises KielError if it is aborted. Its messages are then resent in the next transaction.
         """
         if self._failure is not None:
             raise TransactionAbortedError(self._failure)
@@ -256,7 +258,7 @@ class Outbox:
             self._flush()
 
     async def _until_done(self) -> None:
-        """Wait until all records are done of which something was sent."""
+        """Wait until every record with output in this transaction is finished."""
         while self._beginning is not None:
             self._changed.clear()
             await self._changed.wait()
@@ -264,7 +266,7 @@ class Outbox:
             self._changed.clear()
             await self._changed.wait()
         if any(entry.accepted.done() for entry in self._waiting):
-            # Their records are done, so that their offsets mustn't be committed without them.
+            # Their input records are finished, and those offsets must not be committed without the output.
             raise TransactionAbortedError("the records of the previous aborted transaction have not been resent yet")
         senders = {entry.sender for entry in self._sent if entry.sender is not None and not entry.sender.done()}
         if senders and not self._must_abort:
@@ -286,10 +288,10 @@ class Outbox:
                 await asyncio.sleep(RETRY_SECONDS)
 
     async def _end(self) -> None:
-        """After a commit, or in place of it."""
+        """Abort the transaction unless it was committed, and requeue the aborted entries."""
         transaction, self._transaction = self._transaction, None
         if transaction is not None:
-            # (One that is committed stays so.)
+            # This does not affect a committed transaction.
             await transaction.abort()
         sent, self._sent, self._must_abort = self._sent, {}, False
         for entry in sent:
@@ -298,7 +300,7 @@ class Outbox:
         self._waiting.extendleft(reversed([entry for entry in sent if entry.counts]))
 
     def _leave_out(self, entry: OutboxEntry) -> None:
-        """Some of its records are another member's."""
+        """Discard an entry because some of its input partitions were revoked."""
         if not entry.accepted.done():
             entry.accepted.cancel()
         elif not all(partition.is_over for partition in entry.partitions):
@@ -306,7 +308,7 @@ class Outbox:
             self.fail(KielError(text))
 
     async def close(self) -> None:
-        """Abort what isn't committed; what takes too long ends with the producer."""
+        """Abort any open transaction. If that takes too long, closing the producer ends the attempt."""
         closing = futures.keep_quiet(asyncio.ensure_future(self._close()))
         try:
             await asyncio.wait([closing], timeout=CLOSE_SECONDS)
@@ -324,8 +326,10 @@ class Outbox:
 
 
 class TransactionalOutput(NamedTuple):
-    """What ``process()`` has transactions with: ``topics``, whose producer has a transactional_id, ``send_offsets`` as
-    of the Outbox, and ``serialize`` for what handlers give.
+    """What ``process()`` needs for transactions.
+
+    ``topics`` has the transactional producer, ``send_offsets`` is as for the Outbox, and ``serialize`` encodes the
+    values that handlers return.
     """
 
     topics: FailureTopics
@@ -333,7 +337,7 @@ class TransactionalOutput(NamedTuple):
     serialize: Callable[[Any], Any]
 
     def outbox(self, tracker: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
-        """The Outbox, by which all goes from now on that is put into other topics."""
+        """Create the Outbox, and route retries and dead letters through it."""
         made = Outbox(self.topics.producer, self.send_offsets, tracker.source_of, wake, stop)
 
         async def send(message: Message, origin: Partition, stored: Callable[[Any], None]) -> None:
@@ -344,16 +348,16 @@ class TransactionalOutput(NamedTuple):
 
 
 def _is_at_fault(error: BaseException) -> bool:
-    """Whether a message that has failed so would fail again."""
+    """Whether the message would fail again with this error."""
     cause = _cause(error)
     if isinstance(cause, UnknownTopicError):
-        # (Its topic was there: it has no such partition, or was deleted.)
+        # The topic existed before, so it was deleted or has no such partition.
         return True
     return not (isinstance(cause, TransactionAbortedError) or may_pass(cause))
 
 
 def _is_of_broker(error: BaseException) -> bool:
-    """Whether such a failure says nothing of the message."""
+    """Whether this is a broker error that the message did not cause."""
     cause = _cause(error)
     return isinstance(cause, BrokerError) and not isinstance(cause, UnknownTopicError) and cause.name not in _OF_RECORDS
 

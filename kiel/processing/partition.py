@@ -1,4 +1,4 @@
-"""A partition that this member has: its records that aren't done, and what is to be committed of it."""
+"""The processing state of an owned partition: its unfinished records and its next commit."""
 from __future__ import annotations
 
 import collections
@@ -10,27 +10,31 @@ from kiel.processing.key_queues import KeyQueues
 
 TP = Tuple[str, int]
 
-# A partition that was begun with so often, and got no further, has its records run one by one: those that may have been
-# at work each time.
+# After this many starts without progress, the records that may have been running each time run one by one, to isolate a
+# poison pill.
 MAX_STARTS = 3
 
-# How a Task stands: WAITING for a place or for others of its key, RUNNING, RESTING after a failure, GIVEN_UP, TO_FOLLOW
-# (older records of its key are in a retry topic, where it goes behind them), or DONE
+# Task states: WAITING for a slot or its key, RUNNING, RESTING in retry backoff, GIVEN_UP once retries are exhausted,
+# TO_FOLLOW older records of its key to a retry topic, and DONE
 WAITING, RUNNING, RESTING, GIVEN_UP, TO_FOLLOW, DONE = "waiting", "running", "resting", "given up", "to follow", "done"
 
-# Behind all offsets
+# Greater than any offset
 NO_LIMIT = 2**63
 
-# The delay of a partition that is no retry topic's
+# The delay of a partition that is not in a retry topic
 NONE = -1
 
 
 class Task:
-    """A record on its way through a handler, ``since`` it came; ``attempts`` is how often that has failed, and
-    ``error`` the last one's text. (``before`` are attempts in other topics.)
+    """An unfinished record.
 
-    ``is_alone``: it isn't put into a list with others. ``is_following``: it is in one with the record before it of its
-    key. ``number`` counts the partition's records.
+    - ``since``: when it was received
+    - ``number``: its sequence number among the partition's received records
+    - ``attempts`` and ``before``: its failed attempts in this topic and in earlier topics
+    - ``error``: a summary of the last failure
+    - ``is_counted``: ``attempts`` already includes the current attempt
+    - ``is_alone``: it must not be batched
+    - ``is_following``: it is in a batch behind the previous record of its key
     """
 
     __slots__ = (
@@ -50,7 +54,7 @@ class Task:
 
     @property
     def all_attempts(self) -> int:
-        """How often its handler has failed since it was read first."""
+        """The number of failed attempts across the source topic and all retry topics."""
         return self.before + self.attempts
 
     @property
@@ -74,22 +78,23 @@ class PartitionHold(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """What is to be committed of a partition: the offset, and the text beside it."""
+    """An offset to commit, and its commit metadata."""
 
     offset: int
     text: str
 
 
 class Partition:
-    """``tasks`` are its records that came and aren't done, {offset: Task} in order, and ``load`` what they weigh;
-    ``position`` is the offset behind the last that came. ``ready`` may start. ``lines`` has those that wait for another
-    one of their key: a topic's partition, the ``source``, shares them with those of its retry topics, whose ``delay``
-    is in ms.
+    """One ownership period of a source or retry partition.
 
-    Where nothing that is done may be missing in the text, ``look`` says what may start: records before the offset
-    ``limit``, and of the others before ``seen`` so many as there are ``chances``, and those that are ``harmless``.
-    Another one pays when no more than ``few`` are at work. Nothing from ``reach`` on has started or is done.
-    ``may_have_elders``: older ones, of retry topics, may wait for some that are ready.
+    ``tasks`` is {offset: Task} of the unfinished records in order, ``load`` their total weight, and ``ready`` those
+    that may start. ``position`` is the offset after the last received record. ``queues`` holds records that wait for
+    their key. The ``source`` partition shares it with its retry partitions, whose ``delay`` is in ms.
+
+    When the metadata must list every finished record, ``plan_budget`` decides which records may start: those below the
+    offset ``limit``, up to ``chances`` others below ``seen``, and those in ``harmless``. Planning again is worthwhile
+    once at most ``few`` are running. No record from ``reach`` on has started or finished. ``may_block_older`` is true
+    if older records from retry topics may be waiting for ready ones.
     """
 
     def __init__(
@@ -102,33 +107,33 @@ class Partition:
         self.is_closing = self.is_over = self.may_block_older = False
         self.limit, self.seen, self.chances, self.few, self.reach = NO_LIMIT, 0, 0, NO_LIMIT, 0
         self.harmless: Set[int] = set()
-        # What is known to be committed; and whether nothing may start before what was `offered` is.
+        # The last confirmed commit. While `is_held`, no record starts until `offered` is confirmed.
         self.committed: Optional[Commit] = None
         self.offered: Optional[Commit] = None
         self.is_held = True
         self.hold: Optional[PartitionHold] = None  # during a deserializer outage
-        self.announced: Optional[Task] = None  # with care, the one whose attempt is committed before it starts
+        self.announced: Optional[Task] = None  # while isolating, the task whose attempt is committed in advance
         self._began_at, self._begun = earlier.offset, earlier.begun + 1
-        # So many records more run one by one.
+        # The number of records that must still run one by one
         self.isolating = concurrency if self._begun > MAX_STARTS else 0
-        # What an earlier owner has said of records that haven't come yet
+        # The previous owner's metadata for records that have not been received yet
         self._done, self._attempts = collections.deque(earlier.done), dict(earlier.attempts)
 
     @property
     def confirmed_offset(self) -> int:
-        """The last one that is known to be committed, or where this member has begun."""
+        """The last confirmed committed offset, or else this member's starting offset."""
         return self._began_at if self.committed is None else self.committed.offset
 
     @property
     def begun(self) -> int:
-        """How often it was begun with, and not given up in order, since the first record that isn't done is that.
+        """The number of starts at the current offset that did not end in a graceful revocation.
 
-        (It counts on while there is care.)
+        While a poison pill is being isolated, the count is kept even if the offset advances.
         """
         return self._begun - self.is_closing if self.isolating or self.offset == self._began_at else 0
 
     def received(self, offset: int) -> Optional[int]:
-        """Note the next record: how often it has failed before, or None if it was done."""
+        """Register the next record. Return its earlier failed attempts, or None if it is already finished."""
         self.position = offset + 1
         self.received_count += 1
         while self._done and self._done[0][1] <= offset:
@@ -141,14 +146,14 @@ class Partition:
 
     @property
     def offset(self) -> int:
-        """That of the first record that isn't done."""
+        """The offset of the first unfinished record."""
         if self.tasks:
             return next(iter(self.tasks))
-        # (What comes next may have been done before.)
+        # A previous owner may have finished the next records.
         return next((behind for first, behind in self._done if first <= self.position < behind), self.position)
 
     def metadata(self) -> CommitMetadata:
-        """What lies between two records that aren't done is told as done if anything is there."""
+        """Return the commit metadata. A gap between unfinished records is listed only if it contained a record."""
         done, attempts, at, number = [], {}, self.offset, self.received_count
         for offset, task in self.tasks.items():
             if number < task.number:
@@ -164,28 +169,28 @@ class Partition:
         return CommitMetadata(self.offset, self.begun, done, attempts)
 
     def reset_budget(self) -> None:
-        """What ``look`` has said doesn't hold any more."""
+        """Invalidate the result of ``plan_budget``."""
         self.reach = max(self.reach, min(self.limit, self.position))
         self.limit, self.chances, self.few = 0, 0, NO_LIMIT
 
     def plan_budget(self, room: int) -> None:
-        """Find out what may start so that the text has room for all that is done, whatever ends first.
+        """Decide which records may start so that the metadata fits in whatever order they finish.
 
-        The text tells lengths, of what isn't done and of what is in turn: it has `room` for so many bytes of them.
+        `room` is the number of bytes available for the alternating lengths of unfinished and finished runs.
         """
         last = self._done[-1][1] if self._done else 0
         span = max(self.position, last) - self.offset + max(0, room)
         each = 2 * max_varint_bytes(1, span)
-        # All that is here and some more may start if there is room even where every second record is done first.
+        # All buffered records and `more` may start if the worst case fits: every second record finishes first.
         more = (room - max_varint_bytes(2 * (len(self.tasks) + len(self._done)), span)) // each
         self.reset_budget()
         self.seen = self.position
         if more > 0:
             self.limit = self.position + more
             return
-        # Else it depends on how it stands.
+        # Otherwise the budget depends on the current runs.
         spare = room - max_varint_bytes(2 * len(self._done), max(0, last - self.position))
-        # (If the first one is done, the text begins later.)
+        # Finishing the first record only advances the committed offset.
         self.harmless = set(itertools.islice(self.tasks, 1))
         for first, behind, size, active, done in self._undone():
             spare -= max_varint_bytes(min(2 * active + 1, size), behind - first) + max_varint_bytes(1, done)
@@ -194,12 +199,14 @@ class Partition:
         self.chances = max(0, spare // each)
         some = self.running // 32
         if self.chances <= some:
-            # (To look takes a while where much is at work, so some of that is to end first.)
+            # Planning is expensive with many running records, so let some finish before the next time.
             self.few = self.running + self.chances - some
 
     def _undone(self) -> Iterator[Tuple[int, int, int, int, int]]:
-        """For records below ``reach`` that aren't done, and between which none is: the first offset, the one behind the
-        last, how many they are, how many of them may be done any moment, and how far what is done behind them reaches.
+        """Yield each run of unfinished records below ``reach``.
+
+        A run is (first offset, end offset, number of records, number that may finish at any moment, length of the
+        finished run after it).
         """
         first = size = active = 0
         last: Optional[Task] = None
@@ -220,7 +227,7 @@ class Partition:
 
 
 def _joined(ranges: Iterable[Tuple[int, int]]) -> List[Tuple[int, int]]:
-    """The same, without empty ones, and with those in one that touch."""
+    """Merge adjacent ranges and drop empty ones."""
     found: List[Tuple[int, int]] = []
     for first, behind in ranges:
         if first >= behind:

@@ -1,4 +1,4 @@
-"""Takes records from the consumer and puts them into the OffsetTracker, of no partition too many."""
+"""Feeds the consumer's records to the OffsetTracker, with backpressure per partition."""
 from __future__ import annotations
 
 import asyncio
@@ -21,17 +21,17 @@ from kiel.processing.partition import TP
 
 log = logging.getLogger(__name__)
 
-# What no waiting mends: process() ends with it.
+# Non-retriable errors, which end process()
 FINAL = (AuthenticationError, AuthorizationError, ConfigurationError, InvalidTopicError, UsageError)
 
-# After an error that the consumer gets over by itself it is asked again so soon.
+# The backoff after a retriable consumer error
 RETRY_SECONDS = 1.0
 
 
 async def taken(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
-    """The next records that `take` gives, or None once its consumer is closed.
+    """Return the next records from `take`, or None once its consumer is closed.
 
-    What a consumer gets over by itself is told, and it is asked again.
+    Retriable errors are logged and retried.
     """
     while True:
         try:
@@ -55,18 +55,20 @@ def size_of(record: Any) -> int:
 
 
 class RecordFeeder:
-    """``begun`` are the partitions that the OffsetTracker has of the consumer's, and ``known`` what the group has
-    committed of others that are this member's. Nothing is taken of those that are ``unready``.
+    """Reads the source partitions.
 
-    :param consumer: the consumer in a group, connected
-    :param group: its Group
-    :param take: gives a Future of the next Records of any topic, with values as bytes
-    :param most: how many records there may be in all. Large ones count for several: all that are here have about
+    ``begun`` is the set that the OffsetTracker tracks. ``known`` has the committed offsets of owned partitions that it
+    does not track yet. No records are accepted from partitions in ``unready``.
+
+    :param consumer: the connected group consumer
+    :param group: its GroupContext
+    :param take: returns a Future of the next raw Records of any topic
+    :param capacity: the buffer size in records. A large record counts as several, which limits the buffer to about
         `prefetch_bytes`
-    :param key_of: record -> what it shares with those that are to wait for it, or None
-    :param is_done: whether a record needn't be handled
-    :param began_anew: called with a partition whose offsets have gone back: nothing that was at work counts
-    :param start: called when there is something new
+    :param key_of: returns a record's ordering key, or None
+    :param is_done: returns whether a record can be skipped
+    :param on_rewind: called with a partition whose offsets went backwards, which invalidates its running records
+    :param start: called when more records may be able to start
     """
 
     def __init__(
@@ -80,18 +82,18 @@ class RecordFeeder:
         self.known: Dict[TP, Any] = {}
         self.begun: Set[TP] = set()
         self.unready: Set[TP] = set()
-        self._throttled: Set[TP] = set()  # those that wait here, and not by the application's word
+        self._throttled: Set[TP] = set()  # independent of the application's pause()
 
     async def run(self) -> None:
-        """Go on until the consumer closes."""
+        """Feed records until the consumer closes."""
         while True:
             records = await taken(self._group, lambda: self._take(self._tracker.room(self._capacity)))
             if records is None:
-                # Nothing new starts; what is at work is waited for when the partitions are given up.
+                # Start no more records. The revocation waits for running handlers.
                 self._tracker.close(self._tracker.of(self.begun))
                 return
             if records:
-                # (They are seen to here: a rebalance needn't wait for another call.)
+                # The tracker is responsible for them now, so a rebalance need not wait for the next call.
                 self._consumer.acknowledge(records[0].topic)
             self._put(records)
             self._follow()
@@ -104,11 +106,11 @@ class RecordFeeder:
             if tp in skipped:
                 continue
             if tp in self.begun and record.offset < self._tracker.position(tp):
-                # Its topic was made again, or a new leader lacks records.
+                # The topic was recreated, or a new leader truncated the log.
                 first = self._tracker.offsets()[tp]
                 self._on_rewind(tp)
                 if first < record.offset:
-                    # What isn't done before that comes again, too.
+                    # Earlier unfinished records must be redelivered too.
                     self._send_back(tp, first)
                     skipped.add(tp)
                     continue
@@ -130,7 +132,7 @@ class RecordFeeder:
             self._consumer.seek(tp[0], tp[1], offset)
 
     def _is_owned(self, tp: TP) -> bool:
-        """Not one that has gone since its records were handed out, or is going."""
+        """False if the partition is being revoked, or was revoked after its records were delivered."""
         ownership = self._group.ownership
         return tp in ownership.tps and tp not in ownership.withheld
 
@@ -138,13 +140,13 @@ class RecordFeeder:
         return 1 + size_of(record) * self._capacity // int(self._consumer.prefetch_bytes)
 
     def started(self, tp: TP, offset: int, _: Optional[int]) -> None:
-        """Reading begins where `auto_offset_reset` says, which is committed: "latest" is elsewhere a moment later."""
+        """Commit the offset that `auto_offset_reset` chose, because "latest" would later resolve differently."""
         if tp in self.known and self.known[tp] is None:
             self.begin(tp, offset)
             self._start()
 
     def begin(self, tp: TP, offset: int) -> None:
-        """Reading has begun at `offset`, or before it where there are no records."""
+        """Start tracking a partition at `offset`, or at its committed offset if no records lie in between."""
         known = self.known.pop(tp, None)
         text = ""
         if known is not None and known.offset <= offset:
@@ -155,9 +157,9 @@ class RecordFeeder:
         self.begun.add(tp)
 
     def _follow(self) -> None:
-        """Take over how far the consumer is, and have it wait with partitions of which enough is here.
+        """Copy the consumer's positions to the tracker, and throttle partitions whose buffer is full.
 
-        (Only where no call is under way: it might have records that haven't come here yet.)
+        No consume call may be in progress: it could hold records that the tracker has not received.
         """
         for tp in list(self.begun) + list(self.known):
             reader = self._group.assignment.reader(tp)
@@ -177,20 +179,20 @@ class RecordFeeder:
             self._group.assignment.throttle(tp, True)
 
     def resume_ready(self) -> None:
-        """Have more come of those that wait, where there is room."""
+        """Resume the throttled partitions that have buffer space again."""
         for tp in self._throttled - self.unready if self._throttled else ():
             if tp not in self.begun or not self._tracker.is_full(tp, self._capacity // 2):
                 self.resume([tp])
 
     def resume(self, tps: Optional[Collection[TP]] = None) -> None:
-        """Have those of some partitions come that wait here, by default of all."""
+        """Release the backpressure on these partitions, by default all."""
         for tp in list(self._throttled if tps is None else self._throttled.intersection(tps)):
             self._throttled.discard(tp)
             if not self._consumer.closing:
                 self._group.assignment.throttle(tp, False)
 
     def rewind(self, offsets: Dict[TP, int], is_in_doubt: bool = False) -> None:
-        """The consumer goes on by itself, at these offsets; `is_in_doubt`: more of it may be committed."""
+        """Return the consumer to the application at `offsets`. With `is_in_doubt`, later ones may be committed."""
         here = {tp: offset for tp, offset in offsets.items() if self._group.assignment.reader(tp) is not None}
         if is_in_doubt:
             self._group.ownership.go_on_as_committed(here)
@@ -200,7 +202,7 @@ class RecordFeeder:
         self.resume()
 
     def drop(self, tps: Collection[TP]) -> None:
-        """Those have gone."""
+        """Forget these partitions."""
         self.begun.difference_update(tps)
         self.resume(tps)
         for tp in tps:

@@ -1,4 +1,4 @@
-"""Reads what was put off of the partitions that this member has, and hands each record over when it is due."""
+"""Reads the retry topics of the owned partitions and delivers each record when it is due."""
 from __future__ import annotations
 
 import asyncio
@@ -17,18 +17,18 @@ from kiel.processing.retry_topics import Original, RetryTopics, original
 
 log = logging.getLogger(__name__)
 
-# So many records are taken at a time; they wait here until they are due.
+# The number of records per read. They are buffered until they are due.
 AT_A_TIME = 100
 
-# So many partitions are begun with before the loop has its turn.
+# The number of partitions to start per event-loop iteration
 BEGUN_AT_A_TIME = 50
 
-# Topics that have come up are looked for so often: somebody may send records once more.
+# How often to check for new retry topics, which a replay may create
 CHECK_SECONDS = 10.0
 
 
 class _Source(NamedTuple):
-    """What a partition of a retry topic belongs to, and what was committed of that when it was begun with."""
+    """A retry partition's source partition and delay, and the source's committed offset on assignment."""
 
     tp: TP
     delay: int
@@ -36,13 +36,16 @@ class _Source(NamedTuple):
 
 
 class DelayQueue:
-    """Of each partition the first one is due first. ``size`` is the total of all records, in bytes."""
+    """Holds records until they are due and there is buffer space for them.
+
+    Each partition's records become due in order. ``size`` is their total size in bytes. Times are in seconds.
+    """
 
     def __init__(self) -> None:
         self._records: Dict[TP, Deque[Tuple[float, Any, int]]] = {}
         self.size = 0
         self._next: List[Tuple[float, TP]] = []
-        # Those whose first record is due, and has no room
+        # Partitions whose first record is due but lacks buffer space
         self._held: Set[TP] = set()
 
     def add(self, tp: TP, due: float, record: Any, size: int) -> None:
@@ -53,7 +56,7 @@ class DelayQueue:
         self.size += size
 
     def take(self, now: float, has_room: Callable[[TP], bool], put: Callable[[TP, Any], Any]) -> List[TP]:
-        """Call `put` with each record that is due while there is room; gives the partitions that have none left."""
+        """Call `put` for each due record that has buffer space. Return the partitions that became empty."""
         ready, self._held, emptied = self._held, set(), []
         while self._next and self._next[0][0] <= now:
             ready.add(heapq.heappop(self._next)[1])
@@ -73,16 +76,16 @@ class DelayQueue:
         return emptied
 
     def has(self, tp: TP) -> bool:
-        """Whether any of that partition waits."""
+        """Whether any record of the partition is queued."""
         return tp in self._records
 
     @property
     def are_held(self) -> bool:
-        """Whether there are some that lack nothing but room."""
+        """Whether due records are waiting for buffer space."""
         return bool(self._held)
 
     def next_due(self) -> Optional[float]:
-        """When others are due."""
+        """Return the time at which the next record becomes due."""
         return self._next[0][0] if self._next else None
 
     def drop(self, tps: Collection[TP]) -> None:
@@ -92,12 +95,14 @@ class DelayQueue:
 
 
 class RetryConsumer:
-    """:param reader: reads the partitions that it is told to; it isn't connected yet
-    :param group: the consumer's Group
-    :param most: how many records there may be in all, as for ``OffsetTracker.is_enough``
-    :param is_mine: whether this member has that partition, and isn't giving it up
-    :param put: called with a partition of a retry topic, the offset there, and the Original
-    :param gone: called with partitions of retry topics that aren't what they were: nothing of them counts
+    """Scans each new retry partition for pending keys, then reads it again to deliver its records.
+
+    :param reader: an unconnected AssignedConsumer
+    :param group: the consumer's GroupContext
+    :param capacity: the buffer size, as for ``OffsetTracker.is_full``
+    :param is_owned: returns whether a partition is owned and not being revoked
+    :param put: called with a retry partition, the offset in it, and the Original
+    :param gone: called with deleted or recreated retry partitions, whose state must be discarded
     """
 
     def __init__(
@@ -113,16 +118,16 @@ class RetryConsumer:
         self._reading: Dict[str, asyncio.Future[None]] = {}
         self._due = DelayQueue()
         self._timer: Optional[asyncio.TimerHandle] = None
-        # {partition that is looked through: the offset where that ends}
+        # {partition being scanned: the offset at which the scan ends}
         self._ends: Dict[TP, int] = {}
         self._scanned = asyncio.Event()
-        # {partition of a topic: {offset: timestamp}} of what was put off, and isn't committed there
+        # {source partition: {offset: timestamp}} of uncommitted records that are already in a retry topic
         self._forwarded: Dict[TP, Dict[int, int]] = {}
-        # (It may fail before `run` looks.)
+        # It may fail before `run` awaits it.
         self._failed: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
 
     async def run(self) -> None:
-        """Look for topics that come and go, and have no offset forgotten; what ends reading for good is raised."""
+        """Watch for new and deleted retry topics, and refresh their offsets. Raises non-retriable read errors."""
         committed_at = clock.now()
         while True:
             await asyncio.wait([self._failed], timeout=CHECK_SECONDS)
@@ -136,16 +141,16 @@ class RetryConsumer:
             except KielError as error:
                 log.warning("group %s: cannot look up the retry topics; retrying: %s", self._group.name, error)
             if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
-                # (Of topics that a group isn't subscribed to Kafka forgets them though it has members.)
+                # Kafka expires the offsets of unsubscribed topics even while the group has members.
                 committed_at = clock.now()
                 self._tracker.commit_again(self._sources)
 
-    # -- partitions come and go
+    # -- assignment
 
     async def begin(self, committed: Mapping[TP, int]) -> Set[TP]:
-        """Begin with what was put off of these partitions, {(topic, partition): committed offset}.
+        """Start reading the retry partitions for `committed`, which is {source partition: committed offset}.
 
-        It ends when it is known which records that are. Gives partitions of which it can't be known yet.
+        Waits until they are scanned. Returns the source partitions whose retry partitions cannot be scanned yet.
         """
         lacking = await self._discover(committed, is_new=True)
         while not self._failed.done() and any(self._sources[tp].tp in committed for tp in self._ends):
@@ -154,7 +159,7 @@ class RetryConsumer:
         return lacking
 
     async def _discover(self, committed: Mapping[TP, int], is_new: bool = False) -> Set[TP]:
-        """Begin with what is new of that; gives partitions of which a part has no leader now."""
+        """Start reading new retry partitions. Return the source partitions of those that have no leader."""
         highest: Dict[str, int] = {}
         for topic, partition in committed:
             highest[topic] = max(partition, highest.get(topic, 0))
@@ -193,7 +198,7 @@ class RetryConsumer:
             reading.add_done_callback(self._ended)
 
     def drop(self, tps: Collection[TP]) -> None:
-        """These have gone, of those that there are here."""
+        """Forget these partitions and stop reading the retry partitions among them."""
         gone = [tp for tp in tps if tp in self._sources]
         if gone:
             # Otherwise the consumer may never have connected.
@@ -210,7 +215,7 @@ class RetryConsumer:
     # -- records
 
     def has(self, record: Any) -> bool:
-        """Whether the record was put off already, though that isn't committed."""
+        """Whether the record is already in a retry topic although its offset was not committed."""
         forwarded = self._forwarded.get((record.topic, record.partition))
         return forwarded is not None and forwarded.pop(record.offset, None) == record.timestamp
 
@@ -231,24 +236,24 @@ class RetryConsumer:
             if tp in self._ends:
                 self._note(tp, record)
             elif tp in self._sources and record.offset < self._tracker.position(tp):
-                # The topic was made again: it is begun with as a new one.
+                # The topic was recreated. It will be discovered again as a new one.
                 self._gone([tp])
             elif tp in self._sources:
                 self._due.add(tp, (record.timestamp + self._sources[tp].delay) / 1000.0, record, size_of(record))
-        # (Where nothing comes, offsets without records may have been passed.)
+        # An empty read may still have advanced past offsets without records.
         numbers = {record.partition for record in records}
         for tp in [tp for tp in self._sources if tp[0] == name and (tp[1] in numbers or not records)]:
             self._follow(tp)
         self.deliver_due()
 
     def _ended(self, reading: asyncio.Future[None]) -> None:
-        """Have ``run`` end as well, if it was an error."""
+        """Propagate a reader's error to ``run``."""
         if not reading.cancelled() and not self._failed.done():
             futures.pass_on(reading, self._failed)
             self._scanned.set()
 
     def _note(self, tp: TP, record: Any) -> None:
-        """It was put off by an earlier owner: what comes after it of its key has to follow it."""
+        """Register a record that a previous owner sent to the retry topic, so that its key's later ones follow."""
         source = self._sources[tp]
         found = original(record, source.tp[0])
         if found is None:
@@ -258,13 +263,13 @@ class RetryConsumer:
             self._forwarded.setdefault(source.tp, {})[found.record.offset] = found.record.timestamp
 
     def _follow(self, tp: TP) -> None:
-        """See whether it is looked through, and have it wait while there are records here.
+        """Detect the end of the partition's scan, and pause it while it has buffered records.
 
-        (Only where no call for its topic is under way: that might have records that haven't come here yet.)
+        No consume call for its topic may be in progress: it could hold records that have not arrived here.
         """
         position = self._reader.position(*tp)
         if tp in self._ends:
-            # (The topic may have been made again, or a new leader lack records.)
+            # The topic may have been recreated or truncated.
             if position is not None and position >= min(self._ends[tp], self._reader.end(tp)):
                 del self._ends[tp]
                 self._reader.seek(tp[0], tp[1], self._tracker.position(tp))
@@ -275,16 +280,16 @@ class RetryConsumer:
             self._tracker.passed(tp, position)
 
     def resume_ready(self) -> None:
-        """There may be room again."""
+        """Deliver due records that were waiting for buffer space."""
         if self._due.are_held:
             self.deliver_due()
 
     def deliver_due(self) -> None:
-        """Hand over what is due, where there is room."""
+        """Deliver the due records that have buffer space, and schedule the next delivery."""
         now, unsure = time.time(), {self._sources[tp].tp for tp in self._ends}
 
         def has_room(tp: TP) -> bool:
-            # (There may be older ones of its key where it isn't looked through yet.)
+            # An unscanned retry partition may hold older records of the same key.
             return self._sources[tp].tp not in unsure and not self._tracker.is_full(tp, self._capacity)
 
         for tp in self._due.take(now, has_room, self._deliver):

@@ -1,9 +1,9 @@
-"""Where records wait that are to be tried much later: a topic for each delay, ``retry.GROUP.TOPIC.60s``.
+"""Names, headers and creation of retry topics. There is one per delay, such as ``retry.GROUP.TOPIC.60s``.
 
-A record keeps its partition's number, its key, value and headers there. More headers say which record it was, and go
-before a handler gets it again. What is due first comes first, since all in a topic have waited equally long.
+A record keeps its partition number, key, value and headers. Additional headers identify the original record, and are
+removed before a handler receives it. All records in a topic have the same delay, so they become due in order.
 
-``retry.GROUP.TOPIC.0s`` is for records that somebody sends once more, as ``kiel replay`` does.
+``retry.GROUP.TOPIC.0s`` holds replayed records, such as those from ``kiel replay``.
 """
 from __future__ import annotations
 
@@ -13,31 +13,31 @@ from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Opt
 from kiel.processing.failure_topics import DEAD_LETTERS, RETRIES, FailureTopics, name_of
 from kiel.processing.partition import Partition
 
-# Which record it was: its topic, offset and timestamp, and how often it has failed since it was read there
+# Headers with the original record's topic, offset and timestamp, and its failed attempts so far
 TOPIC, OFFSET = "kiel.record.topic", "kiel.record.offset"
 TIMESTAMP, ATTEMPTS = "kiel.record.timestamp", "kiel.record.attempts"
-# Which of the dead letters it is that was sent once more: "partition:offset:timestamp"
+# The header that identifies a replayed dead letter: "partition:offset:timestamp"
 SENT_FROM = "kiel.sent.from"
 OWN = TOPIC, OFFSET, TIMESTAMP, ATTEMPTS, SENT_FROM
 
-# The delay of records that are sent once more
+# The delay of replayed records
 AT_ONCE = 0
 
 
 def topic_of(group: str, topic: str, delay: int) -> str:
-    """The name of the topic for that delay in ms."""
+    """Return the name of the retry topic for `delay`, in ms."""
     return name_of(RETRIES, group, topic, ".%ds" % (delay // 1000) if delay % 1000 == 0 else ".%dms" % delay)
 
 
 def topic_for(dead_letters: str) -> Optional[str]:
-    """The name of the topic for those that are sent once more, of a topic of dead letters; None if it isn't one."""
+    """Return the replay topic for a dead-letter topic, or None if the name is not that of a dead-letter topic."""
     kind, _, name = dead_letters.partition(".")
     group, _, topic = name.partition(".")
     return topic_of(group, topic, AT_ONCE) if kind == DEAD_LETTERS and topic else None
 
 
 def headers_of(record: Any, attempts: int) -> List[Tuple[str, Optional[bytes]]]:
-    """The record's own headers, with which record it is on top."""
+    """Return the record's headers followed by those that identify the original record."""
     fields = {OFFSET: record.offset, TIMESTAMP: record.timestamp, ATTEMPTS: attempts}
     numbers = [(name, b"%d" % number) for name, number in fields.items()]
     return _without_own(record.headers) + [(TOPIC, record.topic.encode("ascii"))] + numbers
@@ -48,22 +48,23 @@ def _without_own(headers: Iterable[Tuple[str, Optional[bytes]]]) -> List[Tuple[s
 
 
 def _first_headers(headers: List[Tuple[str, Optional[bytes]]]) -> List[Tuple[str, Optional[bytes]]]:
-    """Those that the record had: `headers_of` puts its own behind them, and a trace may have come behind these."""
+    """Return the original headers. Those of `headers_of` follow them, and trace headers may follow those."""
     names = [name for name, _ in headers]
     return headers[: names.index(TOPIC)] if TOPIC in names else _without_own(headers)
 
 
 class Original(NamedTuple):
-    """A record from a retry topic: as it was read first, and how often it has failed since."""
+    """A record restored from a retry topic, and its failed attempts so far."""
 
     record: Any
     attempts: int
 
 
 def original(record: Any, topic: str) -> Optional[Original]:
-    """The record that was put off, from `topic`; as it is here where somebody else has put it there.
+    """Restore the original record of `topic`. Without kiel's headers, it keeps its own offset and timestamp.
 
-    None for one of another topic: "a" of the group "b.c" has the same retry topics as "c.a" of the group "b".
+    Returns None if it came from another topic: topic "a" of group "b.c" shares its retry topics with topic "c.a" of
+    group "b".
     """
     fields = {name: value for name, value in record.headers if name in OWN}
     if fields.get(TOPIC) not in (None, topic.encode("ascii")):
@@ -85,8 +86,10 @@ def _number(value: Optional[bytes]) -> Optional[int]:
 
 
 class RetryTopics:
-    """:param group: the group's name
-    :param delays: of those that records are put off to, in ms, the shortest first
+    """The retry topics of a consumer group.
+
+    :param group: the group's name
+    :param delays: the configured delays in ms, ascending
     """
 
     def __init__(self, group: str, topics: FailureTopics, delays: Sequence[int]) -> None:
@@ -94,11 +97,10 @@ class RetryTopics:
         self._names: Dict[str, Dict[str, int]] = {}
 
     async def find(self, highest: Mapping[str, int], is_new: bool = False) -> Dict[str, Dict[str, Tuple[int, int]]]:
-        """{topic: {name: (delay, number of partitions)}} of all that may have records of some topics.
+        """Return {source topic: {retry topic: (delay, partition count)}}.
 
-        `highest` is {topic: the highest number that one of its partitions has}. Topics that records are put off to are
-        made, and are there with all partitions then. `is_new`: some of the partitions were another member's, which may
-        have had other delays.
+        `highest` is {source topic: highest partition number}. The topics for the configured delays are created with all
+        partitions. `is_new` means that some partitions came from another member, which may have used other delays.
         """
         if not self._topics.are_possible:
             return {topic: {} for topic in highest}
@@ -120,26 +122,29 @@ class RetryTopics:
         }
 
     def _named(self, topic: str, existing: List[str]) -> Dict[str, int]:
-        """{name: delay} of its retry topics, with that of records that are sent once more, and those of old delays."""
+        """Return {name: delay} of the topic's retry topics, including the replay topic and former delays."""
         found = {topic_of(self._group, topic, delay): delay for delay in (AT_ONCE, *self._delays)}
         beginning = topic_of(self._group, topic, AT_ONCE)[: -len("0s")]
         for name in existing:
             ending = re.match(r"(\d+)(m?)s$", name[len(beginning) :]) if name.startswith(beginning) else None
             if ending is not None:
                 delay = int(ending.group(1)) * (1 if ending.group(2) else 1000)
-                # (A long name that was cut may be another topic's.)
+                # A truncated name may belong to another topic.
                 if topic_of(self._group, topic, delay) == name:
                     found[name] = delay
         return found
 
     def next_delay(self, delay: int) -> Optional[int]:
-        """Where a record goes that has failed after `delay`; None if it has had them all."""
+        """Return the next longer delay, or None if `delay` was the last."""
         return next((each for each in self._delays if each > delay), None)
 
     async def put(
         self, record: Any, attempts: int, delay: int, origin: Partition, stored: Callable[[Any], None]
     ) -> None:
-        """Put a record of `origin` off; `stored` is called with its RecordMetadata. KielError if that can't be now."""
+        """Produce a record of `origin` to a retry topic and pass its RecordMetadata to `stored`.
+
+        Raises KielError on failure.
+        """
         name = topic_of(self._group, record.topic, delay)
         await self._topics.prepare({name: record.topic}, {name: delay}, {name: record.partition + 1})
         await self._topics.put(name, record, headers_of(record, attempts), origin, record.partition, stored)

@@ -1,4 +1,4 @@
-"""Runs a handler for each record, many side by side: what the OffsetTracker says is done here."""
+"""Carries out the OffsetTracker's decisions on the event loop: handlers, failures, commits and rebalances."""
 from __future__ import annotations
 
 import asyncio
@@ -31,15 +31,15 @@ from kiel.processing.spans import Spans, in_trace_of
 
 log = logging.getLogger(__name__)
 
-# Handlers that take too long are looked for so often.
+# How often handler timeouts are checked
 CHECK_SECONDS = 0.5
 
-# So many records are here, or twice as many as there may be at work, and of one partition at most half of them.
+# The buffer holds this many records, or twice as many as can run if that is more. One partition gets at most half.
 MIN_BUFFERED_RECORDS = 1000
 
 
 class Options(NamedTuple):
-    """What process() was asked for; times are in seconds, but those of the retry topics in ms."""
+    """The validated arguments of process(). Times are in seconds, except ``retry_later``, which is in ms."""
 
     concurrency: int
     ordering: str
@@ -56,13 +56,15 @@ class Options(NamedTuple):
 
 
 class Runner:
-    """:param consumer: the consumer in a group, connected
-    :param group: its Group
-    :param take: gives a Future of the next Records of any topic, with values as bytes
-    :param deserialize: bytes -> what handlers get
+    """Connects and runs the components of one ``process()`` call.
+
+    :param consumer: the group consumer
+    :param group: its GroupContext
+    :param take: returns a Future of the next raw Records of any topic
+    :param deserialize: the application's deserializer
     :param dead_letters: None unless `on_failure` is "dead-letter"
-    :param reader: a SideReader that isn't connected yet, for the retry topics
-    :param transactions: by which all goes that records bring about, and what is committed of them; None: by none
+    :param reader: an unconnected AssignedConsumer for the retry topics
+    :param transactions: carries all output and offset commits; None without a `transactional_id`
     """
 
     def __init__(
@@ -107,16 +109,16 @@ class Runner:
             lambda tp: self._abandon([tp]), self._start_soon,
         )  # fmt: skip
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
-        # (It may end before `run` looks.)
+        # It may fail before `run` awaits it.
         self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
         self._timer: Optional[asyncio.TimerHandle] = None
-        self._due: Optional[float] = None  # when that is
-        self._revoked: Set[TP] = set()  # what was given up, and hasn't come again
+        self._due: Optional[float] = None  # when the timer fires
+        self._revoked: Set[TP] = set()  # revoked and not assigned again
         self._offset_loads: Set[asyncio.Future[None]] = set()
         self._is_to_start = self._is_over = self._has_logged_breaker = False
 
     async def run(self, connect: Callable[[], Any]) -> None:
-        """Until the consumer is closed, or something is raised that ends it; `connect` has it begin."""
+        """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
         jobs: List[asyncio.Future[None]] = []
         try:
             await connect()
@@ -132,7 +134,7 @@ class Runner:
             ended, _ = await asyncio.wait([self._stopped, *jobs], return_when=asyncio.FIRST_COMPLETED)
             for each in ended:
                 each.result()
-            # The consumer closes: it parts with its partitions, which waits for handlers.
+            # The consumer is closing. It revokes its partitions, which waits for the handlers.
             while self._tracker.sources() and not self._consumer.cluster.stopped:
                 await asyncio.sleep(0.02)
         finally:
@@ -159,18 +161,18 @@ class Runner:
     def _release_partitions(self) -> None:
         """Rewind the consumer to the first unfinished record of each partition."""
         if not self._consumer.closing:
-            # (What was done, and couldn't be committed by a transaction, is undone.)
+            # With transactions, a record is unfinished until its transaction commits.
             if self._outbox is None:
                 self.feeder.rewind(self._tracker.offsets())
             else:
                 self.feeder.rewind(self._tracker.confirmed(), self._outbox.is_in_doubt)
-        # (Handlers that go on find nothing to change.)
+        # Handlers that are still running can no longer change any state.
         self._drop(self._tracker.of(self._tracker.sources()))
 
     def _stop(self, error: BaseException) -> None:
-        """Have ``run`` end with an error."""
+        """Make ``run`` raise `error`."""
         if not self._stopped.done():
-            # (No Future takes a StopIteration.)
+            # A Future cannot hold a StopIteration.
             is_taken = not isinstance(error, StopIteration)
             self._stopped.set_exception(error if is_taken else RuntimeError("the handler raised %r" % error))
 
@@ -182,20 +184,20 @@ class Runner:
     # -- handlers
 
     async def _send(self, tasks: List[Task], result: Any) -> None:
-        """Have that sent which the handler of these has given."""
+        """Produce the messages that the tasks' handler returned."""
         assert self._outbox is not None
         messages = to_messages(result, self._serialize)
         await self._outbox.send({task.partition for task in tasks}, messages)
 
     def _start_soon(self) -> None:
-        """Have `_start` called once for all that ends in this round of the loop."""
+        """Schedule one `_start` call for everything that finishes in this event-loop iteration."""
         if not self._is_to_start:
             self._is_to_start = True
-            # (What a handler has set in its own context is nothing for the next one.)
+            # One handler's context variables must not leak into the next handler.
             self._loop.call_soon(self._start, context=self._context)
 
     def _start(self) -> None:
-        """Start all that may, and have more come where there is room."""
+        """Start all runnable records, and resume the partitions that have buffer space."""
         self._is_to_start = False
         if self._is_over:
             return
@@ -232,7 +234,7 @@ class Runner:
         self._due, self._timer = due, None if due is None else self._loop.call_later(max(0, due - now), self._start)
 
     def _bypass_handler(self, task: Task) -> None:
-        """No handler is to have it."""
+        """Pass a record directly to the failure policy."""
         if task.state == TO_FOLLOW:
             delay = task.partition.queues.delay_to_follow(task)
             in_trace_of(task.record, self._failure_policy.begin, task, None, delay)
@@ -285,7 +287,7 @@ class Runner:
             log.warning(text, self._group.name, FAILURE_THRESHOLD)
 
     def _handle_failure(self, task: Task, error: BaseException, is_final: bool = False) -> None:
-        """It isn't tried again in place, nor later if that `is_final`."""
+        """Send the record to its next retry topic. Apply `on_failure` if there is none or the error `is_final`."""
         delay = None if is_final else self._retries.next_delay(task.partition.delay)
         self._failure_policy.begin(task, error, delay)
 
@@ -294,7 +296,7 @@ class Runner:
         self._start_soon()
 
     async def _enforce_timeouts(self) -> None:
-        """Have handlers end that take too long, and end it all if none of them can be ended."""
+        """Cancel overdue handlers. Raise KielError if stuck handlers occupy every concurrency slot."""
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             self._handlers.check_timeouts()
@@ -308,27 +310,27 @@ class Runner:
                 text += "give the calls they make a timeout, or raise timeout_ms"
                 raise KielError(text % (len(stuck), self._options.timeout))
 
-    # -- what is tried much later
+    # -- retry topics
 
     def _note_retry(self, task: Task, delay: int, offset: int) -> None:
         if not task.partition.is_over:
             self._tracker.note_retry(task.partition.source, task.key, delay, offset)
 
     def _add_original(self, tp: TP, offset: int, found: Original) -> None:
-        """A record has come from a retry topic: `tp` and `offset` are its place there."""
+        """Add a record from a retry topic. `tp` and `offset` refer to that topic."""
         record = found.record
         self._tracker.add(
             tp, offset, self._key_of(record), record, self.feeder.weight(record), clock.now(), found.attempts
         )
         self._start_soon()
 
-    # -- partitions come and go
+    # -- assignment
 
     def _is_owned(self, tp: TP) -> bool:
         return tp in self._group.ownership.tps and tp not in self._revoked and not self._is_over
 
     async def own(self, tps: Collection[TP]) -> None:
-        """These are this consumer's from now on, and no others."""
+        """Make `tps` the complete assignment."""
         feeder = self.feeder
         had = feeder.begun.union(feeder.known)
         await self._lose(had.union(self._tracker.sources()).difference(tps))
@@ -339,7 +341,7 @@ class Runner:
         feeder.unready.update(gained)
         lacking = await self._load_offsets(gained)
         if lacking:
-            # (A rebalance doesn't wait for that.)
+            # The rebalance does not wait for the retries.
             job = asyncio.ensure_future(self._retry_load_offsets(lacking))
             self._offset_loads.add(job)
             job.add_done_callback(self._offset_loads.discard)
@@ -350,8 +352,8 @@ class Runner:
             tps = await self._load_offsets(tps)
 
     async def _load_offsets(self, tps: Set[TP]) -> Set[TP]:
-        """Find out where to begin with partitions; gives those where that has to be tried again."""
-        # (Some may have gone again.)
+        """Fetch committed offsets and scan the retry topics. Return the partitions that need another attempt."""
+        # Some may have been revoked meanwhile.
         owned = {tp for tp in tps if self._is_owned(tp)}
         lacking = set(owned)
         try:
@@ -372,16 +374,16 @@ class Runner:
         return lacking
 
     async def revoke(self, tps: Collection[TP]) -> None:
-        """These are given up: let their handlers end, and commit what is done."""
+        """Revoke partitions gracefully: drain their handlers and commit the finished records."""
         self._revoked.update(tps)
         owned = self._tracker.of(tps)
         tasks = self._tracker.close(owned)
         self._handlers.cancel_deserializing(tasks)
-        # A callback has no longer, and what comes after this takes its time, too.
+        # The drain and the later stages must all fit within the rebalance callback's timeout.
         stages = 2 if self._outbox is None else 3
         limit = self._group.ownership.callback_seconds - stages * LAST_SECONDS - CANCELLED_SECONDS
         await self._wait(lambda: self._handlers.handling(tasks, has_returned=False), min(self._options.drain, limit))
-        # (What is on its way to other topics has as long as the last commit.)
+        # Output in flight gets as long as the final commit.
         await self._wait(lambda: self._handlers.handling(tasks, has_returned=True), LAST_SECONDS)
         await self._handlers.end(tasks)
         await self._wait(lambda: self._failure_policy.of(owned), LAST_SECONDS)
@@ -389,7 +391,7 @@ class Runner:
         self._drop({*tps, *self._tracker.of(tps)})
 
     async def _wait(self, find: Callable[[], Collection[asyncio.Future[None]]], seconds: float) -> None:
-        """Until `find` gives none, for so long at most; a consumer that is closed meanwhile may have less."""
+        """Wait up to `seconds` until `find` returns no jobs. Closing the consumer may shorten the wait."""
         end, jobs = clock.now() + seconds, find()
         while jobs:
             left = min(end, self._group.ownership.commits_end) - clock.now()
@@ -399,28 +401,28 @@ class Runner:
             jobs = find()
 
     async def _lose(self, tps: Collection[TP]) -> None:
-        """These may be another member's already: nothing of them is committed."""
+        """Drop lost partitions without committing, because another member may already own them."""
         handling = self._abandon({*tps, *self._tracker.of(tps)})
         if handling:
             await asyncio.wait(handling, timeout=CANCELLED_SECONDS)
 
     def topic_recreated(self, topic: str) -> None:
-        """Nothing that was committed or is at work says anything of its partitions now.
+        """Discard the topic's state and running records, and commit offset 0.
 
-        The next owner would pass over records by what was committed of the old topic: so the beginning is.
+        Otherwise the next owner would skip records because of the old topic's committed offsets.
         """
         feeder = self.feeder
         tps = {tp for tp in feeder.begun.union(feeder.known) if tp[0] == topic}
         self._abandon(tps)
         feeder.known.update(dict.fromkeys(tps))
         for tp in tps:
-            # (No broker takes an offset of one that the new topic hasn't got.)
+            # Brokers reject commits for partitions that the new topic does not have.
             if tp[1] in self._consumer.cluster.topics.get(topic, ()):
                 feeder.begin(tp, 0)
         self._start_soon()
 
     def _abandon(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
-        """What becomes of their records counts for nothing; gives the handlers, which end soon."""
+        """Drop the partitions, cancel their handlers and ignore the outcomes. Return the handlers' Futures."""
         begun = [tp for tp in tps if self._tracker.has(tp)]
         tasks = self._tracker.close(begun)
         self._drop(tps)
@@ -432,7 +434,7 @@ class Runner:
         self.feeder.drop(tps)
 
     def health(self) -> Dict[str, Any]:
-        """What there is to see of it: as NOTHING_YET, which docs/processing.rst explains."""
+        """Return the status that docs/processing.rst describes, with the keys of INITIAL_HEALTH."""
         counts = self._tracker.counts()
         if self._batches is not None:
             counts["running"] -= len(self._batches)
@@ -450,7 +452,7 @@ class Runner:
         )
 
 
-# What there is to see before it has begun
+# The status before processing has started
 INITIAL_HEALTH = dict(
     dict.fromkeys(("running", "waiting", "retrying", "stuck", "given_up"), 0),
     stuck_at=[], is_outage=False, held={}, events=dict.fromkeys(events.KINDS, 0), partitions={},
@@ -458,5 +460,5 @@ INITIAL_HEALTH = dict(
 
 
 def _pause_of(error: BaseException) -> float:
-    """How many seconds it is to be left alone at least."""
+    """Return the minimum retry delay that the error requests, in seconds."""
     return error.after_ms / 1000.0 if isinstance(error, Retry) else 0.0

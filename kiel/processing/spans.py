@@ -1,4 +1,4 @@
-"""The spans of OpenTelemetry that handlers are at work in, where the application uses that."""
+"""OpenTelemetry spans for handler calls, if the application uses OpenTelemetry."""
 from __future__ import annotations
 
 import asyncio
@@ -10,9 +10,11 @@ from kiel.processing.events import message_of
 
 
 class Spans:
-    """:param group: the group's name
-    :param client_id: its consumer's
-    :param are_lists: whether handlers get lists of records
+    """Starts and ends the spans of one ``process()`` call.
+
+    :param group: the consumer group's name
+    :param client_id: the consumer's client id
+    :param are_batches: whether handlers receive batches
     """
 
     def __init__(self, group: str, client_id: str, are_batches: bool) -> None:
@@ -24,9 +26,9 @@ class Spans:
         return tracing.api() is not None
 
     async def begin(self, records: List[Any]) -> Any:
-        """Begin the span of a handler of these Records, and have the asyncio task that runs be in it to its end.
+        """Start a handler's span for these raw Records, and make it current for the rest of the asyncio task.
 
-        Their values are bytes, or None. Gives None where that fails.
+        Returns None if tracing fails.
         """
         trace = tracing.api()
         try:
@@ -40,38 +42,38 @@ class Spans:
                 span = self._start(trace, records[0], context)
             opentelemetry.context.attach(trace.set_span_in_context(span, context))
             return span
-        except Exception as error:  # a part of it may be the application's
+        except Exception as error:  # tracing may run application code
             tracing.tell_of(error)
             return None
 
     def end(self, span: Any, error: Optional[BaseException]) -> None:
-        """End it as its handler has ended: with that error, or None."""
+        """End the span with the handler's error, or None on success."""
         try:
             try:
                 if isinstance(error, asyncio.CancelledError):
-                    # (Nothing is wrong: its partition is given up, and the record comes again.)
+                    # This is not an error: the partition is being revoked, and the record will be redelivered.
                     span.add_event("cancelled")
                 elif error is not None:
                     tracing.fail(span, error, message_of(error))
                     _record(span, error)
             finally:
                 span.end()
-        except Exception as failure:  # a part of it may be the application's
+        except Exception as failure:  # tracing may run application code
             tracing.tell_of(failure)
 
     def unreadable(self, record: Any, error: BaseException) -> None:
-        """Tell of a Record that no handler gets, since its value can't be read."""
+        """Emit a failed span for a Record that cannot be deserialized."""
         if not self.are_wanted:
             return
         try:
             span = self._start(tracing.api(), record, tracing.context_in(record.headers))
-        except Exception as failure:  # a part of it may be the application's
+        except Exception as failure:  # tracing may run application code
             tracing.tell_of(failure)
         else:
             self.end(span, error)
 
     def _start(self, trace: Any, record: Any, context: Any) -> Any:
-        """It goes on with the trace of the record's producer, and is linked to that as one of a list is."""
+        """Start a span that continues the producer's trace. Like a batch span, it also links to the producer."""
         attributes = self._attributes()
         attributes.update(_location(record))
         tracing.add_content(attributes, record.key, record.value)
@@ -81,7 +83,7 @@ class Spans:
         )  # fmt: skip
 
     def _start_for_all(self, trace: Any, records: List[Any], links: List[Any]) -> Any:
-        """It begins a trace."""
+        """Start a batch's span as the root of a new trace."""
         attributes, name = self._attributes(), "process"
         attributes["messaging.batch.message_count"] = len(records)
         topic, partition = records[0].topic, records[0].partition
@@ -96,16 +98,16 @@ class Spans:
 
 
 def _record(span: Any, error: BaseException) -> None:
-    """Have the span tell of an exception."""
+    """Record an exception on the span."""
     try:
         span.record_exception(error)
-    except Exception:  # the error's __str__ may raise any
+    except Exception:  # __str__ may raise anything
         attributes = {"exception.type": type(error).__name__, "exception.message": message_of(error)}
         span.add_event("exception", attributes)
 
 
 def in_trace_of(record: Any, function: Callable[..., Any], *arguments: Any) -> None:
-    """Call a function so that what it begins belongs to the trace of a Record, or to none, whatever is current here."""
+    """Call `function` in the Record's trace context, or in an empty one, regardless of the current context."""
 
     def call() -> None:
         if tracing.api() is not None:
@@ -124,7 +126,7 @@ def _location(record: Any) -> Dict[str, Any]:
 
 
 def _links_to_all(trace: Any, records: List[Any]) -> Iterator[List[Any]]:
-    """Short steps to the links to what the records belong to."""
+    """Build the links to the records' producer spans incrementally."""
     links: List[Any] = []
     for record in records:
         links += _links(trace, tracing.context_in(record.headers), _location(record))
@@ -132,6 +134,6 @@ def _links_to_all(trace: Any, records: List[Any]) -> Iterator[List[Any]]:
 
 
 def _links(trace: Any, context: Any, attributes: Optional[Dict[str, Any]]) -> List[Any]:
-    """A link to the span that a Context has; none if it has none."""
+    """Return a list with a link to the context's span, or an empty list if it has none."""
     origin = trace.get_current_span(context).get_span_context()
     return [trace.Link(origin, attributes)] if origin.is_valid else []

@@ -1,4 +1,4 @@
-"""What ``process()`` of a consumer in a group is made of."""
+"""Validates the arguments of ``process()`` and attaches the processing engine to a group consumer."""
 from __future__ import annotations
 
 import asyncio
@@ -40,7 +40,7 @@ def options(
     backoff_max_ms: float, dont_retry: Any, on_failure: Any, retry_later_ms: Any, batch_size: Optional[int],
     batch_wait_ms: float, on_event: Any,
 ) -> Options:  # fmt: skip
-    """The Options that arguments of process() say; ConfigurationError for what can't be right."""
+    """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
     settings.number("backoff_ms", backoff_ms, 1)
     settings.number("backoff_max_ms", backoff_max_ms, 1)
     kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
@@ -63,7 +63,7 @@ def options(
 
 
 def check_handler(handler: Any) -> Any:
-    """`handler`, if it can be one."""
+    """Return `handler`, or raise ConfigurationError if it is not callable."""
     if inspect.iscoroutine(handler):
         handler.close()
         name = handler.__name__
@@ -74,7 +74,7 @@ def check_handler(handler: Any) -> Any:
 
 
 def _delays(given: Any, ordering: str) -> List[int]:
-    """Those of the retry topics, the shortest first."""
+    """Validate `retry_later_ms` and return it as an ascending list."""
     delays = list(given) if isinstance(given, (tuple, list)) else [given]
     for delay in delays:
         settings.whole("retry_later_ms", delay, 1)
@@ -87,8 +87,8 @@ def _delays(given: Any, ordering: str) -> List[int]:
 
 
 def side_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
-    """What keeps records in topics beside those that are read, however large they are."""
-    # (What a broker takes in one record is for the topics to say.)
+    """Return FailureTopics whose producer accepts records of any size."""
+    # The topics' own configs limit the record size.
     largest = constants.MAX_FRAME_BYTES
     producer = Producer(
         serializer=bytes, compression="gzip" if transactional_id is None else "lz4", max_request_bytes=largest,
@@ -98,7 +98,7 @@ def side_topics(client_settings: Any, transactional_id: Optional[str] = None) ->
 
 
 class Processing(Processor):
-    """A call of process(): it stands between the consumer's callbacks and the Runner."""
+    """One call of process(). It passes rebalances to the Runner first, then to the application's callbacks."""
 
     def __init__(
         self, consumer: Any, group: Any, take: Callable[[int], Any], handler: Any, chosen: Options,
@@ -107,10 +107,10 @@ class Processing(Processor):
         self._transactional_id, self._serializer = transactional_id, serializer
         self._consumer, self._group, self._take, self._handler, self._options = consumer, group, take, handler, chosen
         self._runner: Optional[Runner] = None
-        self._is_ready = False  # for partitions; `_connect` gives it those that are there by then
+        self._is_ready = False  # for rebalances; `_connect` passes on any earlier assignment
 
     async def run(self, client_settings: Any) -> None:
-        """Until the consumer is closed, or what ends it is raised."""
+        """Process records until the consumer closes or a fatal error is raised."""
         consumer, assignment, options = self._consumer, self._group.assignment, self._options
         topics, transactions = side_topics(client_settings, self._transactional_id), None
         if self._transactional_id is not None:
@@ -118,7 +118,7 @@ class Processing(Processor):
             transactions = TransactionalOutput(topics, self._send_offsets, lambda value: serialized(value, serializer))
         retries = RetryTopics(consumer.group_name, topics, options.retry_later)
         dead_letters = DeadLetters(consumer.group_name, topics) if options.on_failure == DEAD_LETTER else None
-        # (Else a group that consumes all topics would get these, too.)
+        # Otherwise a pattern subscription could match the group's own retry and dead-letter topics.
         self._group.subscription.leave_out(
             *[name_of(kind, consumer.group_name, "") for kind in (DEAD_LETTERS, RETRIES)]
         )  # fmt: skip
@@ -136,7 +136,7 @@ class Processing(Processor):
             if not consumer.closing:
                 await runner.run(self._connect)
         except ClosedError:
-            # (It may be closed before it has begun.)
+            # The consumer may be closed during start-up.
             if not consumer.closing:
                 raise
         finally:
@@ -156,7 +156,7 @@ class Processing(Processor):
             topics.check()
         if dead_letters is not None and not self._group.subscription.is_open:
             topics.check()
-            # What is missing is told now, not when the first record has failed.
+            # Report a topic that cannot be created now, not when the first record fails.
             existing = set(await topics.list())
             await dead_letters.prepare([topic for topic in self._consumer.subscribed if topic in existing])
 
@@ -172,7 +172,7 @@ class Processing(Processor):
             task.result()
 
     async def _send_offsets(self, transaction: Any, made: Dict[TP, Commit], needed: Set[TP]) -> None:
-        """Have these offsets committed by a transaction, with the text beside them, while these partitions are held."""
+        """Add the offsets and their metadata to the transaction, provided that `needed` are still owned."""
         offsets = self._group.offsets
         await transaction._commit_offsets(
             TransactionInput(self._group, needed),
@@ -191,12 +191,12 @@ class Processing(Processor):
                 if not self._consumer.closing:
                     raise
         else:
-            # (A batch that nobody has acknowledged isn't handled.)
+            # An unacknowledged batch from consume() must be redelivered.
             self._consumer.give_back()
             await self._runner.own(self._group.ownership.tps)
 
     def health(self) -> Dict[str, Any]:
-        """What Runner.health() says."""
+        """Return the Runner's status."""
         return self._runner.health() if self._runner is not None else dict(INITIAL_HEALTH)
 
     async def pre_rebalance_callback(self, consumer: Any, revoked: Collection[TP]) -> None:
@@ -210,12 +210,12 @@ class Processing(Processor):
         return await self._call(consumer.post_rebalance_callback, old, new)
 
     async def _call(self, callback: Any, *partitions: Collection[TP]) -> Any:
-        """What a callback of the application gives; an error of it is logged, and ends nothing."""
+        """Return the result of an application callback. Its errors are logged and do not stop processing."""
         if callback is None:
             return None
         try:
             return await resolve("a rebalance callback", callback(self._consumer, *partitions))
-        except (Exception, asyncio.CancelledError):  # it may be any
+        except (Exception, asyncio.CancelledError):  # the callback may raise anything
             log.exception("group %s: callback %s failed", self._group.name, getattr(callback, "__name__", callback))
             return None
 

@@ -1,4 +1,4 @@
-"""Reads the partitions that it is told to, from the offsets that it is told."""
+"""A consumer with manually assigned partitions and offsets, used for retry topics."""
 from __future__ import annotations
 
 from typing import Any, Dict, Iterable, Tuple
@@ -8,12 +8,12 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 TP = Tuple[str, int]
 
-# There is little to read, and it may wait for long.
+# Retry topics have little traffic, and their records may stay buffered for a long time.
 PREFETCH_BYTES = 4 * 1024 * 1024
 
 
 class AssignedConsumer(BaseConsumer):
-    """A consumer of bytes, whose partitions somebody else looks after."""
+    """Reads raw values from the partitions that its owner assigns."""
 
     def __init__(self, **client_settings: Any) -> None:
         super().__init__(
@@ -26,13 +26,13 @@ class AssignedConsumer(BaseConsumer):
         return bool(self._is_connected)
 
     async def determine_offsets(self, topic: str, start: Any = None) -> None:
-        """There is nothing to determine."""
+        """Do nothing: ``assign`` sets the offsets."""
 
     async def _prepare(self, topic: str, start: Any, deadline: float) -> None:
-        """As little is there to prepare."""
+        """Do nothing: ``assign`` sets up the partitions."""
 
     async def extents(self, tps: Iterable[TP]) -> Dict[TP, Tuple[int, int]]:
-        """{(topic, partition): (its first offset, the one after its last record)} of those that have a leader."""
+        """Return {(topic, partition): (start offset, end offset)} for the partitions that have a leader."""
         wanted = list(tps)
         for topic in {topic for topic, _ in wanted}:
             await self.cluster.topic(topic, self.api_timeout_ms)
@@ -42,19 +42,19 @@ class AssignedConsumer(BaseConsumer):
         return {tp: (first[tp].offset, ends[tp].offset) for tp in existing if tp in first and tp in ends}
 
     def end(self, tp: TP) -> float:
-        """The offset after its last record, as far as that is known."""
+        """Return the partition's high watermark, or infinity if it is unknown."""
         end = self._assignment.reader(tp).high_watermark
         return float("inf") if end is None else end
 
     def assign(self, tp: TP, offset: int) -> None:
-        """Read a partition from there on."""
+        """Start reading a partition at `offset`."""
         self._assignment.add(tp[0], [tp[1]])
         self._assignment.start_at(tp, offset)
 
     def vanished(self, topic: str) -> bool:
-        """Whether no broker has known it for a while."""
+        """Whether the topic has been missing from the metadata long enough to count as deleted."""
         return self._assignment.vanished(topic) is not None
 
     def unassign(self, tps: Iterable[TP]) -> None:
-        """Read nothing more of these."""
+        """Stop reading these partitions."""
         self._assignment.drop(tps)
