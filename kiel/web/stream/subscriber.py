@@ -1,17 +1,13 @@
 """A browser that looks at a topic: where it is, and what it is sent next."""
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Dict, List, Optional, Tuple
+from typing import Any, Dict, List, Optional, Protocol, Tuple
 
 from tornado import websocket
 
 from kiel import clock, futures
 from kiel.constants import SLICE_SECONDS
 from kiel.web.stream.buffer import Entry, StreamBuffer, merged
-
-if TYPE_CHECKING:
-    from kiel.web.stream.handler import TopicStreamHandler
-    from kiel.web.stream.topic_stream import TopicStream
 
 # What becomes of a browser that falls behind
 SKIP, DISCONNECT = "skip", "disconnect"
@@ -23,10 +19,32 @@ MOST_BYTES = 64 * 1024
 QUIET_SECONDS = 15.0
 
 
+class RecordSource(Protocol):
+    """The part of TopicStream that a Subscriber uses."""
+
+    topic: str
+    slow: str
+    window: StreamBuffer
+
+    def wake(self) -> None: ...
+    def remove(self, subscriber: Subscriber) -> None: ...
+    def tell_once(self, what: str, text: str) -> None: ...
+
+
+class BrowserConnection(Protocol):
+    """The part of TopicStreamHandler that a Subscriber uses."""
+
+    def _has_record_filter(self) -> bool: ...
+    def _passes_record_filter(self, record: Any) -> bool: ...
+    def send(self, entries: List[Entry], missed: int, mark: str) -> Any: ...
+    def end(self) -> None: ...
+    def cut_off(self) -> None: ...
+
+
 class Subscriber:
     """:param handler: filters and sends the records"""
 
-    def __init__(self, stream: TopicStream, handler: TopicStreamHandler) -> None:
+    def __init__(self, stream: RecordSource, handler: BrowserConnection) -> None:
         self._stream, self._handler = stream, handler
         self._at = self._missed = 0
         self._seen: Optional[Dict[int, int]] = None
