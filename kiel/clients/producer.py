@@ -19,7 +19,8 @@ from kiel.clients.json_values import to_json
 from kiel.clients.record import RecordMetadata
 from kiel.clients.serializing import serialized
 from kiel.clients.times import milliseconds
-from kiel.clients.transaction import Transaction, TransactionSlot
+from kiel.clients.transaction import Transaction
+from kiel.clients.transaction.slot import TransactionSlot
 from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts

@@ -48,7 +48,7 @@ class Intake(object):
     :param client: the producer
     :param tasks: its Tasks
     :param accumulator: where records go
-    :param turns: the Turns that choose partitions for records without a key
+    :param turns: the StickyPartitioner that chooses partitions for records without a key
     :param outcomes: the Outcomes that hear of those that fail here
     """
 

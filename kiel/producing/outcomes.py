@@ -42,7 +42,7 @@ class Outcomes(object):
 
     :param client: the producer
     :param metadata: the class of what the Future of an acknowledged record gives
-    :param counts: a SentCounts
+    :param counts: a ProducerCounts
     """
 
     def __init__(self, client, metadata, counts):

@@ -2,30 +2,23 @@
 import logging
 import sys
 
-import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import futures, settings
-from kiel.clients.committing import CommittingConsumer
+from kiel import futures
+from kiel.clients.transaction.consumers import TransactionConsumers, check_consumer
 from kiel.consuming.batch_owners import Owner
 from kiel.consuming.handover import Handover
 from kiel.coordination import arguments
-from kiel.exc import (
-    ConfigurationError,
-    FencedError,
-    KielError,
-    TransactionAbortedError,
-    UncertainError,
-    UsageError,
-)
-from kiel.producing.transaction_scope import TransactionScope
+from kiel.exc import FencedError, TransactionAbortedError, UncertainError, UsageError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
 
+    from kiel.clients.committing import CommittingConsumer  # noqa: F401
+    from kiel.clients.transaction.slot import TransactionSlot  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
-    from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
+    from kiel.exc import KielError  # noqa: F401
     from kiel.producing.transaction_scope import Block  # noqa: F401
 
 if sys.version_info >= (3,):
@@ -34,43 +27,6 @@ if sys.version_info >= (3,):
 log = logging.getLogger(__name__)
 
 _GIVEN_UP = "the application cancelled or aborted it before begin() finished"
-_WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed: %s"
-
-
-class TransactionSlot(object):
-    """Whose turn a producer's transactor is: ``transaction`` is the Transaction that isn't over, or None.
-
-    :param tasks: the producer's Tasks
-    """
-
-    def __init__(self, producer, transactor, tasks):
-        # type: (Any, TransactionManager, Any) -> None
-        self.producer, self.transactor, self.tasks = producer, transactor, tasks
-        self.scope = TransactionScope(producer.transactional_id)
-        self.transaction = None  # type: Optional[Transaction]
-
-    @gen.coroutine
-    def close(self, seconds):
-        # type: (float) -> Any
-        """The producer closes: what is open is aborted, and one in doubt was to be committed, which is tried once more.
-
-        gen.TimeoutError if what is open can't be aborted within the seconds.
-        """
-        before = self.transaction
-        if before is None or before._state != "in doubt":
-            yield futures.within(seconds, self.transactor.close())
-            return
-        committing = before._commit(True)
-        # (It ends with the connections at the latest.)
-        self.tasks.when_ended(committing, lambda _: None)
-        try:
-            yield futures.within(seconds, committing)
-        except TransactionAbortedError as error:
-            log.warning(_WAS_IN_DOUBT, self.producer.transactional_id, error)
-        except (KielError, gen.TimeoutError):
-            # (Whoever has it was told so.)
-            text = "transactional id %s: closing the producer although the outcome of its last commit is unknown"
-            log.warning(text, self.producer.transactional_id)
 
 
 class Transaction(object):
@@ -82,13 +38,8 @@ class Transaction(object):
     def __init__(self, turn, consumer, topics=None):
         # type: (TransactionSlot, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
         self._turn, self._transactor = turn, turn.transactor
-        # Consumers whose records come again if it is aborted, {id of the consumer: its input}, in order
-        self._inputs = {}  # type: Dict[int, TransactionInput]
-        self._consumer = consumer
-        if consumer is not None:
-            _check_consumer(consumer)
-        self._topics = None if topics is None else _checked_topics(consumer, topics)
-        self._owner, self._block = None, None  # type: Optional[Owner], Optional[Block]
+        self._consumer, self._consumers = consumer, TransactionConsumers(turn.transactor, consumer, topics)
+        self._block = None  # type: Optional[Block]
         # Futures of the produce_many() calls that are still reading their iterables
         self._reading = set()  # type: Set[Any]
         self._state = "new"
@@ -111,7 +62,7 @@ class Transaction(object):
         asked.give_back = lambda: futures.keep_quiet(self.abort())
         if self._state == "new":
             self._is_given_up, asked.on_cancel = False, self._give_up
-            self._owner = Owner()
+            self._consumers.owner = Owner()
 
         def pass_on(begun):
             # type: (Any) -> None
@@ -127,7 +78,7 @@ class Transaction(object):
         # type: () -> None
         """Have it not begin. What its consumer has in hand for it comes again, as after an abort."""
         is_first, self._is_given_up = not self._is_given_up, True
-        for taken in self._inputs.values() if is_first else ():
+        for taken in self._consumers if is_first else ():
             if self._state == "waiting":
                 taken.give_back()
             else:
@@ -139,12 +90,12 @@ class Transaction(object):
         if self._state != "new":
             raise UsageError("cannot begin a transaction twice; call producer.transaction() for a new one")
         if self._consumer is not None:
-            self._input(self._consumer)
+            self._consumers.include(self._consumer)
         self._state = "waiting"
         try:
             while self._turn.transaction is not None and not self._is_given_up:
                 # (Several may wait for the same end: one of them has the turn then, and the others look again.)
-                yield self._await_end(self._turn.transaction)
+                yield self._turn.await_end()
         except Exception as error:
             if not isinstance(error, UsageError):
                 self._give_up()
@@ -166,7 +117,7 @@ class Transaction(object):
         # type: () -> Any
         try:
             if self._consumer is not None:
-                self._input(self._consumer).begin()
+                self._consumers.include(self._consumer).begin()
             yield self._transactor.begin()
         except Exception:
             self._over(is_committed=False)
@@ -176,33 +127,6 @@ class Transaction(object):
             yield self._abort()
             raise TransactionAbortedError(_GIVEN_UP)
         self._turn.scope.opened(self._block)
-
-    @gen.coroutine
-    def _await_end(self, before):
-        # type: (Transaction) -> Any
-        """Wait for the end of one that is being ended, and find out what has become of one in doubt."""
-        if before._state == "in doubt":
-            try:
-                # (Not by commit(): whoever has it and hasn't heard of its end can still ask for that by abort().)
-                yield before._commit(True)
-            except TransactionAbortedError as error:
-                log.warning(_WAS_IN_DOUBT, self._turn.producer.transactional_id, error)
-        elif before._state == "ending" or before._is_given_up:
-            yield futures.ended([before._ended])
-        else:
-            raise UsageError(
-                "transactional id %s already has an open transaction, and can have only one at a time; guard "
-                "transactions with a lock, or give each task its own producer, transactional_id and consumer"
-                % self._turn.producer.transactional_id
-            )
-
-    def _input(self, consumer):
-        # type: (Any) -> TransactionInput
-        if id(consumer) not in self._inputs:
-            self._inputs[id(consumer)] = consumer._transaction_input()
-        taken = self._inputs[id(consumer)]
-        taken.limit(self._owner, self._topics if consumer is self._consumer else None)
-        return taken
 
     def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
         # type: (str, Any, Any, Optional[int], Any, Any) -> Any
@@ -262,40 +186,18 @@ class Transaction(object):
         :raises ConfigurationError: the consumer is not in a consumer group
         :raises UsageError: the consumer has ``autocommit`` enabled
         """
-        _check_consumer(consumer)
+        check_consumer(consumer)
         if metadata is not None:
             arguments.metadata(metadata)
         chosen = None if offsets is None else arguments.tps(offsets)
         self._check_open()
         self._transactor.check_open()
-        yield self._send(consumer, chosen, metadata)
+        yield self._consumers.send_offsets(consumer, chosen, metadata)
 
-    @gen.coroutine
-    def _send(self, consumer, chosen, metadata):
-        # type: (Any, Any, Optional[str]) -> Any
-        taken = self._input(consumer)
-        if chosen is None:
-            taken.begin(is_late=True)
-        try:
-            offsets = taken.offsets() if chosen is None else taken.checked(chosen)
-        except KielError as error:
-            self._transactor.fail(error)
-            raise TransactionAbortedError(error)
-        if not offsets:
-            return
-        yield self._commit_offsets(taken, offsets, metadata)
-        taken.sent.update(offsets)
-
-    @gen.coroutine
     def _commit_offsets(self, taken, offsets, metadata):
         # type: (TransactionInput, Dict[Tuple[str, int], int], Any) -> Any
-        """(``process()`` does this, too, which knows itself what is done, and has a text for each.)"""
-        try:
-            told = taken.told(offsets, metadata)
-            yield self._transactor.commit_offsets(taken.group_name, taken.committer, told)
-        except TransactionAbortedError as error:
-            taken.refused(error.cause)
-            raise
+        """Add offsets for ``process()``, which tracks them itself and has commit metadata for each partition."""
+        return self._consumers.commit_offsets(taken, offsets, metadata)
 
     def _check_open(self):
         # type: () -> None
@@ -332,11 +234,11 @@ class Transaction(object):
     def _commit(self, is_in_doubt):
         # type: (bool) -> Any
         self._state, self._ended, self._unsettled = "ending", Future(), None
-        for taken in self._inputs.values():
+        for taken in self._consumers:
             taken.seal()
         try:
             if self._consumer is not None and not is_in_doubt:
-                yield self._send(self._consumer, None, None)
+                yield self._consumers.send_offsets(self._consumer, None, None)
             while self._reading:
                 yield futures.ended(list(self._reading))
             yield self._transactor.commit()
@@ -393,7 +295,7 @@ class Transaction(object):
         self._state, self._ended = "ending", Future()
         try:
             # Rewind first: a cancelled caller consumes again without waiting for the coordinator.
-            for taken in self._inputs.values():
+            for taken in self._consumers:
                 taken.go_back()
             yield self._transactor.abort()
         finally:
@@ -403,7 +305,7 @@ class Transaction(object):
     def _leave_inputs(self):
         # type: () -> None
         """It may be committed, or not: their groups know."""
-        for taken in self._inputs.values():
+        for taken in self._consumers:
             taken.go_on_as_committed()
 
     def _over(self, is_committed):
@@ -411,7 +313,7 @@ class Transaction(object):
         self._turn.transaction, self._state = None, "committed" if is_committed else "aborted"
         if self._block is not None:
             self._block.is_committed = is_committed
-        for taken in self._inputs.values():
+        for taken in self._consumers:
             if is_committed:
                 taken.committed()
             else:
@@ -443,27 +345,3 @@ class Transaction(object):
                 yield self.abort()
         elif self._state == "open":
             yield self.commit()
-
-
-def _checked_topics(consumer, topics):
-    # type: (Any, Any) -> List[str]
-    if consumer is None:
-        raise ConfigurationError("topics requires a consumer; use transaction(consumer, topics=[...])")
-    names = list(topics) if hasattr(topics, "__iter__") and not isinstance(topics, six.string_types) else []
-    if not names:
-        raise ConfigurationError("topics must be a non-empty list of topic names, not %s" % settings.describe(topics))
-    for name in names:
-        settings.check_topic(name)
-        consumer.check_topic(name)
-    return names
-
-
-def _check_consumer(consumer):
-    # type: (Any) -> None
-    """Raise what says why its offsets can't be committed by a transaction."""
-    if not isinstance(consumer, CommittingConsumer):
-        text = "a transaction requires a consumer in a group (ManagedConsumer or GroupedConsumer), not a %s"
-        raise ConfigurationError(text % type(consumer).__name__)
-    consumer.check_usable()
-    if consumer.autocommit:
-        raise UsageError("a transaction cannot use a consumer that autocommits; create it with autocommit=False")

@@ -1,0 +1,95 @@
+"""The consumers that take part in a transaction: validates them and sends their offsets."""
+import six
+from tornado import gen
+
+from kiel import settings
+from kiel.clients.committing import CommittingConsumer
+from kiel.exc import ConfigurationError, KielError, TransactionAbortedError, UsageError
+
+if False:  # type checking only: Python 2.7 has no typing module
+    from typing import Any, Dict, Iterable, Iterator, List, Optional, Tuple  # noqa: F401
+
+    from kiel.consuming.batch_owners import Owner  # noqa: F401
+    from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
+    from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
+
+
+class TransactionConsumers(object):
+    """Holds one TransactionInput per consumer; iteration yields them.
+
+    `consumer` and `topics` are the arguments of ``Producer.transaction()``. ``owner`` is the caller of ``begin()``.
+    """
+
+    def __init__(self, transactor, consumer, topics):
+        # type: (TransactionManager, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
+        if consumer is not None:
+            check_consumer(consumer)
+        self._transactor, self._consumer = transactor, consumer
+        self._topics = None if topics is None else _checked_topics(consumer, topics)
+        self.owner = None  # type: Optional[Owner]
+        # Keyed by id(consumer)
+        self._inputs = {}  # type: Dict[int, TransactionInput]
+
+    def __iter__(self):
+        # type: () -> Iterator[TransactionInput]
+        return iter(self._inputs.values())
+
+    def include(self, consumer):
+        # type: (Any) -> TransactionInput
+        """Return the consumer's input, adding it on first use."""
+        if id(consumer) not in self._inputs:
+            self._inputs[id(consumer)] = consumer._transaction_input()
+        taken = self._inputs[id(consumer)]
+        taken.limit(self.owner, self._topics if consumer is self._consumer else None)
+        return taken
+
+    @gen.coroutine
+    def send_offsets(self, consumer, chosen, metadata):
+        # type: (Any, Any, Optional[str]) -> Any
+        taken = self.include(consumer)
+        if chosen is None:
+            taken.begin(is_late=True)
+        try:
+            offsets = taken.offsets() if chosen is None else taken.checked(chosen)
+        except KielError as error:
+            self._transactor.fail(error)
+            raise TransactionAbortedError(error)
+        if not offsets:
+            return
+        yield self.commit_offsets(taken, offsets, metadata)
+        taken.sent.update(offsets)
+
+    @gen.coroutine
+    def commit_offsets(self, taken, offsets, metadata):
+        # type: (TransactionInput, Dict[Tuple[str, int], int], Any) -> Any
+        """(``process()`` does this, too, which knows itself what is done, and has a text for each.)"""
+        try:
+            told = taken.told(offsets, metadata)
+            yield self._transactor.commit_offsets(taken.group_name, taken.committer, told)
+        except TransactionAbortedError as error:
+            taken.refused(error.cause)
+            raise
+
+
+def _checked_topics(consumer, topics):
+    # type: (Any, Any) -> List[str]
+    if consumer is None:
+        raise ConfigurationError("topics requires a consumer; use transaction(consumer, topics=[...])")
+    names = list(topics) if hasattr(topics, "__iter__") and not isinstance(topics, six.string_types) else []
+    if not names:
+        raise ConfigurationError("topics must be a non-empty list of topic names, not %s" % settings.describe(topics))
+    for name in names:
+        settings.check_topic(name)
+        consumer.check_topic(name)
+    return names
+
+
+def check_consumer(consumer):
+    # type: (Any) -> None
+    """Raise what says why its offsets can't be committed by a transaction."""
+    if not isinstance(consumer, CommittingConsumer):
+        text = "a transaction requires a consumer in a group (ManagedConsumer or GroupedConsumer), not a %s"
+        raise ConfigurationError(text % type(consumer).__name__)
+    consumer.check_usable()
+    if consumer.autocommit:
+        raise UsageError("a transaction cannot use a consumer that autocommits; create it with autocommit=False")
