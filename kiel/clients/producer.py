@@ -159,14 +159,14 @@ class Producer(Client):
             int(min(self.ack_timeout, self.request_timeout_ms)), self._accumulator.numbering.is_needed, self._turns,
             self._sent_counts,
         )  # fmt: skip
-        self._transactor = self._turn = None
+        self._transactor = self._slot = None
         if transactional_id is not None:
             self._transactor = self._sender.transactor = TransactionManager(
                 self, self._tasks, self._accumulator.numbering, self._sender, lambda: self._flush_records(None),
                 transactional_id, transaction_timeout_ms,
             )  # fmt: skip
             self._outcomes.on_failure = self._transactor.record_failed
-            self._turn = TransactionSlot(self, self._transactor, self._tasks)
+            self._slot = TransactionSlot(self, self._transactor, self._tasks)
 
     def _check_transactional(self, required_acks):
         if not settings.text("transactional_id", self.transactional_id):
@@ -231,7 +231,7 @@ class Producer(Client):
         self.check_usable()
         if self._transactor is not None:
             self._transactor.check_open()
-            self._turn.scope.check()
+            self._slot.scope.check()
         future = future_to_produce()
         self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES)
         return future
@@ -265,7 +265,7 @@ class Producer(Client):
         except KielError as error:
             future.set_exception(error)
             return future
-        transaction = self._turn and self._turn.transaction
+        transaction = self._slot and self._slot.transaction
 
         def check():
             if transaction is not None:
@@ -303,9 +303,9 @@ class Producer(Client):
         :param topics: the consumer's topics to commit or rewind. The default is all except those that another task
             consumes independently; see :doc:`transactions`
         """
-        if self._turn is None:
+        if self._slot is None:
             raise UsageError("transaction() requires a Producer created with a transactional_id")
-        return Transaction(self._turn, consumer, topics)
+        return Transaction(self._slot, consumer, topics)
 
     @futures.public_coroutine
     def flush(self, timeout_ms=None):
@@ -376,7 +376,7 @@ class Producer(Client):
         if self.closing:
             return futures.resolved(None)
         if self._transactor is not None:
-            last = self._turn.close(LAST_MS / 1000.0)
+            last = self._slot.close(LAST_MS / 1000.0)
         else:
             last = self._flush(LAST_MS)
         return futures.ended([futures.keep_quiet(last)])
@@ -407,7 +407,7 @@ class Producer(Client):
     @gen.coroutine
     def _abort_open(self):
         try:
-            yield self._turn.close(self._close_timeout_ms / 1000.0)
+            yield self._slot.close(self._close_timeout_ms / 1000.0)
         except gen.TimeoutError:
             text = "transactional id %s: the coordinator did not confirm the end of the transaction within %d ms"
             raise DeadlineError(text % (self.transactional_id, self._close_timeout_ms))
@@ -421,7 +421,7 @@ class Producer(Client):
         self.check_usable()
         if self._transactor is not None:
             self._transactor.check_open()
-            self._turn.scope.check()
+            self._slot.scope.check()
 
     def _take(self, waiter, topic, message, key, partition, timestamp, headers, key_maker, cost):
         """Encode a record and put it where it waits; if that can't be, it alone fails."""

@@ -40,9 +40,9 @@ class ConsumerCounts(object):
             for topic, held in self._past.items()
         }  # type: Dict[str, Dict[int, Dict[str, Any]]]
         for topic, held in readers.items():
-            told = found.setdefault(topic, {})
+            entry = found.setdefault(topic, {})
             for partition, reader in held.items():
-                told[partition] = dict(zip(NAMES, self._sums(reader)))
+                entry[partition] = dict(zip(NAMES, self._sums(reader)))
                 if lag is not None:
-                    told[partition]["lag"] = lag(reader)
+                    entry[partition]["lag"] = lag(reader)
         return found

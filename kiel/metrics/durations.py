@@ -71,11 +71,11 @@ class Durations(object):
         found = {}  # type: Dict[Any, Dict[str, Any]]
         for (each, which, name), histogram in list(self._found.items()):
             if each == what:
-                told = found.setdefault(which, {"duration": Histogram().told(), "errors": {}})
+                entry = found.setdefault(which, {"duration": Histogram().told(), "errors": {}})
                 if name is None:
-                    told["duration"] = histogram.told()
+                    entry["duration"] = histogram.told()
                 else:
-                    told["errors"][name] = histogram.told()
+                    entry["errors"][name] = histogram.told()
         return found
 
 

@@ -27,7 +27,7 @@ class LoopDelay(object):
         """What a Histogram tells of the delays since then."""
         self._asked_at = clock.now()
         if self._due is None:
-            self._look_later()
+            self._schedule()
         return self._delays.told()
 
     def listen(self, listener):
@@ -36,14 +36,14 @@ class LoopDelay(object):
         self._listeners.append(listener)
         self.told()
 
-    def _look_later(self):
+    def _schedule(self):
         # type: () -> None
         loop = self._loop()
         if loop is not None:
             self._due = clock.now() + LOOK_SECONDS
-            loop.call_later(LOOK_SECONDS, self._look)
+            loop.call_later(LOOK_SECONDS, self._sample)
 
-    def _look(self):
+    def _sample(self):
         # type: () -> None
         now = clock.now()
         delay = max(0.0, now - self._due)
@@ -52,7 +52,7 @@ class LoopDelay(object):
             listener(delay)
         self._due = None
         if self._listeners or now < self._asked_at + FORGET_SECONDS:
-            self._look_later()
+            self._schedule()
 
 
 _delays = weakref.WeakKeyDictionary()  # type: MutableMapping[Any, LoopDelay]

@@ -17,12 +17,12 @@ class Availability(object):
         # type: (float) -> None
         self.timeout = timeout
         # {broker_id: since when it owes an answer}, {broker_id: number of requests on their way}
-        self._since, self._on_way = {}, {}  # type: Dict[int, float], Dict[int, int]
+        self._since, self._in_flight = {}, {}  # type: Dict[int, float], Dict[int, int]
 
     def sent(self, broker_id, now):
         # type: (int, float) -> None
         """A request leaves for the broker."""
-        self._on_way[broker_id] = self._on_way.get(broker_id, 0) + 1
+        self._in_flight[broker_id] = self._in_flight.get(broker_id, 0) + 1
         self._since.setdefault(broker_id, now)
 
     def answered(self, broker_id, now):
@@ -40,9 +40,9 @@ class Availability(object):
 
     def _ended(self, broker_id):
         # type: (int) -> bool
-        left = self._on_way.pop(broker_id, 0) - 1
+        left = self._in_flight.pop(broker_id, 0) - 1
         if left > 0:
-            self._on_way[broker_id] = left
+            self._in_flight[broker_id] = left
         return left > 0
 
     @property
@@ -60,10 +60,10 @@ class Availability(object):
     def silent(self):
         # type: () -> List[int]
         """The ids of brokers that have failed, and that nothing is on its way to."""
-        return [broker_id for broker_id in self._since if broker_id not in self._on_way]
+        return [broker_id for broker_id in self._since if broker_id not in self._in_flight]
 
     def forgive(self, broker_id):
         # type: (int) -> None
         """The broker can be reached, or is gone: what it owed counts no more."""
-        if broker_id not in self._on_way:
+        if broker_id not in self._in_flight:
             self._since.pop(broker_id, None)

@@ -54,10 +54,10 @@ class Coordinators(object):
                 raise gen.Return(result)
             if not isinstance(result, BrokerError):
                 unanswered = result
-            word = transaction_state.verdict(result)
-            if word == transaction_state.LOOK_UP:
+            action = transaction_state.verdict(result)
+            if action == transaction_state.LOOK_UP:
                 self._known.pop((kind, key), None)
-            elif word != transaction_state.RETRY:
+            elif action != transaction_state.RETRY:
                 raise result
             pause = self._pause(result, attempt)
             attempt += 1

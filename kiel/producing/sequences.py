@@ -107,12 +107,12 @@ class TransactionalSequences(Sequences):
         self.partitions = None  # type: Optional[Set[Tuple[str, int]]]
         self.unknown, self.is_held = set(), False  # type: Set[Tuple[str, int]], bool
         # {(topic, partition): (identity, next number)} of queues that were dropped
-        self._left = {}  # type: Dict[Tuple[str, int], Tuple[Identity, int]]
+        self._dropped = {}  # type: Dict[Tuple[str, int], Tuple[Identity, int]]
 
-    def begin(self, tells_partitions, is_held):
+    def begin(self, adds_partitions, is_held):
         # type: (bool, bool) -> None
         """A transaction begins; `tells_partitions`: its coordinator has to hear of them from the producer."""
-        self.partitions, self.unknown, self.is_held = set() if tells_partitions else None, set(), is_held
+        self.partitions, self.unknown, self.is_held = set() if adds_partitions else None, set(), is_held
 
     def go_on(self):
         # type: () -> None
@@ -125,8 +125,8 @@ class TransactionalSequences(Sequences):
         if self.is_held or self.partitions is not None and tp not in self.partitions:
             self.unknown.add(tp)
             return False
-        if queue.identity is None and tp in self._left:
-            queue.identity, queue.sequence = self._left.pop(tp)
+        if queue.identity is None and tp in self._dropped:
+            queue.identity, queue.sequence = self._dropped.pop(tp)
         return super(TransactionalSequences, self).number(queue, batch)
 
     def _is_current(self, queue):
@@ -136,7 +136,7 @@ class TransactionalSequences(Sequences):
     def let_go(self, queue):
         # type: (Queue) -> None
         if queue.identity is not None and queue.identity == self.identity:
-            self._left[queue.topic, queue.partition] = queue.identity, queue.sequence
+            self._dropped[queue.topic, queue.partition] = queue.identity, queue.sequence
 
     def gave_up(self, queue, batch, is_refused):
         # type: (Queue, Batch, bool) -> None

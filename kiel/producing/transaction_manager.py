@@ -59,10 +59,10 @@ class TransactionManager(object):
     ``machine`` is where the transaction is: a Transactions.
     """
 
-    def __init__(self, client, tasks, numbering, sender, flush, transactional_id, timeout_ms):
+    def __init__(self, client, tasks, sequences, sender, flush, transactional_id, timeout_ms):
         # type: (Any, Any, TransactionalSequences, Any, Callable[[], Any], str, int) -> None
         self.machine = transaction_state.TransactionState(transactional_id)
-        self._client, self._tasks, self._numbering, self._sender, self._flush = client, tasks, numbering, sender, flush
+        self._client, self._tasks, self._sequences, self._sender, self._flush = client, tasks, sequences, sender, flush
         self._id, self._timeout_ms = transactional_id, timeout_ms
         self._requests = TransactionRequests(transactional_id, timeout_ms)
         self._coordinators = Coordinators(client, tasks)
@@ -74,7 +74,7 @@ class TransactionManager(object):
         self._groups = set()  # type: Set[str]
         self._adding = None  # type: Any
         # Futures of requests that belong to the transaction
-        self._under_way = set()  # type: Set[Any]
+        self._in_flight = set()  # type: Set[Any]
         # {(topic, partition): the error with which the coordinator has refused it last}
         self._refused = {}  # type: Dict[Tuple[str, int], KielError]
 
@@ -116,7 +116,7 @@ class TransactionManager(object):
             if machine.state == "doomed":
                 text = "transactional id %s: the coordinator has not confirmed the previous abort; retry later"
                 raise DeadlineError(text % self._id)
-        if machine.state == "ready" and (self._numbering.identity is None or self._has_new_version()):
+        if machine.state == "ready" and (self._sequences.identity is None or self._has_new_version()):
             machine.move("epoch of no use")
         if machine.state == "new":
             yield self._get_epoch()
@@ -133,7 +133,7 @@ class TransactionManager(object):
     def _get_epoch(self):
         # type: () -> Any
         try:
-            answer = yield self._ask(self._requests.epoch, lambda: not self._client.closing)
+            response = yield self._ask(self._requests.epoch, lambda: not self._client.closing)
         except KielError as error:
             if transaction_state.verdict(error) == transaction_state.FENCED or isinstance(error, NoWayBackError):
                 self.machine.fence(error)
@@ -142,12 +142,12 @@ class TransactionManager(object):
                 text = "transaction_timeout_ms=%d exceeds the brokers' transaction.max.timeout.ms; lower it"
                 raise ConfigurationError(text % self._timeout_ms)
             raise
-        self._take_identity(answer)
+        self._take_identity(response)
         self.machine.move("epoch given")
 
-    def _take_identity(self, answer):
+    def _take_identity(self, response):
         # type: (Any) -> None
-        self._requests.identity = self._numbering.identity = Identity(answer.producer_id, answer.producer_epoch)
+        self._requests.identity = self._sequences.identity = Identity(response.producer_id, response.producer_epoch)
 
     @gen.coroutine
     def begin(self):
@@ -161,8 +161,8 @@ class TransactionManager(object):
             self._is_known, self._is_timed, self._groups = False, False, set()
             self._end_attempts = 0
             may_be_completing = clock.now() < self._ended_at + COMPLETION_SECONDS
-            are_told = self._requests.are_partitions_told
-            self._numbering.begin(are_told, may_be_completing and not are_told)
+            is_explicit = self._requests.are_partitions_told
+            self._sequences.begin(is_explicit, may_be_completing and not is_explicit)
 
     def _start_clock(self):
         # type: () -> None
@@ -192,11 +192,11 @@ class TransactionManager(object):
     def fail(self, cause):
         # type: (Any) -> bool
         """Something of the transaction has failed, so that it can't be committed; gives whether that is news."""
-        is_news = self.machine.fail(cause)
-        if is_news:
+        is_first = self.machine.fail(cause)
+        if is_first:
             # (Whoever waits for a record needn't wait for longer.)
             self._sender.drop(self.machine.error())
-        return is_news
+        return is_first
 
     def record_failed(self, cause):
         # type: (KielError) -> KielError
@@ -216,7 +216,7 @@ class TransactionManager(object):
             self._sender.drop(self.machine.error())
         else:
             if transaction_state.calls_for_epoch(error):
-                self._numbering.identity = None
+                self._sequences.identity = None
             self.fail(error)
 
     def mark(self, request):
@@ -229,18 +229,18 @@ class TransactionManager(object):
     def tend(self):
         # type: () -> None
         """See to what batches wait for: that the coordinator has heard of their partitions, or can."""
-        if self._numbering.lacks_identity and self._may_send():
+        if self._sequences.lacks_identity and self._may_send():
             self.fail(KielError("cannot split an oversized batch that may have been written; retry the transaction"))
-        if self._numbering.unknown and self._adding is None and self._may_send():
-            is_held = self._numbering.is_held
+        if self._sequences.unknown and self._adding is None and self._may_send():
+            is_held = self._sequences.is_held
             self._adding = self.note(self._await_completion() if is_held else self._add_partitions())
             self._tasks.when_ended(self._adding, self._added)
 
     def note(self, asking):
         # type: (Any) -> Any
         """Have the transaction's end wait for a Future."""
-        self._under_way.add(asking)
-        asking.add_done_callback(self._under_way.discard)
+        self._in_flight.add(asking)
+        asking.add_done_callback(self._in_flight.discard)
         return asking
 
     @gen.coroutine
@@ -248,8 +248,8 @@ class TransactionManager(object):
         # type: () -> Any
         """Wait for all that is on its way: what comes to a broker after the end would begin another transaction."""
         yield self._flush()
-        while self._under_way:
-            yield futures.ended(list(self._under_way))
+        while self._in_flight:
+            yield futures.ended(list(self._in_flight))
 
     def _added(self, adding):
         # type: (Any) -> None
@@ -261,22 +261,22 @@ class TransactionManager(object):
     @gen.coroutine
     def _add_partitions(self):
         # type: () -> Any
-        numbering, tps = self._numbering, self._numbering.unknown
-        numbering.unknown, self._refused = set(), {}
+        sequences, tps = self._sequences, self._sequences.unknown
+        sequences.unknown, self._refused = set(), {}
         self._start_clock()
         request = self._requests.partitions(tps)
         try:
-            yield self._tell(lambda _: request)
+            yield self._register(lambda _: request)
         except KielError as error:
             for tp, own in self._refused.items():
                 # (Only these records are at fault.)
                 self._sender.refuse(tp, own)
             self._failed(error)
         else:
-            if numbering.partitions is not None:
-                numbering.partitions.update(tps)
+            if sequences.partitions is not None:
+                sequences.partitions.update(tps)
             # (Batches have been looked through meanwhile.)
-            numbering.unknown -= tps
+            sequences.unknown -= tps
 
     def read_partitions(self, response):
         # type: (Any) -> Optional[KielError]
@@ -289,7 +289,7 @@ class TransactionManager(object):
         return transaction_state.decisive(found.values())
 
     @gen.coroutine
-    def _tell(self, make):
+    def _register(self, make):
         # type: (Callable[[Any], Any]) -> Any
         """Have the coordinator hear of something in the transaction: with that it begins there, unless it refuses."""
         try:
@@ -318,7 +318,7 @@ class TransactionManager(object):
         except KielError as error:
             # (If it matters, whoever gets the records says so.)
             log.debug("transactional id %s: cannot check whether the last transaction completed: %s", self._id, error)
-        self._numbering.go_on()
+        self._sequences.go_on()
 
     def _may_send(self):
         # type: () -> bool
@@ -335,10 +335,10 @@ class TransactionManager(object):
         self.check_open()
         self._start_clock()
         try:
-            if self._numbering.is_held:
+            if self._sequences.is_held:
                 yield self._await_completion()
             if self._requests.are_partitions_told and group not in self._groups:
-                yield self._tell(lambda _: self._requests.group(group))
+                yield self._register(lambda _: self._requests.group(group))
                 self._groups.add(group)
             yield self._coordinators.ask(
                 GROUP, group, lambda connection: self._offsets_request(connection, group, committer(), offsets),
@@ -430,12 +430,12 @@ class TransactionManager(object):
         self.stop()
         if self._is_known:
             try:
-                answer = yield self._ask(lambda _: self._end_request(is_committed))
+                response = yield self._ask(lambda _: self._end_request(is_committed))
             except KielError as error:
-                self._not_ended(is_committed, error)
+                self._end_failed(is_committed, error)
                 return
-            if answer.producer_id >= 0:
-                self._take_identity(answer)
+            if response.producer_id >= 0:
+                self._take_identity(response)
             self._ended_at = clock.now()
         machine.move("ended")
 
@@ -444,7 +444,7 @@ class TransactionManager(object):
         self._end_attempts += 1
         return self._requests.end(is_committed)
 
-    def _not_ended(self, is_committed, error):
+    def _end_failed(self, is_committed, error):
         # type: (bool, KielError) -> None
         """Take in why the coordinator hasn't said that it is ended; UncertainError if it may have been committed."""
         is_certain = isinstance(error, BrokerError) and error.name not in _UNCERTAIN

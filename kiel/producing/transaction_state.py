@@ -108,11 +108,11 @@ class TransactionState(object):
         self.state, self.cause = "new", None  # type: str, Optional[KielError]
         self._id = transactional_id
 
-    def move(self, word):
+    def move(self, event):
         # type: (str) -> None
         """Take in what happened."""
-        self.state = TRANSITIONS[self.state, word]
-        if word == "begun":
+        self.state = TRANSITIONS[self.state, event]
+        if event == "begun":
             self.cause = None
 
     @property
@@ -124,11 +124,11 @@ class TransactionState(object):
     def fail(self, cause):
         # type: (KielError) -> bool
         """Something of the transaction has failed for good; gives whether that is news."""
-        is_news = self.cause is None and (self.state, "failed") in TRANSITIONS
-        if is_news:
+        is_first = self.cause is None and (self.state, "failed") in TRANSITIONS
+        if is_first:
             self.cause = cause
             self.move("failed")
-        return is_news
+        return is_first
 
     def fence(self, cause):
         # type: (KielError) -> None

@@ -25,24 +25,24 @@ class Problem(NamedTuple):
     """``is_deadly``: to start the process anew may mend it."""
 
     text: str
-    is_deadly: bool = False
+    is_fatal: bool = False
 
 
-class Standstills:
+class StallTracker:
     """Since when partitions have been at the same place, as far as somebody has asked."""
 
     def __init__(self) -> None:
         self._since: Dict[TP, Tuple[Any, float]] = {}
 
-    def look(self, places: Dict[TP, Any], now: float) -> Dict[TP, float]:
+    def look(self, positions: Dict[TP, Any], now: float) -> Dict[TP, float]:
         """{(topic, partition): seconds}, by the place where each partition that has something to do is now."""
         before, self._since = self._since, {}
-        for tp, place in places.items():
-            self._since[tp] = before[tp] if tp in before and before[tp][0] == place else (place, now)
+        for tp, position in positions.items():
+            self._since[tp] = before[tp] if tp in before and before[tp][0] == position else (position, now)
         return {tp: now - since for tp, (_, since) in self._since.items()}
 
 
-_standstills: MutableMapping[Any, Standstills] = weakref.WeakKeyDictionary()
+_stall_trackers: MutableMapping[Any, StallTracker] = weakref.WeakKeyDictionary()
 
 
 def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> List[Problem]:
@@ -60,7 +60,7 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
         # (Who has called it may do so again, after a while.)
         error, since = client._processing_failed
         text = "process() failed with %s; see the log" % type(error).__name__
-        return [Problem(text, is_deadly=clock.now() - since > stuck_ms / 1000.0)]
+        return [Problem(text, is_fatal=clock.now() - since > stuck_ms / 1000.0)]
     if not client._is_connected:
         return [Problem("not connected yet")]
     if client.cluster.is_out_of_reach:
@@ -70,7 +70,7 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
     if isinstance(client, GroupConsumer):
         return list(_of_member(client, stuck_ms))
     if isinstance(client, Producer) and client._transactor is not None and client._transactor.machine.state == "fenced":
-        return [Problem("fenced by another producer with the same transactional_id", is_deadly=True)]
+        return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
     if isinstance(client, Producer) and client._intake.is_full:
         return [Problem("buffer full (buffer_bytes); the brokers are slow or unavailable")]
     return []
@@ -85,23 +85,23 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
         yield Problem("the coordinator of group %s has not responded for %d s" % (consumer.group_name, age_ms / 1000))
     processing = health.get("processing")
     for record in processing["stuck_at"] if processing is not None else ():
-        yield Problem("the handler for %s is still running after cancellation" % record, is_deadly=True)
-    places = _consuming_at(consumer, health) if processing is None else _processing_at(processing)
-    seconds = _standstills.setdefault(consumer, Standstills()).look(places, clock.now())
+        yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
+    positions = _consuming_at(consumer, health) if processing is None else _processing_at(processing)
+    seconds = _stall_trackers.setdefault(consumer, StallTracker()).look(positions, clock.now())
     for (topic, partition), each in sorted(seconds.items()):
         if each * 1000 > stuck_ms:
             text = "%s[%d] is stalled: it has pending records but made no progress for %d s"
-            yield Problem(text % (topic, partition, each), is_deadly=True)
+            yield Problem(text % (topic, partition, each), is_fatal=True)
 
 
 def _consuming_at(consumer: Any, health: Dict[str, Any]) -> Dict[TP, Any]:
     """The position of each partition that has lag, unless it is paused or its deserializer is unavailable."""
     outages = _deserializer_outages(health)
     return {
-        (topic, partition): told["position"]
+        (topic, partition): report["position"]
         for topic, held in health["partitions"].items()
-        for partition, told in held.items()
-        if told["lag"] and partition not in consumer.paused(topic) and (topic, partition) not in outages
+        for partition, report in held.items()
+        if report["lag"] and partition not in consumer.paused(topic) and (topic, partition) not in outages
     }
 
 
@@ -119,10 +119,10 @@ def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
     if processing["is_outage"] or processing["held"]:
         return {}
     return {
-        (topic, partition): (told["oldest"]["offset"], told["oldest"]["attempts"])
+        (topic, partition): (report["oldest"]["offset"], report["oldest"]["attempts"])
         for topic, held in processing["partitions"].items()
-        for partition, told in held.items()
-        if told.get("oldest", {}).get("state") in (RUNNING, WAITING)
+        for partition, report in held.items()
+        if report.get("oldest", {}).get("state") in (RUNNING, WAITING)
     }
 
 
@@ -147,15 +147,15 @@ class HealthHandler(web.RequestHandler):
             "%s: %s" % (type(client).__name__, problem.text)
             for client in self._clients
             for problem in problems(client, self._stuck_ms)
-            if problem.is_deadly or question != ALIVE
+            if problem.is_fatal or question != ALIVE
         ]
         self.set_status(503 if found else 200)
         self.set_header("Cache-Control", "no-store")
-        told: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}
+        report: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}
         if self._details:
             consumers = [each for each in self._clients if isinstance(each, GroupConsumer) and each._is_connected]
-            told["consumers"] = [each.health() for each in consumers if not each.closing]
-        self.write(told)
+            report["consumers"] = [each.health() for each in consumers if not each.closing]
+        self.write(report)
 
     def head(self, question: str = READY) -> None:
         self.get(question)

@@ -75,14 +75,14 @@ def gather(named: Mapping[str, Any], by_partition: bool = True) -> Iterator[Dict
     """
     found: Dict[Instrument, List[Sample]] = {}
     for name, client in named.items():
-        told = client.metrics()
+        snapshot = client.metrics()
         yield found
-        for instrument, attributes, value in _of_client(name, told if by_partition else _summed(told)):
+        for instrument, attributes, value in _of_client(name, snapshot if by_partition else _summed(snapshot)):
             found.setdefault(instrument, []).append((attributes, value))
             yield found
-        if "loop_delay" in told:
+        if "loop_delay" in snapshot:
             # (It is the same for all that run on the loop.)
-            found[LOOP_DELAY] = [({}, told["loop_delay"])]
+            found[LOOP_DELAY] = [({}, snapshot["loop_delay"])]
     yield found
 
 
@@ -126,54 +126,54 @@ def of_operation(
     return COMMITS, attributes
 
 
-def _of_client(name: str, told: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
-    group = told.get("group")
+def _of_client(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
+    group = snapshot.get("group")
     own = own_attributes(name, None if group is None else group["name"])
-    operations = [(REQUEST, which, times) for which, times in _by_address(told).items()]
+    operations = [(REQUEST, which, times) for which, times in _by_address(snapshot).items()]
     if group is not None:
         yield MEMBER, own, int(group["is_member"])
         yield REBALANCES, own, group["rebalances"]
         operations += [(COMMIT, group["name"], group["commits"])] if group["commits"] else []
-    if "processing" in told:
-        yield HANDLERS, own, told["processing"]["running"]
-        for outcome, count in told["processing"]["events"].items():
+    if "processing" in snapshot:
+        yield HANDLERS, own, snapshot["processing"]["running"]
+        for outcome, count in snapshot["processing"]["events"].items():
             yield OUTCOMES, dict(own, outcome=outcome), count
-        operations += [(HANDLER, topic, times) for topic, times in told["processing"]["handlers"].items()]
+        operations += [(HANDLER, topic, times) for topic, times in snapshot["processing"]["handlers"].items()]
     for what, which, times in operations:
-        yield (*of_operation(own, told["brokers"], what, which, None), times["duration"])
+        yield (*of_operation(own, snapshot["brokers"], what, which, None), times["duration"])
         for error, histogram in times["errors"].items():
-            yield (*of_operation(own, told["brokers"], what, which, error), histogram)
-    for place, numbers in _places(told.get("consumed", {}), own):
+            yield (*of_operation(own, snapshot["brokers"], what, which, error), histogram)
+    for labels, numbers in _by_partition(snapshot.get("consumed", {}), own):
         for instrument, key in CONSUMED_NAMES.items():
             # (The lag may not be known.)
             if numbers.get(key) is not None:
-                yield instrument, _named(place, instrument), numbers[key]
-    for place, numbers in _places(told.get("produced", {}), own):
+                yield instrument, _named(labels, instrument), numbers[key]
+    for labels, numbers in _by_partition(snapshot.get("produced", {}), own):
         for instrument, key in PRODUCED_NAMES.items():
-            yield instrument, _named(place, instrument), numbers[key]
+            yield instrument, _named(labels, instrument), numbers[key]
         for error, count in numbers["errors"].items():
-            yield SENT, dict(_named(place, SENT), **{ERROR: error}), count
-    for error, count in told.get("refused", {}).items():
+            yield SENT, dict(_named(labels, SENT), **{ERROR: error}), count
+    for error, count in snapshot.get("refused", {}).items():
         yield REFUSED, dict(own, **{ERROR: error}), count
-    if "unsent_records" in told:
-        yield UNSENT, own, told["unsent_records"]
-        yield BUFFERED, own, told["buffered_bytes"]
-    if "browsers" in told:
-        yield BROWSERS, dict(own, **{TOPIC: told["topic"]}), told["browsers"]
+    if "unsent_records" in snapshot:
+        yield UNSENT, own, snapshot["unsent_records"]
+        yield BUFFERED, own, snapshot["buffered_bytes"]
+    if "browsers" in snapshot:
+        yield BROWSERS, dict(own, **{TOPIC: snapshot["topic"]}), snapshot["browsers"]
 
 
-def _named(place: Attributes, instrument: Instrument) -> Attributes:
+def _named(labels: Attributes, instrument: Instrument) -> Attributes:
     """With the name of the operation, where the conventions want it."""
     name = OPERATION_NAMES.get(instrument)
-    return place if name is None else dict(place, **{OPERATION: name})
+    return labels if name is None else dict(labels, **{OPERATION: name})
 
 
-def _by_address(told: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[str, Any]]:
+def _by_address(snapshot: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[str, Any]]:
     """{(broker's id, API): times}, with one id for each address: whoever is there may have had another one before."""
     ids: Dict[Any, int] = {}
     found: Dict[Tuple[int, str], Mapping[str, Any]] = {}
-    for broker, apis in told["requests"].items():
-        first = ids.setdefault(told["brokers"].get(broker), broker)
+    for broker, apis in snapshot["requests"].items():
+        first = ids.setdefault(snapshot["brokers"].get(broker), broker)
         for api, times in apis.items():
             before = found.get((first, api))
             found[first, api] = times if before is None else _both(before, times)
@@ -193,11 +193,11 @@ def _added(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any
     return {"count": one["count"] + other["count"], "seconds": one["seconds"] + other["seconds"], "buckets": buckets}
 
 
-def _summed(told: Mapping[str, Any]) -> Mapping[str, Any]:
+def _summed(snapshot: Mapping[str, Any]) -> Mapping[str, Any]:
     """The same with one partition for each topic, which has no number."""
-    found = dict(told)
-    for what in {"consumed", "produced"}.intersection(told):
-        found[what] = {topic: {None: _sum(partitions.values())} for topic, partitions in told[what].items()}
+    found = dict(snapshot)
+    for what in {"consumed", "produced"}.intersection(snapshot):
+        found[what] = {topic: {None: _sum(partitions.values())} for topic, partitions in snapshot[what].items()}
     return found
 
 
@@ -213,12 +213,12 @@ def _sum(partitions: Iterable[Mapping[str, Any]]) -> Dict[str, Any]:
     return total
 
 
-def _places(
-    told: Mapping[str, Mapping[Optional[int], Mapping[str, Any]]], own: Attributes
+def _by_partition(
+    snapshot: Mapping[str, Mapping[Optional[int], Mapping[str, Any]]], own: Attributes
 ) -> Iterator[Tuple[Attributes, Mapping[str, Any]]]:
-    for topic, partitions in told.items():
+    for topic, partitions in snapshot.items():
         for partition, numbers in partitions.items():
-            place = dict(own, **{TOPIC: topic})
+            labels = dict(own, **{TOPIC: topic})
             if partition is not None:
-                place[PARTITION] = str(partition)
-            yield place, numbers
+                labels[PARTITION] = str(partition)
+            yield labels, numbers

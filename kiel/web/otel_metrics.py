@@ -49,7 +49,7 @@ class _Instruments:
     """A MeterProvider's, for the clients of all loops."""
 
     def __init__(self, library: Any, provider: Any) -> None:
-        self._crowds: Dict[Any, _Crowd] = {}  # by their loop
+        self._groups: Dict[Any, _LoopClients] = {}  # by their loop
         self._histograms: Dict[Instrument, Any] = {}
         self._has_failed = False
         self._totals = {each: Total() for each in INSTRUMENTS if each.kind == COUNTER}
@@ -67,10 +67,10 @@ class _Instruments:
     def add(self, clients: Iterable[Any]) -> None:
         """Tell of these, too."""
         loop = asyncio.get_running_loop()
-        if loop not in self._crowds:
-            self._crowds[loop] = _Crowd(loop)
-            loop_delay.of(ioloop.IOLoop.current()).listen(functools.partial(self._tell, LOOP_DELAY, {}))
-        for name, client in self._crowds[loop].add(clients).items():
+        if loop not in self._groups:
+            self._groups[loop] = _LoopClients(loop)
+            loop_delay.of(ioloop.IOLoop.current()).listen(functools.partial(self._record_duration, LOOP_DELAY, {}))
+        for name, client in self._groups[loop].add(clients).items():
             listen = functools.partial(self._listen, name)
             listen(metric_definitions.own_client(client))
             if isinstance(client, TopicStream):
@@ -84,9 +84,9 @@ class _Instruments:
         client = client()
         own = metric_definitions.own_attributes(name, getattr(client, "group_name", None))
         found, attributes = metric_definitions.of_operation(own, client._addresses, what, which, error)
-        self._tell(found, attributes, seconds)
+        self._record_duration(found, attributes, seconds)
 
-    def _tell(self, instrument: Instrument, attributes: Attributes, seconds: float) -> None:
+    def _record_duration(self, instrument: Instrument, attributes: Attributes, seconds: float) -> None:
         try:
             self._histograms[instrument].record(seconds, attributes)
         except Exception as error:  # a part of OpenTelemetry may be the application's
@@ -98,18 +98,18 @@ class _Instruments:
     def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: Any) -> List[Any]:
         """For a reader, which may be on any thread, and asks for one instrument after the other."""
         if instrument is INSTRUMENTS[0]:
-            for crowd in list(self._crowds.values()):
-                crowd.look()
+            for group in list(self._groups.values()):
+                group.collect()
                 for each, total in self._totals.items():
-                    total.take(crowd, crowd.found.get(each, ()), crowd.last.get(each, ()))
-            self._crowds = {
-                loop: crowd for loop, crowd in self._crowds.items() if crowd.found or crowd.last or not loop.is_closed()
+                    total.take(group, group.found.get(each, ()), group.last.get(each, ()))
+            self._groups = {
+                loop: group for loop, group in self._groups.items() if group.found or group.last or not loop.is_closed()
             }
         if instrument in self._totals:
             samples = self._totals[instrument].told()
         else:
             # (Of those with the same attributes the last one counts.)
-            founds = [found for crowd in self._crowds.values() for found in (crowd.last, crowd.found)]
+            founds = [found for group in self._groups.values() for found in (group.last, group.found)]
             samples = [sample for found in founds for sample in found.get(instrument, ())]
         return [observation(value, attributes) for attributes, value in samples]
 
@@ -125,11 +125,11 @@ class Total:
 
     def __init__(self) -> None:
         self._past: Dict[Series, float] = {}
-        self._now: Dict[_Crowd, Dict[Series, float]] = {}
+        self._now: Dict[_LoopClients, Dict[Series, float]] = {}
 
-    def take(self, crowd: _Crowd, samples: Iterable[Sample], last: Iterable[Sample]) -> None:
+    def take(self, group: _LoopClients, samples: Iterable[Sample], last: Iterable[Sample]) -> None:
         """This is what the crowd's clients have counted, and what those had `last` that are closed now."""
-        before, now = self._now.pop(crowd, {}), {_series(attributes): value for attributes, value in samples}
+        before, now = self._now.pop(group, {}), {_series(attributes): value for attributes, value in samples}
         ended = [(_series(attributes), value) for attributes, value in last]
         for series, _ in ended:
             before.pop(series, None)
@@ -139,7 +139,7 @@ class Total:
             # (The latest is the last to be forgotten.)
             self._past[series] = self._past.pop(series, 0) + value
         if now:
-            self._now[crowd] = now
+            self._now[group] = now
         if len(self._past) > MOST_PAST:
             idle = [series for series in self._past if not any(series in each for each in self._now.values())]
             for series in idle[:-MOST_PAST]:
@@ -157,7 +157,7 @@ def _series(attributes: Attributes) -> Series:
     return tuple(attributes.items())
 
 
-class _Crowd:
+class _LoopClients:
     """The clients of one loop, by name, until they are closed: their names are free then.
 
     ``found`` is what they had counted by the last look, and ``last`` what those had that were closed by then.
@@ -172,15 +172,15 @@ class _Crowd:
 
     def add(self, clients: Iterable[Any]) -> Dict[str, Any]:
         """Those of them that are new, by name."""
-        self._part()
+        self._retire_closed()
         known, before = {id(client) for client in self._named.values()}, set(self._named)
         metric_definitions.add_names(self._named, [client for client in clients if id(client) not in known])
         return {name: client for name, client in self._named.items() if name not in before}
 
-    def look(self) -> None:
+    def collect(self) -> None:
         """See what they have counted."""
         if loops.running() is not self._loop and self._loop.is_running():
-            asked = asyncio.run_coroutine_threadsafe(self._look_there(), self._loop)
+            asked = asyncio.run_coroutine_threadsafe(self._collect_on_loop(), self._loop)
             try:
                 asked.result(PATIENCE_SECONDS)
                 return
@@ -188,20 +188,20 @@ class _Crowd:
                 asked.cancel()
         self._take(*finish(self._counted()))
 
-    async def _look_there(self) -> None:
+    async def _collect_on_loop(self) -> None:
         self._take(*await futures.in_slices(self._counted()))
 
     def _counted(self) -> Iterator[Tuple[Found, Found, int]]:
         """Short steps to ``found``, ``last``, and how many that is from."""
-        self._part()
+        self._retire_closed()
         found: Found = {}
         last: Found = {}
         closed = list(self._closed)
         for name, client in closed:
-            told: Found = {}
-            for told in metric_definitions.gather({name: client}):
+            gathered: Found = {}
+            for gathered in metric_definitions.gather({name: client}):
                 yield found, last, 0
-            for instrument, samples in told.items():
+            for instrument, samples in gathered.items():
                 last.setdefault(instrument, []).extend(samples)
         for found in metric_definitions.gather(dict(self._named)):
             yield found, last, len(closed)
@@ -210,7 +210,7 @@ class _Crowd:
         self.found, self.last = found, last
         del self._closed[:count]
 
-    def _part(self) -> None:
+    def _retire_closed(self) -> None:
         """Who is closed counts no more."""
         self._closed += [(name, client) for name, client in self._named.items() if self._is_over(client)]
         self._named = {name: client for name, client in self._named.items() if not self._is_over(client)}

@@ -25,7 +25,7 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
     _is_full = False
 
     def send_error(self, status_code: int = 500, **kwargs: Any) -> None:
-        if _is_passing(kwargs.get("exc_info", (None, None))[1]):
+        if _is_retriable(kwargs.get("exc_info", (None, None))[1]):
             self._is_full, status_code = True, UNAVAILABLE
         super().send_error(status_code, **kwargs)
 
@@ -36,14 +36,14 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
         return super().finish(chunk)
 
     def log_exception(self, typ: Any, value: Optional[BaseException], tb: Any) -> None:
-        if _is_passing(value):
+        if _is_retriable(value):
             # (A line for each comes from Tornado, at a time when there are many.)
             log.debug("%s: %s", self._request_summary(), value)
         else:
             super().log_exception(typ, value, tb)
 
 
-def _is_passing(error: Any) -> bool:
+def _is_retriable(error: Any) -> bool:
     """Whether the same request may go through later."""
     while isinstance(error, (ProduceError, TransactionAbortedError)) and isinstance(error.cause, Exception):
         error = error.cause

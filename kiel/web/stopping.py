@@ -120,8 +120,8 @@ async def _end(
         log.warning("shutdown timed out waiting for %d requests; raise timeout_ms to wait longer", len(requests))
     consumers = [each for each in clients if isinstance(each, BaseConsumer)]
     # (What a part has in hand that has ended by itself stays there.)
-    patience = min(began + seconds * SHARE_OF_RECORDS, clock.now() + (RECORDS_SECONDS if is_asked else PARTS_SECONDS))
-    await asyncio.gather(*[_close_consumer(each, parts, patience, began + seconds) for each in consumers])
+    ack_end = min(began + seconds * SHARE_OF_RECORDS, clock.now() + (RECORDS_SECONDS if is_asked else PARTS_SECONDS))
+    await asyncio.gather(*[_close_consumer(each, parts, ack_end, began + seconds) for each in consumers])
     if consumers and parts:
         # Who has consumed may still have something to send, such as a sum.
         await asyncio.wait(parts, timeout=max(0.0, min(PARTS_SECONDS, began + seconds - clock.now())))
@@ -131,28 +131,28 @@ async def _end(
     log.info("shutdown finished after %.1f s", clock.now() - began)
 
 
-async def _close_consumer(consumer: Any, parts: List[asyncio.Future[Any]], patience: float, end: float) -> None:
+async def _close_consumer(consumer: Any, parts: List[asyncio.Future[Any]], ack_end: float, end: float) -> None:
     # close() itself waits for the handlers of process(). What was read without a group is never committed, and may be
     # in hand for ever, as where an application has looked something up once.
     if isinstance(consumer, GroupConsumer) and consumer._processing is None and consumer._is_on_loop():
-        await _finish_records(consumer, parts, patience)
+        await _finish_records(consumer, parts, ack_end)
     await _close(consumer, end)
 
 
 async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:
     """Hand out nothing more, and wait until what was handed out is acknowledged: by the next call for more, mostly."""
-    looks, tell_at = 0, clock.now() + MOMENT_SECONDS
+    polls, log_at = 0, clock.now() + MOMENT_SECONDS
     # (A call that had found records before the first look has handed them out by the second.)
-    while looks < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
+    while polls < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
         for topic, partitions in consumer.allocation.items():
             if len(consumer.paused(topic)) < len(partitions):
                 consumer.pause(topic)
-        looks = 0 if consumer._assignment.is_in_hand() else looks + 1
-        if not looks and clock.now() > tell_at:
+        polls = 0 if consumer._assignment.is_in_hand() else polls + 1
+        if not polls and clock.now() > log_at:
             topics = ", ".join(each for each in consumer._assignment.in_hand if consumer._assignment.is_in_hand(each))
             text = "%s: waiting %.1f s more for unacknowledged records of %s; call acknowledge() after handling them"
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
-            tell_at = float("inf")
+            log_at = float("inf")
         await asyncio.sleep(LOOK_SECONDS)
 
 
@@ -174,9 +174,9 @@ class _Signals:
         self._parent = os.getppid() if process.task_id() is not None else None
         self._stopped: asyncio.Future[str] = self._loop.create_future()
         for number in SIGNALS:
-            self._loop.add_signal_handler(number, self._came, number)
+            self._loop.add_signal_handler(number, self._on_signal, number)
 
-    def _came(self, number: signal.Signals) -> None:
+    def _on_signal(self, number: signal.Signals) -> None:
         if not self._stopped.done():
             self._stopped.set_result("received %s" % number.name)
 

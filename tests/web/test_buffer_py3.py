@@ -117,11 +117,11 @@ def test_a_write_to_one_browser_holds_up_others_for_a_slice(monkeypatch):
     stream = types.SimpleNamespace(window=window, slow="skip", wake=lambda: None)
 
     async def scene():
-        spectator = Subscriber(stream, browser)
-        spectator.go_on(window, {0: 10})
+        subscriber = Subscriber(stream, browser)
+        subscriber.resume(window, {0: 10})
         for _ in range(200):
             before = browser.looked_at
-            spectator.write(window, clock.now())
+            subscriber.write(window, clock.now())
             assert browser.looked_at - before <= 3
             await asyncio.sleep(0)
 

@@ -140,7 +140,7 @@ def test_stream_survives_deserializer_outage(brokers, logbook, on_error):
             page = Page(site(stream))
             await sent(brokers, 3, first=3)
             await until(lambda: problems(stream))
-            assert not any(problem.is_deadly for problem in problems(stream))
+            assert not any(problem.is_fatal for problem in problems(stream))
             failures.clear()
             await page.until(6)
             assert not problems(stream)

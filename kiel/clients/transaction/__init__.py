@@ -26,7 +26,7 @@ if sys.version_info >= (3,):
 
 log = logging.getLogger(__name__)
 
-_GIVEN_UP = "the application cancelled or aborted it before begin() finished"
+_BEGIN_CANCELLED = "the application cancelled or aborted it before begin() finished"
 
 
 class Transaction(object):
@@ -35,19 +35,19 @@ class Transaction(object):
     ``async with`` begins the transaction and commits it when the block ends. An exception or a cancellation aborts it.
     """
 
-    def __init__(self, turn, consumer, topics=None):
+    def __init__(self, slot, consumer, topics=None):
         # type: (TransactionSlot, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
-        self._turn, self._transactor = turn, turn.transactor
-        self._consumer, self._consumers = consumer, TransactionConsumers(turn.transactor, consumer, topics)
+        self._slot, self._transactor = slot, slot.transactor
+        self._consumer, self._consumers = consumer, TransactionConsumers(slot.transactor, consumer, topics)
         self._block = None  # type: Optional[Block]
         # Futures of the produce_many() calls that are still reading their iterables
         self._reading = set()  # type: Set[Any]
         self._state = "new"
         self._ended = None  # type: Any  # a Future of the end of what is going on with it
         # Whether begin() was cancelled, so that nobody may have it who would end it, or abort() came first
-        self._is_given_up = False
+        self._is_cancelled = False
         # What commit() has given, and the error after which it may be committed all the same
-        self._committing, self._unsettled = None, None  # type: Any, Optional[KielError]
+        self._committing, self._outcome_error = None, None  # type: Any, Optional[KielError]
 
     def begin(self):
         # type: () -> Any
@@ -58,31 +58,31 @@ class Transaction(object):
         :raises UncertainError: the outcome of the previous commit is still unknown
         :raises DeadlineError: the coordinator did not respond within ``api_timeout_ms``
         """
-        asked = Handover()  # type: Any
-        asked.give_back = lambda: futures.keep_quiet(self.abort())
+        result = Handover()  # type: Any
+        result.give_back = lambda: futures.keep_quiet(self.abort())
         if self._state == "new":
-            self._is_given_up, asked.on_cancel = False, self._give_up
+            self._is_cancelled, result.on_cancel = False, self._cancel_begin
             self._consumers.owner = Owner()
 
         def pass_on(begun):
             # type: (Any) -> None
-            if asked.cancelled() and begun.exception() is None:
+            if result.cancelled() and begun.exception() is None:
                 # That came when it had begun already.
-                asked.give_back()
-            futures.pass_on(begun, asked)
+                result.give_back()
+            futures.pass_on(begun, result)
 
         self._begin().add_done_callback(pass_on)
-        return asked
+        return result
 
-    def _give_up(self):
+    def _cancel_begin(self):
         # type: () -> None
         """Have it not begin. What its consumer has in hand for it comes again, as after an abort."""
-        is_first, self._is_given_up = not self._is_given_up, True
-        for taken in self._consumers if is_first else ():
+        is_first, self._is_cancelled = not self._is_cancelled, True
+        for source in self._consumers if is_first else ():
             if self._state == "waiting":
-                taken.give_back()
+                source.give_back()
             else:
-                taken.go_back()
+                source.go_back()
 
     @gen.coroutine
     def _begin(self):
@@ -93,18 +93,18 @@ class Transaction(object):
             self._consumers.include(self._consumer)
         self._state = "waiting"
         try:
-            while self._turn.transaction is not None and not self._is_given_up:
+            while self._slot.transaction is not None and not self._is_cancelled:
                 # (Several may wait for the same end: one of them has the turn then, and the others look again.)
-                yield self._turn.await_end()
+                yield self._slot.await_end()
         except Exception as error:
             if not isinstance(error, UsageError):
-                self._give_up()
+                self._cancel_begin()
             self._state = "new"
             raise
-        if self._is_given_up:
+        if self._is_cancelled:
             self._state = "aborted"
-            raise TransactionAbortedError(_GIVEN_UP)
-        self._turn.transaction, self._state = self, "beginning"
+            raise TransactionAbortedError(_BEGIN_CANCELLED)
+        self._slot.transaction, self._state = self, "beginning"
         self._ended = ended = Future()
         try:
             yield self._open()
@@ -120,13 +120,13 @@ class Transaction(object):
                 self._consumers.include(self._consumer).begin()
             yield self._transactor.begin()
         except Exception:
-            self._over(is_committed=False)
+            self._finish(is_committed=False)
             raise
         self._state = "open"
-        if self._is_given_up:
+        if self._is_cancelled:
             yield self._abort()
-            raise TransactionAbortedError(_GIVEN_UP)
-        self._turn.scope.opened(self._block)
+            raise TransactionAbortedError(_BEGIN_CANCELLED)
+        self._slot.scope.opened(self._block)
 
     def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
         # type: (str, Any, Any, Optional[int], Any, Any) -> Any
@@ -135,8 +135,8 @@ class Transaction(object):
         :raises UsageError: this transaction is not open. The record never joins a later transaction
         """
         self._check_open()
-        return self._turn.scope.call_bound(
-            self._turn.producer.produce, topic, message, key=key, partition=partition, timestamp=timestamp,
+        return self._slot.scope.call_bound(
+            self._slot.producer.produce, topic, message, key=key, partition=partition, timestamp=timestamp,
             headers=headers,
         )  # fmt: skip
 
@@ -147,10 +147,10 @@ class Transaction(object):
         :raises UsageError: this transaction is not open
         """
         self._check_open()
-        self._turn.producer.check_usable()
+        self._slot.producer.check_usable()
         self._transactor.check_open()
-        produce_many = self._turn.producer.produce_many
-        return self._turn.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
+        produce_many = self._slot.producer.produce_many
+        return self._slot.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
 
     def _include(self, reading):
         # type: (Any) -> None
@@ -158,7 +158,7 @@ class Transaction(object):
         def ended(_):
             # type: (Any) -> None
             self._reading.remove(reading)
-            if self._turn.transaction is self and (reading.cancelled() or reading.exception() is not None):
+            if self._slot.transaction is self and (reading.cancelled() or reading.exception() is not None):
                 self._transactor.fail(CancelledError() if reading.cancelled() else reading.exception())
 
         self._reading.add(reading)
@@ -167,7 +167,7 @@ class Transaction(object):
     def _check_reading(self):
         # type: () -> None
         """Raise if produce_many() must stop reading. It continues while the commit waits for it."""
-        if self._turn.transaction is not self:
+        if self._slot.transaction is not self:
             self._check_open()
         self._transactor.check_open()
 
@@ -194,10 +194,10 @@ class Transaction(object):
         self._transactor.check_open()
         yield self._consumers.send_offsets(consumer, chosen, metadata)
 
-    def _commit_offsets(self, taken, offsets, metadata):
+    def _commit_offsets(self, source, offsets, metadata):
         # type: (TransactionInput, Dict[Tuple[str, int], int], Any) -> Any
         """Add offsets for ``process()``, which tracks them itself and has commit metadata for each partition."""
-        return self._consumers.commit_offsets(taken, offsets, metadata)
+        return self._consumers.commit_offsets(source, offsets, metadata)
 
     def _check_open(self):
         # type: () -> None
@@ -224,7 +224,7 @@ class Transaction(object):
             # type: (Any) -> None
             if future.cancelled() and ending.exception() is not None:
                 text = "transactional id %s: the caller was cancelled while its transaction was ending: %s"
-                log.warning(text, self._turn.producer.transactional_id, ending.exception())
+                log.warning(text, self._slot.producer.transactional_id, ending.exception())
 
         future = futures.shielded(ending)
         ending.add_done_callback(report)
@@ -233,9 +233,9 @@ class Transaction(object):
     @gen.coroutine
     def _commit(self, is_in_doubt):
         # type: (bool) -> Any
-        self._state, self._ended, self._unsettled = "ending", Future(), None
-        for taken in self._consumers:
-            taken.seal()
+        self._state, self._ended, self._outcome_error = "ending", Future(), None
+        for source in self._consumers:
+            source.seal()
         try:
             if self._consumer is not None and not is_in_doubt:
                 yield self._consumers.send_offsets(self._consumer, None, None)
@@ -243,23 +243,23 @@ class Transaction(object):
                 yield futures.ended(list(self._reading))
             yield self._transactor.commit()
         except UncertainError as error:
-            self._state, self._unsettled = "in doubt", error
+            self._state, self._outcome_error = "in doubt", error
             if self._transactor.is_closing:
                 # Nobody can find out any more, and others may have the consumers.
                 self._leave_inputs()
             raise
         except FencedError as error:
             # (What the coordinator has said before that may be lost.)
-            self._unsettled = error
+            self._outcome_error = error
             self._leave_inputs()
-            self._turn.transaction, self._state = None, "fenced"
+            self._slot.transaction, self._state = None, "fenced"
             raise
         except Exception as error:
             yield self._transactor.abort()
-            self._over(is_committed=False)
+            self._finish(is_committed=False)
             raise error
         else:
-            self._over(is_committed=True)
+            self._finish(is_committed=True)
         finally:
             self._ended.set_result(None)
 
@@ -278,14 +278,14 @@ class Transaction(object):
         if self._state == "open":
             yield self._abort()
         elif self._state in ("waiting", "beginning"):
-            self._give_up()
+            self._cancel_begin()
             if self._state == "beginning":
                 yield futures.ended([self._ended])
         elif self._state == "ending" or self._committing is not None and self._committing.cancelled():
             while self._state == "ending":
                 yield futures.ended([self._ended])
-            if self._unsettled is not None:
-                raise self._unsettled
+            if self._outcome_error is not None:
+                raise self._outcome_error
             if self._state == "committed":
                 raise UsageError("cannot abort the transaction: it has already been committed")
 
@@ -295,39 +295,39 @@ class Transaction(object):
         self._state, self._ended = "ending", Future()
         try:
             # Rewind first: a cancelled caller consumes again without waiting for the coordinator.
-            for taken in self._consumers:
-                taken.go_back()
+            for source in self._consumers:
+                source.go_back()
             yield self._transactor.abort()
         finally:
-            self._over(is_committed=False)
+            self._finish(is_committed=False)
             self._ended.set_result(None)
 
     def _leave_inputs(self):
         # type: () -> None
         """It may be committed, or not: their groups know."""
-        for taken in self._consumers:
-            taken.go_on_as_committed()
+        for source in self._consumers:
+            source.go_on_as_committed()
 
-    def _over(self, is_committed):
+    def _finish(self, is_committed):
         # type: (bool) -> None
-        self._turn.transaction, self._state = None, "committed" if is_committed else "aborted"
+        self._slot.transaction, self._state = None, "committed" if is_committed else "aborted"
         if self._block is not None:
             self._block.is_committed = is_committed
-        for taken in self._consumers:
+        for source in self._consumers:
             if is_committed:
-                taken.committed()
+                source.committed()
             else:
-                taken.go_back()
+                source.go_back()
 
     def __aenter__(self):
         # type: () -> Any
         if self._state == "new":
-            self._block = self._turn.scope.enter()
+            self._block = self._slot.scope.enter()
         return self.begin()
 
     def __aexit__(self, kind, error, trace):
         # type: (Any, Any, Any) -> Any
-        self._turn.scope.leave(self._block)
+        self._slot.scope.leave(self._block)
         leaving = self._shielded(self._leave(kind))
         if kind is None:
             # (Whoever is cancelled here doesn't hear whether it is committed, so that abort() has to say it.)
@@ -340,7 +340,7 @@ class Transaction(object):
         if kind is not None:
             # (Who is cancelled hears of nothing else. The next transaction waits for a commit that is under way.)
             if self._state == "open" and issubclass(kind, CancelledError):
-                self._turn.tasks.spawn(self._abort())
+                self._slot.tasks.spawn(self._abort())
             elif self._state == "open" or issubclass(kind, Exception):
                 yield self.abort()
         elif self._state == "open":

@@ -39,35 +39,35 @@ class TransactionConsumers(object):
         """Return the consumer's input, adding it on first use."""
         if id(consumer) not in self._inputs:
             self._inputs[id(consumer)] = consumer._transaction_input()
-        taken = self._inputs[id(consumer)]
-        taken.limit(self.owner, self._topics if consumer is self._consumer else None)
-        return taken
+        source = self._inputs[id(consumer)]
+        source.limit(self.owner, self._topics if consumer is self._consumer else None)
+        return source
 
     @gen.coroutine
     def send_offsets(self, consumer, chosen, metadata):
         # type: (Any, Any, Optional[str]) -> Any
-        taken = self.include(consumer)
+        source = self.include(consumer)
         if chosen is None:
-            taken.begin(is_late=True)
+            source.begin(is_late=True)
         try:
-            offsets = taken.offsets() if chosen is None else taken.checked(chosen)
+            offsets = source.offsets() if chosen is None else source.checked(chosen)
         except KielError as error:
             self._transactor.fail(error)
             raise TransactionAbortedError(error)
         if not offsets:
             return
-        yield self.commit_offsets(taken, offsets, metadata)
-        taken.sent.update(offsets)
+        yield self.commit_offsets(source, offsets, metadata)
+        source.sent.update(offsets)
 
     @gen.coroutine
-    def commit_offsets(self, taken, offsets, metadata):
+    def commit_offsets(self, source, offsets, metadata):
         # type: (TransactionInput, Dict[Tuple[str, int], int], Any) -> Any
         """(``process()`` does this, too, which knows itself what is done, and has a text for each.)"""
         try:
-            told = taken.told(offsets, metadata)
-            yield self._transactor.commit_offsets(taken.group_name, taken.committer, told)
+            commits = source.told(offsets, metadata)
+            yield self._transactor.commit_offsets(source.group_name, source.committer, commits)
         except TransactionAbortedError as error:
-            taken.refused(error.cause)
+            source.refused(error.cause)
             raise
 
 

@@ -36,11 +36,11 @@ class TransactionSlot(object):
 
         gen.TimeoutError if what is open can't be aborted within the seconds.
         """
-        before = self.transaction
-        if before is None or before._state != "in doubt":
+        previous = self.transaction
+        if previous is None or previous._state != "in doubt":
             yield futures.within(seconds, self.transactor.close())
             return
-        committing = before._commit(True)
+        committing = previous._commit(True)
         # (It ends with the connections at the latest.)
         self.tasks.when_ended(committing, lambda _: None)
         try:
@@ -56,15 +56,15 @@ class TransactionSlot(object):
     def await_end(self):
         # type: () -> Any
         """Wait for the end of one that is being ended, and find out what has become of one in doubt."""
-        before = self.transaction
-        if before._state == "in doubt":
+        previous = self.transaction
+        if previous._state == "in doubt":
             try:
                 # (Not by commit(): whoever has it and hasn't heard of its end can still ask for that by abort().)
-                yield before._commit(True)
+                yield previous._commit(True)
             except TransactionAbortedError as error:
                 log.warning(_WAS_IN_DOUBT, self.producer.transactional_id, error)
-        elif before._state == "ending" or before._is_given_up:
-            yield futures.ended([before._ended])
+        elif previous._state == "ending" or previous._is_cancelled:
+            yield futures.ended([previous._ended])
         else:
             raise UsageError(
                 "transactional id %s already has an open transaction, and can have only one at a time; guard "

@@ -12,7 +12,7 @@ from kiel.consuming.deserializing import is_transient
 from kiel.exc import DeadlineError, DeserializationError
 
 # A record, and its size in bytes
-Weighed = Tuple[Any, int]
+SizedRecord = Tuple[Any, int]
 
 log = logging.getLogger(__name__)
 
@@ -37,22 +37,22 @@ class Backfill:
     """
 
     def __init__(
-        self, consumer: SingleConsumer, topic: str, most: int, most_bytes: int, weigh: Callable[[Any], Weighed]
+        self, consumer: SingleConsumer, topic: str, most: int, most_bytes: int, measure: Callable[[Any], SizedRecord]
     ) -> None:
         self._consumer, self._topic, self._most, self._most_bytes = consumer, topic, most, most_bytes
-        self._weigh = weigh
+        self._measure = measure
         # {partition: what was read of it}, and {partition: the offset from which on}
-        self._found: Dict[int, List[Weighed]] = {}
+        self._found: Dict[int, List[SizedRecord]] = {}
         self._starts: Dict[int, int] = {}
 
     async def read(self, latest: int) -> None:
         """Read what is there, and at least so many records of each partition; the consumer goes on behind that."""
-        consumer, patience = self._consumer, self._consumer.max_wait_time
-        consumer.max_wait_time = min(patience, MAX_WAIT_MS)
+        consumer, max_wait_time = self._consumer, self._consumer.max_wait_time
+        consumer.max_wait_time = min(max_wait_time, MAX_WAIT_MS)
         try:
             await self._read(latest)
         finally:
-            consumer.max_wait_time = patience
+            consumer.max_wait_time = max_wait_time
 
     async def _read(self, latest: int) -> None:
         consumer, topic = self._consumer, self._topic
@@ -65,7 +65,7 @@ class Backfill:
         self._starts, self._found = dict(ends), {each: [] for each in ends}
         began, count = clock.now(), min(max(latest, FIRST), self._most)
         begin = {each: max(first[each], end - count) for each, end in ends.items()}
-        await self._go_back(begin, began + consumer.api_timeout_ms / 1000.0)
+        await self._read_older(begin, began + consumer.api_timeout_ms / 1000.0)
         while True:
             older, newest = await futures.in_slices(self._compare())
             # (Only those may have more whose leader was there.)
@@ -78,7 +78,7 @@ class Backfill:
             if not wanted:
                 break
             try:
-                await self._go_back(wanted, began + MORE_SECONDS)
+                await self._read_older(wanted, began + MORE_SECONDS)
             except Exception as error:  # `on_error` is the application's, and may raise any
                 if consumer.closing:
                     raise
@@ -123,11 +123,11 @@ class Backfill:
             self._starts[partition] = records[len(records) - count - 1][0].offset + 1
             del records[: len(records) - count]
 
-    async def _go_back(self, starts: Dict[int, int], deadline: float) -> None:
+    async def _read_older(self, starts: Dict[int, int], deadline: float) -> None:
         """Read what lies between these offsets and what is here; each partition goes on where it was after that."""
         consumer, topic = self._consumer, self._topic
-        goes_on = {**self._starts, **consumer.offsets[topic]}
-        older: Dict[int, List[Weighed]] = {each: [] for each in starts}
+        resume_at = {**self._starts, **consumer.offsets[topic]}
+        older: Dict[int, List[SizedRecord]] = {each: [] for each in starts}
         for partition, start in starts.items():
             consumer.seek(topic, partition, start)
         try:
@@ -136,7 +136,7 @@ class Backfill:
                 # (Where one isn't known it is being looked up.)
                 left = {each: self._starts[each] - positions.get(each, 0) for each in older}
                 for partition in [each for each in older if left[each] <= 0]:
-                    consumer.seek(topic, partition, goes_on[partition])
+                    consumer.seek(topic, partition, resume_at[partition])
                     self._found[partition][:0] = older.pop(partition)
                     self._starts[partition] = starts[partition]
                 if not older:
@@ -152,11 +152,11 @@ class Backfill:
         finally:
             if not consumer.closing:
                 for partition in older:
-                    consumer.seek(topic, partition, goes_on[partition])
+                    consumer.seek(topic, partition, resume_at[partition])
 
-    async def _consume(self, most: int) -> List[Weighed]:
+    async def _consume(self, most: int) -> List[SizedRecord]:
         try:
-            return list(map(self._weigh, await self._consumer.consume_records(self._topic, max_records=most)))
+            return list(map(self._measure, await self._consumer.consume_records(self._topic, max_records=most)))
         except DeserializationError as error:
             # The next call retries the record after an outage, and otherwise resumes after it.
             if not is_transient(error.cause):
@@ -172,11 +172,11 @@ class Backfill:
             for partition, records in self._found.items()
         }
 
-    def records(self) -> Iterator[Weighed]:
+    def records(self) -> Iterator[SizedRecord]:
         """All of them, in the order of their timestamps as far as that of each partition allows."""
         return heapq.merge(*self._found.values(), key=_time_of)
 
 
-def _time_of(each: Weighed) -> float:
+def _time_of(each: SizedRecord) -> float:
     time: float = each[0].timestamp
     return time

@@ -32,7 +32,7 @@ class Entry(NamedTuple):
         return self._replace(mark=mark, event=event_of(mark, self.text))
 
 
-_GONE = Entry(-1, -1, "", "", b"", None, 0)
+_EVICTED = Entry(-1, -1, "", "", b"", None, 0)
 
 
 def event_of(mark: str, text: str) -> bytes:
@@ -87,18 +87,18 @@ class StreamBuffer:
         self._next: Dict[int, int] = {}
         # What a mark of the former has of each partition: to make all of them anew for each record would take long
         self._marked: List[str] = []
-        self._whole: Dict[int, int] = {}
+        self._complete_from: Dict[int, int] = {}
 
     def __len__(self) -> int:
         return self.end - self.first
 
     def begin(self, positions: Dict[int, int]) -> None:
         """Records come from these offsets on, {partition: offset}."""
-        self._whole.update(positions)
+        self._complete_from.update(positions)
         for partition, offset in positions.items():
-            self._go_on(partition, offset)
+            self._advance(partition, offset)
 
-    def _go_on(self, partition: int, offset: int) -> None:
+    def _advance(self, partition: int, offset: int) -> None:
         self._next[partition] = offset
         self._marked += [""] * (partition + 1 - len(self._marked))
         self._marked[partition] = str(offset)
@@ -106,9 +106,9 @@ class StreamBuffer:
     def add(self, record: Any, text: Optional[str], size: int = 0) -> None:
         """A record of so many bytes has come; without a text it is one that nobody is to see."""
         if record.offset < self._next.get(record.partition, 0):
-            self._begin_anew()
-        self._whole.setdefault(record.partition, record.offset)
-        self._go_on(record.partition, record.offset + 1)
+            self._reset()
+        self._complete_from.setdefault(record.partition, record.offset)
+        self._advance(record.partition, record.offset + 1)
         if text is None:
             return
         mark = ".".join(self._marked)
@@ -125,8 +125,8 @@ class StreamBuffer:
 
     def _drop_oldest(self) -> None:
         place = self.first - self._start
-        oldest, self._entries[place] = self._entries[place], _GONE
-        self._whole[oldest.partition] = oldest.offset + 1
+        oldest, self._entries[place] = self._entries[place], _EVICTED
+        self._complete_from[oldest.partition] = oldest.offset + 1
         self.size -= oldest.size
         self.first += 1
         if place > len(self):
@@ -134,13 +134,13 @@ class StreamBuffer:
             del self._entries[: place + 1], self._before[: place + 1]
             self._start = self.first
 
-    def _begin_anew(self) -> None:
+    def _reset(self) -> None:
         """The topic was deleted and made again: its offsets say nothing of what was here."""
         while len(self):
             self._drop_oldest()
         self._next.clear()
         self._marked.clear()
-        self._whole.clear()
+        self._complete_from.clear()
 
     def mark_at(self, number: int) -> str:
         """The mark of who has seen all before the record with this number."""
@@ -181,7 +181,7 @@ class StreamBuffer:
 
     def missed(self, seen: Dict[int, int]) -> int:
         """How many offsets aren't here any more of what comes after a mark; a partition that it lacks is newer."""
-        return sum(max(0, offset - seen.get(partition, 0)) for partition, offset in self._whole.items())
+        return sum(max(0, offset - seen.get(partition, 0)) for partition, offset in self._complete_from.items())
 
     def take(self, number: int, most_bytes: int) -> Tuple[List[Entry], int]:
         """([Entry], the number after them) from there on, up to about so many bytes of events."""

@@ -38,7 +38,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     def initialize(self, stream: TopicStream) -> None:
         self._stream = stream
-        self._spectator: Optional[Subscriber] = None
+        self._stream_subscriber: Optional[Subscriber] = None
         self._ended = asyncio.Event()  # set when the browser has left, or is sent nothing more
         self._mark: Optional[str] = ""  # with which the browser goes on; None if it can't yet
         self._last = ""  # the one that a WebSocket was told last
@@ -119,13 +119,13 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """A browser has nothing to say here, but some libraries have it say "ping" now and then."""
 
     def _begin(self) -> None:
-        self._spectator = Subscriber(self._stream, self)
-        self._stream.add(self._spectator, self._mark)
+        self._stream_subscriber = Subscriber(self._stream, self)
+        self._stream.add(self._stream_subscriber, self._mark)
 
     def on_connection_close(self) -> None:
         self._ended.set()
-        if self._spectator is not None:
-            self._stream.remove(self._spectator)
+        if self._stream_subscriber is not None:
+            self._stream.remove(self._stream_subscriber)
         # (This calls on_close(), which an application may have for itself.)
         super().on_connection_close()
 

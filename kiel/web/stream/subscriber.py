@@ -28,7 +28,7 @@ class RecordSource(Protocol):
 
     def wake(self) -> None: ...
     def remove(self, subscriber: Subscriber) -> None: ...
-    def tell_once(self, what: str, text: str) -> None: ...
+    def log_once(self, what: str, text: str) -> None: ...
 
 
 class BrowserConnection(Protocol):
@@ -48,9 +48,9 @@ class Subscriber:
         self._stream, self._handler = stream, handler
         self._at = self._missed = 0
         self._seen: Optional[Dict[int, int]] = None
-        self._is_busy, self._heard_at = False, float("-inf")
+        self._is_busy, self._sent_at = False, float("-inf")
 
-    def go_on(self, window: StreamBuffer, seen: Dict[int, int]) -> None:
+    def resume(self, window: StreamBuffer, seen: Dict[int, int]) -> None:
         """It was here before, and has `seen` what comes before these, {partition: next offset}."""
         self._at, self._seen, self._missed = window.first, window.seen_here(seen), window.missed(seen)
 
@@ -80,7 +80,7 @@ class Subscriber:
         if self._seen or self._handler._has_record_filter():
             chosen, count = self._choose(chosen)
             self._at = start + count
-        if chosen or self._missed or now - self._heard_at > QUIET_SECONDS:
+        if chosen or self._missed or now - self._sent_at > QUIET_SECONDS:
             # (With a mark who sees few records, or none yet, goes on in the right place, too.)
             self._send(chosen, self._missed, mark if chosen else self._mark_at(self._at), now)
             self._missed = 0
@@ -120,11 +120,11 @@ class Subscriber:
             return self._handler._passes_record_filter(entry.record)
         except Exception:  # it is the application's
             text = "accepts() failed for a record of topic %s; the record is hidden"
-            self._stream.tell_once("accepts", text % self._stream.topic)
+            self._stream.log_once("accepts", text % self._stream.topic)
             return False
 
     def _send(self, entries: List[Entry], missed: int, mark: str, now: float) -> None:
-        self._is_busy, self._heard_at = True, now
+        self._is_busy, self._sent_at = True, now
         try:
             sending = self._handler.send(entries, missed, mark)
         except websocket.WebSocketClosedError:

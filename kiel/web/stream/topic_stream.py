@@ -13,7 +13,7 @@ from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
 from kiel.processing.waiting import until_set
-from kiel.web.stream.backfill import Backfill, Weighed
+from kiel.web.stream.backfill import Backfill, SizedRecord
 from kiel.web.stream.buffer import StreamBuffer, as_mark, read_mark
 from kiel.web.stream.subscriber import DISCONNECT, QUIET_SECONDS, SKIP, Subscriber
 
@@ -63,10 +63,10 @@ class TopicStream:
         self._consumer = self._new_consumer()
         # Called with what stands in for a `client` that couldn't connect
         self.on_new_client: List[Callable[[SingleConsumer], None]] = []
-        self._spectators: Dict[Subscriber, None] = {}
-        self._news = asyncio.Event()
+        self._subscribers: Dict[Subscriber, None] = {}
+        self._wakeup = asyncio.Event()
         self._jobs: List[asyncio.Future[None]] = []
-        self._told: Set[str] = set()
+        self._logged: Set[str] = set()
         self._rounds = 0  # with each all that was handed out before is in the window
         self._was_asked_to_connect, self._connecting = False, asyncio.Lock()
         self.problem: Optional[str] = None  # why nothing new is read
@@ -107,21 +107,21 @@ class TopicStream:
         """Take in what is to be kept of what is there."""
         consumer = self._consumer
         await consumer.connect()
-        past = Backfill(consumer, self.topic, self._kept, self._kept_bytes, _weighed)
-        await past.read(self._latest)
+        backfill = Backfill(consumer, self.topic, self._kept, self._kept_bytes, _sized)
+        await backfill.read(self._latest)
         # (One that was cancelled may have begun to fill the last.)
         self.window = StreamBuffer(self._kept, self._kept_bytes)
         # A mark has to name partitions without records, too: else what comes there first can't be missed.
-        self.window.begin(past.positions())
-        await self._take(past.records())
+        self.window.begin(backfill.positions())
+        await self._take(backfill.records())
         consumer.check_usable()
 
     async def close(self) -> None:
         """Disconnect all browsers and stop consuming."""
         for job in self._jobs:
             job.cancel()
-        for spectator in list(self._spectators):
-            spectator.end()
+        for subscriber in list(self._subscribers):
+            subscriber.end()
         # Every step starts before the first await, so cancelling this call leaves nothing open.
         closing = futures.keep_quiet(self._consumer.close())
         await asyncio.wait([closing, *self._jobs])
@@ -139,10 +139,10 @@ class TopicStream:
                 continue
             self.problem = None
             if records:
-                await self._take(map(_weighed, records))
-                self._news.set()
+                await self._take(map(_sized, records))
+                self._wakeup.set()
 
-    async def _take(self, records: Iterable[Weighed]) -> None:
+    async def _take(self, records: Iterable[SizedRecord]) -> None:
         slice_end = clock.now() + SLICE_SECONDS
         for record, size in records:
             self.window.add(record, self._text(record), size)
@@ -159,13 +159,13 @@ class TopicStream:
             return text
         except Exception:  # it is the application's
             place = self.topic, record.partition, record.offset
-            self.tell_once("render", "cannot render %s[%d] at offset %d; the record is hidden" % place)
+            self.log_once("render", "cannot render %s[%d] at offset %d; the record is hidden" % place)
             return None
 
-    def tell_once(self, what: str, text: str) -> None:
+    def log_once(self, what: str, text: str) -> None:
         """Log the error that is being handled; what comes of the same code later is most likely the same."""
-        if what not in self._told:
-            self._told.add(what)
+        if what not in self._logged:
+            self._logged.add(what)
             log.exception("%s (further errors of this kind are not logged)", text)
 
     # -- browsers
@@ -212,28 +212,28 @@ class TopicStream:
             }
         return as_mark(seen)
 
-    def add(self, spectator: Subscriber, mark: Optional[str] = "") -> None:
+    def add(self, subscriber: Subscriber, mark: Optional[str] = "") -> None:
         """A browser has come; `mark` is what ``catch_up`` gave for the last that it has, if it was here before."""
         if mark is None or self._consumer.closing or not self._jobs:
             # Its connection may be one that was kept; or connect() has failed, and the browser may come again.
-            spectator.end()
+            subscriber.end()
             return
         seen = read_mark(mark)
         if seen is None:
-            spectator.begin_with(self.window, self._latest)
+            subscriber.begin_with(self.window, self._latest)
         else:
-            spectator.go_on(self.window, self.window.still_seen(seen))
-        self._spectators[spectator] = None
+            subscriber.resume(self.window, self.window.still_seen(seen))
+        self._subscribers[subscriber] = None
         # (Not later: what goes from the window until then would count as missed, though it may well have seen that.)
-        spectator.write(self.window, clock.now())
+        subscriber.write(self.window, clock.now())
 
-    def remove(self, spectator: Subscriber) -> None:
+    def remove(self, subscriber: Subscriber) -> None:
         """It has gone."""
-        self._spectators.pop(spectator, None)
+        self._subscribers.pop(subscriber, None)
 
     def wake(self) -> None:
         """A browser takes more."""
-        self._news.set()
+        self._wakeup.set()
 
     @property
     def client(self) -> SingleConsumer:
@@ -242,22 +242,22 @@ class TopicStream:
 
     def metrics(self) -> Dict[str, Any]:
         """Return the :class:`~kiel.SingleConsumer` metrics, plus the number of ``browsers`` and their ``topic``."""
-        return dict(self._consumer.metrics(), topic=self.topic, browsers=len(self._spectators))
+        return dict(self._consumer.metrics(), topic=self.topic, browsers=len(self._subscribers))
 
     @property
     def spectator_count(self) -> int:
         """The number of connected browsers."""
-        return len(self._spectators)
+        return len(self._subscribers)
 
     async def _write(self) -> None:
         while True:
-            await until_set(self._news, QUIET_SECONDS / 3)
+            await until_set(self._wakeup, QUIET_SECONDS / 3)
             began = since = clock.now()
-            for spectator in list(self._spectators):
-                if spectator not in self._spectators:
+            for subscriber in list(self._subscribers):
+                if subscriber not in self._subscribers:
                     # It has gone while others had their turn, and can't be written to any more.
                     continue
-                spectator.write(self.window, clock.now())
+                subscriber.write(self.window, clock.now())
                 if clock.now() - since > SLICE_SECONDS:
                     await asyncio.sleep(0)
                     since = clock.now()
@@ -274,7 +274,7 @@ async def _await_with_size(size: int, value: Any) -> Any:
     return size, await callbacks.as_future(value)
 
 
-def _weighed(record: Any) -> Weighed:
+def _sized(record: Any) -> SizedRecord:
     """The record as the application knows it, and about how many bytes it has: its value came with its size."""
     size, value = (0, None) if record.value is None else record.value
     size += len(record.key or b"") + sum(len(name) + len(content or b"") for name, content in record.headers)
