@@ -1,7 +1,7 @@
-"""Traces by OpenTelemetry: the context that records carry in their headers, and what kiel's spans have in common.
+"""OpenTelemetry tracing: context propagation in record headers, and helpers for kiel's spans.
 
-Nothing but `extract` imports opentelemetry before the application has done so. Names are those of its conventions for
-messaging, in the version that SCHEMA says.
+Only `extract` imports opentelemetry before the application does. Names follow the messaging semantic conventions of the
+version in SCHEMA.
 """
 import logging
 import sys
@@ -9,7 +9,7 @@ import sys
 from kiel import __version__, exc, libraries
 from kiel.metrics.durations import error_name
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401
 
     Headers = Iterable[Tuple[str, Optional[bytes]]]
@@ -21,12 +21,12 @@ log = logging.getLogger(__name__)
 SCHEMA = "https://opentelemetry.io/schemas/1.44.0"
 TOPIC, PARTITION, OFFSET = "messaging.destination.name", "messaging.destination.partition.id", "messaging.kafka.offset"
 
-# A longer key says little in a list of attributes.
+# Longer keys are not useful as span attributes.
 MOST_KEY_BYTES = 256
 
 API = "opentelemetry.trace"
 
-# The application's provider, and what it has given
+# The application's TracerProvider and its cached Tracer
 _tracer = None, None  # type: Tuple[Any, Any]
 _has_failed = False
 
@@ -47,7 +47,7 @@ def api():
     """The module opentelemetry.trace if the application has imported it, else None."""
     if API not in sys.modules:
         return None
-    # (Another thread may be importing it, and is waited for.)
+    # The import statement waits if another thread is still importing the module.
     import opentelemetry.trace
 
     return opentelemetry.trace
@@ -55,7 +55,7 @@ def api():
 
 def context_in(headers):
     # type: (Headers) -> Any
-    """The Context that headers have. (For this and what follows opentelemetry has to be there.)"""
+    """Return the Context in the headers. This and the functions below require opentelemetry."""
     import opentelemetry.context
     import opentelemetry.propagate
 
@@ -68,14 +68,14 @@ def context_in(headers):
         return nothing
     try:
         return opentelemetry.propagate.extract(carrier, nothing)
-    except Exception as error:  # the headers may be anybody's, and the propagator the application's
+    except Exception as error:  # headers are untrusted, and the propagator may be application code
         log.debug("invalid trace context in record headers: %s: %s", type(error).__name__, exc.text_of(error))
         return nothing
 
 
 def _text(value):
     # type: (Optional[bytes]) -> Optional[str]
-    """What bytes say, or None if that is no text."""
+    """Decode UTF-8, or return None if that fails."""
     try:
         return None if value is None else value.decode("utf-8")
     except UnicodeDecodeError:
@@ -84,16 +84,16 @@ def _text(value):
 
 def is_suppressed():
     # type: () -> bool
-    """Whether the application has suppressed spans here, or exports some, which mustn't make others."""
+    """Whether instrumentation is suppressed, by the application or during span export."""
     import opentelemetry.context as context
 
-    # (Its instrumentations import this name, too; where it is missing they set the other one.)
+    # OpenTelemetry's instrumentations import this private name too, and use the same fallback.
     return bool(context.get_value(getattr(context, "_SUPPRESS_INSTRUMENTATION_KEY", "suppress_instrumentation")))
 
 
 def tracer():
     # type: () -> Any
-    """The Tracer that the application's provider has for kiel."""
+    """Return kiel's Tracer from the application's provider."""
     global _tracer
     import opentelemetry.trace
 
@@ -114,7 +114,7 @@ def operation(name, client_id):
 
 def add_content(attributes, key, value):
     # type: (Dict[str, Any], Optional[bytes], Any) -> None
-    """Add what there is to say of a record's key, if that is text, and of its value."""
+    """Add the attributes for a printable key and for a tombstone."""
     text = _text(key) if key is not None and len(key) <= MOST_KEY_BYTES else None
     if text is not None and text.isprintable():
         attributes["messaging.kafka.message.key"] = text
@@ -124,7 +124,7 @@ def add_content(attributes, key, value):
 
 def fail(span, error, text):
     # type: (Any, BaseException, str) -> None
-    """Say in a span what it has failed with, and what that says."""
+    """Set a span's error type and status."""
     import opentelemetry.trace
 
     span.set_attribute("error.type", error_name(error))
@@ -133,7 +133,7 @@ def fail(span, error, text):
 
 def tell_of(error):
     # type: (Exception) -> None
-    """Log, once, that there is no span since a part of OpenTelemetry has failed."""
+    """Log the first OpenTelemetry failure that prevents a span."""
     global _has_failed
     if not _has_failed:
         _has_failed = True

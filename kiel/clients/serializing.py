@@ -1,4 +1,4 @@
-"""Has a record's value made of what the application gives."""
+"""Serializes a message into a record value."""
 import numbers
 
 import six
@@ -7,18 +7,18 @@ from kiel import callbacks
 from kiel.clients.json_values import to_json
 from kiel.producing.partitioner import to_bytes
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Optional  # noqa: F401
 
-# Of a number bytes() makes so many zeros, and it refuses text. (On Python 2 it is str(), which writes digits.)
+# bytes() turns an integer into that many zeros and rejects strings. On Python 2 it is str(), which writes digits.
 _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Integral)
 
 
 def serialized(message, serializer):
     # type: (Any, Callable[[Any], Any]) -> Optional[bytes]
-    """What `serializer` makes of the message, as bytes; a TypeError says what to do about one that it can't take.
+    """Return the serialized message as bytes. Raise TypeError with a remedy for an unsupported message.
 
-    (A message that is None isn't for it: that is a record without a value.)
+    The caller handles None, which is a tombstone.
     """
     if serializer is bytes and isinstance(message, _NOT_FOR_BYTES):
         return to_bytes(message, "a value with serializer=bytes")

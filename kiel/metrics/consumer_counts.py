@@ -1,13 +1,13 @@
-"""What was read of partitions, for ``metrics()``: also of those that are another's by now, so that sums only grow."""
+"""Per-partition consumer counters for ``metrics()``. Revoked partitions are kept, so that totals are monotonic."""
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Mapping, Optional, Tuple  # noqa: F401
 
 NAMES = "records", "bytes", "fetches"
 
 
 class ConsumerCounts(object):
-    """The readers count by themselves; this keeps it when they go."""
+    """Preserves the counters of partition readers after they are removed."""
 
     def __init__(self):
         # type: () -> None
@@ -15,7 +15,7 @@ class ConsumerCounts(object):
 
     def keep(self, reader):
         # type: (Any) -> None
-        """The reader goes."""
+        """Save the counters of a reader that is being removed."""
         held = self._past.setdefault(reader.topic, {})
         held[reader.partition] = self._sums(reader)
 
@@ -31,9 +31,9 @@ class ConsumerCounts(object):
 
     def told(self, readers, lag):
         # type: (Mapping[str, Mapping[int, Any]], Optional[Callable[[Any], Any]]) -> Dict[str, Dict[int, Dict[str, Any]]]
-        """{topic: {partition: {"records", "bytes", "fetches", "lag"}}}, no "lag" where it isn't read any more.
+        """Return {topic: {partition: {"records", "bytes", "fetches", "lag"}}}; only active readers have "lag".
 
-        `lag` gives a reader's; None: there is none to tell now.
+        `lag` returns a reader's lag. Pass None to omit it.
         """
         found = {
             topic: {partition: dict(zip(NAMES, sums)) for partition, sums in held.items()}

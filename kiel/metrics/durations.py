@@ -1,20 +1,20 @@
-"""How long things take: histograms that only grow, for ``metrics()``."""
+"""Cumulative latency histograms for ``metrics()``."""
 import bisect
 
 from kiel.exc import BrokerError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Hashable, List, Optional, Tuple  # noqa: F401
 
-# Upper bounds in seconds: those that OpenTelemetry's conventions for messaging want.
+# Bucket upper bounds in seconds, from OpenTelemetry's messaging conventions.
 BOUNDS = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1.0, 2.5, 5.0, 7.5, 10.0)
 
-# What is timed: requests, by (broker's id, API); handlers of process(), by topic; and commits, by group
+# Timed operations: requests by (broker id, API), process() handlers by topic, and commits by group
 REQUEST, HANDLER, COMMIT = "request", "handler", "commit"
 
 
 class Histogram(object):
-    """``counts`` has one number more than there are BOUNDS, for what takes longer; ``seconds`` is the sum."""
+    """``counts`` has one bucket per bound plus an overflow bucket; ``seconds`` is the sum."""
 
     __slots__ = ("counts", "seconds")
 
@@ -29,7 +29,7 @@ class Histogram(object):
 
     def told(self):
         # type: () -> Dict[str, Any]
-        """{"count", "seconds": their sum, "buckets": {bound in seconds: how many took no longer}}"""
+        """Return {"count", "seconds": the sum, "buckets": {upper bound: cumulative count}}."""
         buckets, count = {}, 0  # type: Dict[float, int], int
         for bound, more in zip(BOUNDS, self.counts):
             count += more
@@ -38,9 +38,9 @@ class Histogram(object):
 
 
 class Durations(object):
-    """A Histogram for each operation, and one for each error that it has ended with.
+    """One Histogram per operation and error type.
 
-    ``listeners`` are functions (what, which, name of the error or None, seconds) that hear of each one.
+    ``listeners`` are called with (what, which, error name or None, seconds) for every measurement.
     """
 
     def __init__(self):
@@ -50,7 +50,7 @@ class Durations(object):
 
     def add(self, what, which, seconds, error=None):
         # type: (str, Hashable, float, Optional[BaseException]) -> None
-        """`what` is REQUEST, HANDLER or COMMIT, and `which` says more."""
+        """Record a duration. `what` is REQUEST, HANDLER or COMMIT, and `which` is its key."""
         name = None if error is None else error_name(error)
         histogram = self._found.get((what, which, name))
         if histogram is None:
@@ -61,13 +61,13 @@ class Durations(object):
 
     def forget(self, what, which):
         # type: (str, Hashable) -> None
-        """There won't be any more of these."""
+        """Discard an operation's histograms."""
         for key in [key for key in self._found if key[:2] == (what, which)]:
             del self._found[key]
 
     def told(self, what):
         # type: (str) -> Dict[Any, Dict[str, Any]]
-        """{which: {"duration": what Histogram.told gives of those that went well, "errors": {name: the same}}}"""
+        """Return {which: {"duration": histogram of successes, "errors": {name: histogram}}}; see Histogram.told."""
         found = {}  # type: Dict[Any, Dict[str, Any]]
         for (each, which, name), histogram in list(self._found.items()):
             if each == what:
@@ -81,5 +81,5 @@ class Durations(object):
 
 def error_name(error):
     # type: (BaseException) -> str
-    """One of few: what Kafka calls a broker's error, or else the class."""
+    """Return a low-cardinality label: the Kafka error name, or else the exception class name."""
     return error.name if isinstance(error, BrokerError) else type(error).__name__

@@ -1,30 +1,30 @@
-"""How late an IOLoop comes to what is due: whatever holds it holds up every request and every record."""
+"""Measures event-loop lag, which delays every request and record."""
 import weakref
 
 from kiel import clock
 from kiel.metrics.durations import Histogram
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, List, MutableMapping  # noqa: F401
 
 LOOK_SECONDS = 0.1
-# Nobody has asked for so long: it isn't worth waking up the process.
+# Sampling stops after this long without a reader, to avoid needless wakeups.
 FORGET_SECONDS = 900.0
 
 
 class LoopDelay(object):
-    """Looks at a loop again and again, from the first time that somebody asks."""
+    """Samples one event loop periodically, starting at the first read."""
 
     def __init__(self, loop):
         # type: (Any) -> None
-        # (The loop has this as long as it runs; not the other way round, so that it can go.)
+        # The loop's timer keeps this object alive. The weak reference lets the loop be garbage collected.
         self._loop, self._delays = weakref.ref(loop), Histogram()
         self._listeners = []  # type: List[Callable[[float], None]]
         self._due, self._asked_at = None, 0.0  # type: Any, float
 
     def told(self):
         # type: () -> Dict[str, Any]
-        """What a Histogram tells of the delays since then."""
+        """Return the histogram so far, and start sampling if necessary."""
         self._asked_at = clock.now()
         if self._due is None:
             self._schedule()
@@ -32,7 +32,7 @@ class LoopDelay(object):
 
     def listen(self, listener):
         # type: (Callable[[float], None]) -> None
-        """Have `listener` called with the seconds each time, for good."""
+        """Call `listener` with every sample in seconds, for the life of the loop."""
         self._listeners.append(listener)
         self.told()
 
@@ -60,7 +60,7 @@ _delays = weakref.WeakKeyDictionary()  # type: MutableMapping[Any, LoopDelay]
 
 def of(loop):
     # type: (Any) -> LoopDelay
-    """The LoopDelay of an IOLoop; to be asked on that."""
+    """Return the LoopDelay of an IOLoop. Use it only on that loop."""
     found = _delays.get(loop)
     if found is None:
         found = _delays[loop] = LoopDelay(loop)

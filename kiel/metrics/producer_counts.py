@@ -1,7 +1,7 @@
-"""What has become of records and their batches, by partition, for ``metrics()``."""
+"""Per-partition record and batch counters for the producer's ``metrics()``."""
 import collections
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Counter, Dict, Iterable, OrderedDict, Set, Tuple  # noqa: F401
 
 
@@ -20,14 +20,14 @@ class _Partition(object):
         return dict(found, errors=dict(self.errors))
 
 
-# So many topics are kept in mind that nothing was sent to for long.
+# The maximum number of idle topics whose counters are kept.
 MOST_IDLE = 1000
 
 
 class ProducerCounts(object):
-    """Sums that only grow; but there may be no end of topics, so those that nobody uses any more are forgotten.
+    """Monotonic counters. The number of topics is unbounded, so the oldest idle ones are evicted.
 
-    ``refused`` is {name of the error: number of records} of those that were never put into a batch.
+    ``refused`` is {error name: count} of the records that never entered a batch.
     """
 
     def __init__(self):
@@ -45,7 +45,7 @@ class ProducerCounts(object):
 
     def sent(self, batches, now):
         # type: (Iterable[Any], float) -> None
-        """These Batches are on their way, for the first time or again."""
+        """Count batches that are being sent or retried."""
         for batch in batches:
             if self._idle:
                 self._idle.pop(batch.topic, None)
@@ -54,7 +54,7 @@ class ProducerCounts(object):
             if batch.was_sent:
                 counts.retries += 1
             else:
-                # (A try that has found no connection sends nothing.)
+                # Earlier attempts without a connection sent nothing, so this is not a retry.
                 batch.was_sent = True
                 counts.batches += 1
                 counts.queued_seconds += now - batch.created
@@ -69,7 +69,7 @@ class ProducerCounts(object):
 
     def rest(self, topics):
         # type: (Set[str]) -> None
-        """Nothing was sent to these for long."""
+        """Mark topics as idle, and evict the oldest beyond MOST_IDLE."""
         for topic in topics:
             self._idle[topic] = None
         forgotten = set()  # type: Set[str]

@@ -1,4 +1,4 @@
-"""A batch of records, and the queue of those for one partition."""
+"""Record batches and the per-partition batch queue."""
 import collections
 import itertools
 
@@ -6,7 +6,7 @@ from kiel.exc import UnsupportedVersionError
 from kiel.protocol import records
 from kiel.protocol.primitives import Span
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Deque, Dict, Iterable, Iterator, List, Optional, Sequence, Tuple  # noqa: F401
 
     from kiel.exc import KielError  # noqa: F401
@@ -15,12 +15,12 @@ REWRITTEN_AT_A_TIME = 500
 
 NO_SEQUENCE = -1
 
-# So many of a queue's batches are measured to tell how much it holds: it may have thousands, and is asked for each.
+# Batches sampled to estimate a queue's size. It may hold thousands, and is measured for every new batch.
 _MEASURED = 8
 
 
 class Identity(collections.namedtuple("Identity", ("producer_id", "epoch"))):
-    """A producer id and its epoch, as InitProducerId gives them."""
+    """A producer id and epoch from InitProducerId."""
 
     __slots__ = ()
 
@@ -29,7 +29,7 @@ NO_IDENTITY = Identity(-1, -1)
 
 
 class Unfit(Exception):
-    """Some records of a batch can't be written in a message format; ``errors`` is {index: KielError}."""
+    """The message format cannot represent some records of a batch; ``errors`` is {index: KielError}."""
 
     def __init__(self, errors):
         # type: (Dict[int, KielError]) -> None
@@ -38,12 +38,12 @@ class Unfit(Exception):
 
 
 class Batch(object):
-    """Records of one partition that are sent and acknowledged as one.
+    """Records for one partition that are sent and acknowledged together.
 
-    ``waiters`` is what `append` was given for each record; it is empty once they have been told of the end. Others may
-    follow up to ``most_bytes`` before compression; ``sent_bytes`` is what `build` has made of them. ``sent_at`` is the
-    time of the first try, ``was_sent`` says whether any came as far as a connection, and ``counted_bytes`` is for who
-    counts what partitions get.
+    ``waiters`` has each record's Future or Tally, and is emptied once they have their outcome. ``most_bytes`` limits
+    the uncompressed size; ``sent_bytes`` is the size that `build` returned. ``sent_at`` is the time of the first
+    attempt, and ``was_sent`` is whether any attempt reached a connection. ``counted_bytes`` is how much the sticky
+    partitioner has accounted for.
     """
 
     __slots__ = (
@@ -75,9 +75,9 @@ class Batch(object):
 
     def prepare(self, magic=2):
         # type: (int) -> Iterator[None]
-        """A generator of short steps (compression), after which `build` is quick.
+        """Compress the batch in short steps (a generator), so that `build` is fast.
 
-        It begins with writing the records anew if the leader takes another message format; Unfit says which can't be.
+        Re-encodes the records first if the leader requires another message format. Raises Unfit if some cannot be.
         """
         if self.builder.magic != magic:
             for _ in self._rewrite(magic):
@@ -88,7 +88,7 @@ class Batch(object):
     def _rewrite(self, magic):
         # type: (int) -> Iterator[None]
         other, refused = self.builder.like(magic), {}  # type: Any, Dict[int, KielError]
-        # (They may be told of the end meanwhile, which empties the batch's own list.)
+        # The batch may fail between steps, which empties self.waiters.
         waiters = self.waiters
         for index, (timestamp, key, value, headers) in enumerate(read(self)):
             if index % REWRITTEN_AT_A_TIME == 0:
@@ -98,7 +98,7 @@ class Batch(object):
                     headers = needed(headers, waiters[index])
                 other.append(timestamp, key, value, headers)
             except UnsupportedVersionError as error:
-                # The same one for all, which is told once.
+                # Share one error, so that it is reported once.
                 refused[index] = next(iter(refused.values()), error)
         if refused:
             raise Unfit(refused)
@@ -106,7 +106,7 @@ class Batch(object):
 
     def regroup(self, groups):
         # type: (Iterable[Sequence[int]]) -> Iterator[Optional[List[Any]]]
-        """Short steps to a list of builders, one with the records of each group of indexes."""
+        """Create one builder per group of record indexes, in short steps. The last step yields the list."""
         content, builders = read(self), []  # type: Any, List[Any]
         for indexes in groups:
             builders.append(self.builder.like(self.builder.magic))
@@ -118,7 +118,7 @@ class Batch(object):
 
     def build(self, is_transactional=False):
         # type: (bool) -> bytes
-        """The batch's bytes."""
+        """Return the encoded batch."""
         identity = self.identity
         data = self.builder.build(identity.producer_id, identity.epoch, self.sequence, is_transactional)
         self.sent_bytes = len(data)
@@ -126,12 +126,12 @@ class Batch(object):
 
     def takes(self, size, generation):
         # type: (int, int) -> bool
-        """Whether a record of up to `size` bytes may follow."""
+        """Whether a record of up to `size` bytes can be appended."""
         return not self.is_full and self.generation == generation and self.builder.size + size <= self.most_bytes
 
 
 class Queue(object):
-    """A partition's batches: waiting ones and the one in flight. ``sequence`` goes on under ``identity``."""
+    """A partition's waiting and in-flight batches. ``sequence`` is the next sequence number for ``identity``."""
 
     __slots__ = ("topic", "partition", "waiting", "flying", "identity", "sequence", "was_sent_to", "takes_numbers")
 
@@ -144,14 +144,14 @@ class Queue(object):
 
     def open_batch(self, size, generation):
         # type: (int, int) -> Optional[Batch]
-        """The last batch, if it takes a record of up to `size` bytes."""
+        """Return the last batch if a record of up to `size` bytes fits, otherwise None."""
         return self.waiting[-1] if self.waiting and self.waiting[-1].takes(size, generation) else None
 
     def unacknowledged(self):
         # type: () -> Tuple[Optional[float], int]
-        """(when the batch was sent first that is in flight or tried again, or None, the bytes of all batches)
+        """Return (first send time of the in-flight or retried batch or None, total bytes).
 
-        Those that wait behind the first few are taken to be as large as these.
+        The total is extrapolated from the first few waiting batches.
         """
         sent_at, size = None, 0
         if self.flying is not None:
@@ -166,7 +166,7 @@ class Queue(object):
 
 def needed(headers, waiter):
     # type: (Any, Any) -> Any
-    """The headers that a record can't go without where the message format has none."""
+    """Return the record's headers, or None if they may be dropped for a message format without headers."""
     return None if getattr(waiter, "are_headers_optional", False) else headers
 
 
@@ -179,7 +179,7 @@ def parted(count, number):
 
 def read(batch):
     # type: (Batch) -> List[Tuple[int, Optional[bytes], Optional[bytes], Any]]
-    """[(timestamp, key, value, headers)] of a batch, whose message format may have no timestamps."""
+    """Decode a batch into [(timestamp, key, value, headers)], even if its message format has no timestamps."""
     data = batch.builder.build()
     content = []  # type: List[Tuple[int, Optional[bytes], Optional[bytes], Any]]
     for each in records.batches(Span(data, 0, len(data))):

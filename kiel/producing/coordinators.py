@@ -1,4 +1,4 @@
-"""Asks the coordinators of transactions and of groups, and goes on asking."""
+"""Sends requests to transaction and group coordinators, with discovery and retries."""
 import random
 
 from tornado import gen
@@ -8,13 +8,13 @@ from kiel.cluster import coordinator
 from kiel.exc import BrokerError, DeadlineError, KielError
 from kiel.producing import transaction_state
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
 
-# Their connections: records that are on their way hold up nothing there.
+# A dedicated connection, so that in-flight produce requests do not delay coordinator requests.
 LANE = "transactions"
 
-# The transaction before is being completed, which takes a millisecond or more: the first pause, doubled each time.
+# The previous transaction is still completing, which takes a millisecond or more. The backoff starts here and doubles.
 _CONCURRENT, _CONCURRENT_MS = "CONCURRENT_TRANSACTIONS", 0.5
 
 
@@ -38,10 +38,10 @@ class Coordinators(object):
     @gen.coroutine
     def ask(self, kind, key, make, seconds, is_wanted=lambda: True):
         # type: (int, str, Callable[[Any], Any], float, Callable[[], bool]) -> Any
-        """What the handler of the coordinator's response gives; `make` gives the request for a Connection.
+        """Send ``make(connection)`` to the coordinator and return the response handler's result.
 
-        What may pass is tried again: DeadlineError when the seconds are over, or it isn't wanted any more. Its
-        ``cause`` is a BrokerError only if each try had such an answer. Raised is what no trying mends.
+        Non-retriable errors are raised. Others are retried until `seconds` pass or `is_wanted` returns False, which
+        raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one.
         """
         deadline, attempt = clock.now() + seconds, 0
         unanswered = None  # type: Optional[KielError]

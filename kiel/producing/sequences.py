@@ -1,28 +1,28 @@
-"""Sequence numbers (KIP-98): by them brokers know a batch that comes again, or that one before it is missing.
+"""Sequence numbers for idempotence (KIP-98), which let brokers detect duplicate and missing batches.
 
-A batch keeps its number, and the producer id that it was given with, for as long as an earlier try may have been
-appended. If the broker refused it, so that nothing was appended, the numbers go to whatever is sent next.
+A batch keeps its sequence number and producer id while an earlier attempt may have been appended. If the broker
+rejected it without appending anything, the next batch reuses its numbers.
 """
 from kiel.producing.batch import NO_IDENTITY, NO_SEQUENCE
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Dict, Optional, Set, Tuple  # noqa: F401
 
     from kiel.producing.batch import Batch, Identity, Queue  # noqa: F401
 
 _MASK = 0x7FFFFFFF
 
-# What a broker says that has forgotten a producer, and appends nothing
+# The broker has no state for the producer, and appended nothing.
 _FORGOTTEN = "UNKNOWN_PRODUCER_ID"
 
 
 class Sequences(object):
-    """Numbers the batches of a producer whose id is ``identity``; None until it has one.
+    """Assigns sequence numbers under ``identity``, which is None until the producer has an id.
 
-    :param is_on: whether batches are numbered at all
-    :param is_needed: whether those fail that can't be
+    :param is_on: whether idempotence is enabled
+    :param is_needed: whether batches fail if idempotence is unavailable
 
-    ``lacks_identity`` says whether some wait for a producer id since ``begin_round``.
+    ``lacks_identity`` is whether a batch has needed a producer id since ``begin_round``.
     """
 
     def __init__(self, is_on=True, is_needed=False):
@@ -32,12 +32,12 @@ class Sequences(object):
 
     def begin_round(self):
         # type: () -> None
-        """Batches are about to be looked through for those that may be sent."""
+        """Reset ``lacks_identity`` before the accumulator scans for ready batches."""
         self.lacks_identity = False
 
     def number(self, queue, batch):
         # type: (Queue, Batch) -> bool
-        """Give the batch a sequence number, unless it has one; False if it has to wait."""
+        """Assign a sequence number unless the batch has one. Return False if it must wait."""
         if not self.is_on or batch.sequence != NO_SEQUENCE or not queue.takes_numbers:
             return True
         if not self._is_current(queue):
@@ -52,12 +52,12 @@ class Sequences(object):
 
     def _is_current(self, queue):
         # type: (Queue) -> bool
-        """Whether the queue's next batch goes on under the id that it has."""
+        """Whether the queue's producer id is valid for its next batch."""
         return queue.identity is not None
 
     def was_refused(self, queue, batch):
         # type: (Queue, Batch) -> None
-        """The broker didn't append the batch; unless it may have before, its numbers are free again."""
+        """Release a rejected batch's sequence numbers, unless an earlier attempt may have been appended."""
         if batch.in_doubt:
             self.renew(queue)
         elif batch.sequence != NO_SEQUENCE:
@@ -65,40 +65,40 @@ class Sequences(object):
 
     def gave_up(self, queue, batch, is_refused):
         # type: (Queue, Batch, bool) -> None
-        """The batch has failed for good; `is_refused`: this try has appended nothing."""
+        """Handle a permanent failure. `is_refused` means that the last attempt appended nothing."""
         self.renew(queue)
 
     def may_begin_anew(self, queue, batch, name):
         # type: (Queue, Batch, str) -> bool
-        """The broker refuses the batch's number with the error of that `name`: whether it can go with another one."""
+        """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
         self.renew(queue)
         self.forget(batch)
         return True
 
     def renew(self, queue):
         # type: (Queue) -> None
-        """Have the partition's next new batch start at 0, under a producer id that it hasn't used."""
+        """Restart the partition's new batches at sequence 0, under a producer id that it has not used."""
         if queue.identity is not None and queue.identity == self.identity:
             self.identity = None
         queue.identity = None
 
     def let_go(self, queue):
         # type: (Queue) -> None
-        """The queue is dropped: one that takes its place begins at 0, under a producer id that it hasn't used."""
+        """Handle a dropped queue: its replacement starts at sequence 0, under a producer id that it has not used."""
         self.renew(queue)
 
     def forget(self, batch):
         # type: (Batch) -> None
-        """The batch has no number any more."""
+        """Clear the batch's producer id and sequence number."""
         batch.identity, batch.sequence, batch.in_doubt = NO_IDENTITY, NO_SEQUENCE, False
 
 
 class TransactionalSequences(Sequences):
-    """Numbers the batches of transactions: all of them under one id and epoch, which another one follows in time.
+    """Assigns sequence numbers in transactions, where all partitions share the current producer id and epoch.
 
-    ``partitions`` are those that the transaction's coordinator knows of, and ``unknown`` those that it has to hear of
-    before anything is sent there; with None it hears of them from the brokers that lead them (KIP-890). All are
-    ``unknown`` while it ``is_held``: the transaction before may not be complete.
+    ``partitions`` have been added to the transaction, and ``unknown`` must be added before their batches are sent.
+    ``partitions`` is None if the leaders add them (KIP-890). While ``is_held``, the previous transaction may still be
+    completing, and every partition counts as unknown.
     """
 
     def __init__(self):
@@ -111,12 +111,12 @@ class TransactionalSequences(Sequences):
 
     def begin(self, adds_partitions, is_held):
         # type: (bool, bool) -> None
-        """A transaction begins; `tells_partitions`: its coordinator has to hear of them from the producer."""
+        """Start a transaction. `adds_partitions` is whether the producer must send AddPartitionsToTxn."""
         self.partitions, self.unknown, self.is_held = set() if adds_partitions else None, set(), is_held
 
     def go_on(self):
         # type: () -> None
-        """The transaction before is complete."""
+        """Release held batches once the previous transaction has completed."""
         self.unknown, self.is_held = set(), False
 
     def number(self, queue, batch):
@@ -140,7 +140,7 @@ class TransactionalSequences(Sequences):
 
     def gave_up(self, queue, batch, is_refused):
         # type: (Queue, Batch, bool) -> None
-        # (Before Kafka 2.5 no epoch follows this one, so it isn't given up without need.)
+        # Keep the epoch if possible: Kafka before 2.5 cannot bump it.
         if is_refused:
             self.was_refused(queue, batch)
         else:
@@ -148,7 +148,7 @@ class TransactionalSequences(Sequences):
 
     def may_begin_anew(self, queue, batch, name):
         # type: (Queue, Batch, str) -> bool
-        # (Before Kafka 2.5 brokers forget a producer whose records are deleted.)
+        # Before Kafka 2.5, brokers lose a producer's state when its records are deleted.
         if name != _FORGOTTEN or batch.in_doubt:
             return False
         self.forget(batch)

@@ -1,25 +1,25 @@
-"""How large the batches for a topic may be, learnt from what its brokers take and refuse (max.message.bytes).
+"""Estimates a topic's max.message.bytes from the batches that brokers accept and reject.
 
-Brokers hardly ever say what their limit is, and it is on what they get: a compressed batch. So what is learnt is a size
-after compression, and how much that makes of it. Times are handed in (seconds).
+Brokers rarely report the limit, and it applies after compression. This module therefore estimates both a compressed
+size and the compression ratio. Callers pass the time in seconds.
 """
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any  # noqa: F401
 
-# A limit may have been raised: after so long without a refusal, batches get up to twice as large.
+# The limit may have been raised, so the target size doubles after this long without a rejection.
 RETRY_SECONDS = 60.0
 
-# Batches don't all compress alike: up to this factor above what they should have, they are tried as they are.
+# Compression ratios vary: a batch within this factor of the target size is sent without splitting.
 _TOLERANCE = 1.125
 
 
 class SizeLimit(object):
-    """One topic's limit; made when a batch was refused.
+    """One topic's estimated limit, created when a batch is rejected.
 
-    :param usual: the most bytes of a batch before compression where no broker objects
+    :param usual: the configured maximum batch size before compression
 
-    ``most_bytes`` is that number for this topic, at present.
+    ``most_bytes`` is the current maximum for this topic.
     """
 
     __slots__ = ("_usual", "_aim", "_accepted", "_refused", "_ratio", "_retry_at")
@@ -27,7 +27,7 @@ class SizeLimit(object):
     def __init__(self, usual):
         # type: (int) -> None
         self._usual = self._aim = usual
-        # The largest batch that was taken, and the smallest one that wasn't; after compression, as is _aim.
+        # The largest accepted and the smallest rejected size. Like _aim, both are after compression.
         self._accepted, self._refused = 0, float("inf")  # type: int, Any
         self._ratio, self._retry_at = 0.0, 0.0
 
@@ -39,12 +39,12 @@ class SizeLimit(object):
     @property
     def is_over(self):
         # type: () -> bool
-        """Whether batches are as large again as they were before."""
+        """Whether batches are back at the configured size."""
         return self._refused == float("inf") and self.most_bytes == self._usual
 
     def refuse(self, raw, sent, now):
         # type: (int, int, float) -> None
-        """A batch of `raw` bytes, and `sent` after compression, was too large."""
+        """Record that a batch of `raw` bytes, `sent` after compression, was too large."""
         self._note_ratio(raw, sent)
         if sent <= self._accepted:
             # The limit was lowered.
@@ -55,7 +55,7 @@ class SizeLimit(object):
 
     def accept(self, raw, sent, now):
         # type: (int, int, float) -> None
-        """A batch was taken."""
+        """Record that a batch was accepted."""
         self._note_ratio(raw, sent)
         self._accepted = max(sent, self._accepted)
         if sent >= self._refused:
@@ -67,13 +67,13 @@ class SizeLimit(object):
 
     def parts(self, sent):
         # type: (int) -> int
-        """Into how many batches to split one of so many bytes after compression before it is sent."""
+        """Return how many batches a batch of `sent` compressed bytes must be split into."""
         if sent < self._refused and sent <= self._aim * _TOLERANCE:
             return 1
         return max(2, -(-sent // self._aim))
 
     def _note_ratio(self, raw, sent):
         # type: (int, int) -> None
-        # Up at once and down slowly, since a batch that is refused costs more than a small one.
+        # Rise immediately and fall slowly: a rejected batch costs more than a small one.
         ratio = float(sent) / raw
         self._ratio = max(ratio, self._ratio + (ratio - self._ratio) / 4)

@@ -1,4 +1,4 @@
-"""A span of OpenTelemetry for each record that the application produces in one of its own."""
+"""Creates an OpenTelemetry span for each record that is produced inside an application span."""
 import functools
 import sys
 
@@ -6,30 +6,30 @@ from tornado.concurrent import Future
 
 from kiel import exc, tracing
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, List, Optional, Tuple  # noqa: F401
 
     Headers = Optional[List[Tuple[str, Optional[bytes]]]]
 
-# What a span takes, about, until its record is acknowledged; it counts towards buffer_bytes.
+# Approximate memory that a span uses until its record is acknowledged; it counts towards buffer_bytes.
 SPAN_BYTES = 3500
 
 
 class Traced(Future):
-    """The Future of a record that is produced in a span.
+    """The Future of a traced record.
 
-    ``are_headers_optional``: all are of the trace, and it goes without them where the message format has none.
-    ``span_bytes`` is what its span takes.
+    ``are_headers_optional`` means that it has only trace headers, which are dropped for a message format without
+    headers. ``span_bytes`` is the memory that its span uses.
     """
 
     are_headers_optional, span_bytes = False, 0
 
     def begin(self, client_id, topic, key, value, headers):
         # type: (str, str, Optional[bytes], Optional[bytes], Headers) -> Headers
-        """Begin the record's span, which ends as this does; gives the headers that it is to have."""
+        """Start the record's span, which ends with this Future. Return the headers to send."""
         try:
             return self._begin(client_id, topic, key, value, headers or [])
-        except Exception as error:  # a part of OpenTelemetry may be the application's
+        except Exception as error:  # OpenTelemetry may call application code
             tracing.tell_of(error)
             return headers
 
@@ -41,7 +41,7 @@ class Traced(Future):
         attributes = tracing.operation("send", client_id)
         attributes[tracing.TOPIC] = topic
         tracing.add_content(attributes, key, value)
-        # The application may have said itself which trace the record belongs to.
+        # The application may have set trace headers itself.
         own = trace.INVALID_SPAN_CONTEXT
         if given:
             own = trace.get_current_span(tracing.context_in(given)).get_span_context()
@@ -62,9 +62,9 @@ class Traced(Future):
 
 def future_to_produce():
     # type: () -> Any
-    """For a record that is produced now: Traced if the application is in a span, else a Future like any other."""
+    """Return a Future for a new record: a Traced if the caller is inside a span."""
     if tracing.API not in sys.modules:
-        # (This is all that it costs who doesn't use OpenTelemetry.)
+        # This check is the only cost for applications without OpenTelemetry.
         return Future()
     span = tracing.api().get_current_span()
     return Traced() if span.get_span_context().is_valid and not tracing.is_suppressed() else Future()
@@ -72,7 +72,7 @@ def future_to_produce():
 
 def _end(span, sending):
     # type: (Any, Any) -> None
-    """End a span as the record's Future has ended. (If that was cancelled, nothing is known of the record.)"""
+    """End a span with the record's outcome, which is unknown if its Future was cancelled."""
     if not sending.cancelled():
         error = sending.exception()
         done = sending.result() if error is None else error

@@ -1,43 +1,43 @@
-"""Where records without a key go: to one partition for a while, and then to another one (KIP-480, KIP-794).
+"""The adaptive sticky partitioner for records without a key (KIP-480, KIP-794).
 
-A turn ends when its batch has gone or is full, and else after some milliseconds, so that a partition doesn't get more
-where batches wait longer. The chance to have the next turn is the less the more bytes a partition holds that aren't
-acknowledged, and the more it got lately. So all get as many bytes, but for those that are behind.
+Records stick to one partition for a "turn". A turn ends when its batch is sent or full, or after a few milliseconds, so
+that slow partitions do not receive more. The next partition is drawn at random, weighted against its load:
+unacknowledged plus recently assigned bytes. Partitions that keep up therefore receive equal bytes.
 
-Partitions that are late are passed over while there is another one: a batch was sent there, or their broker owes an
-answer, for longer than Availability's time-out.
+A partition is late if its batch or its broker has had a response outstanding for longer than the Availability timeout.
+Late partitions are skipped unless all are late.
 """
 from kiel.producing.batching import NEVER
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.producing.batch import Batch  # noqa: F401
     from kiel.producing.batching import Accumulator  # noqa: F401
     from kiel.producing.broker_availability import Availability  # noqa: F401
 
-# How long a turn takes at most, beside the time for which batches linger.
+# The maximum length of a turn, in addition to the linger time.
 TURN_SECONDS = 0.005
 
-# So many partitions are compared for each turn; where all of them are late more, until all are taken to be.
+# Partitions sampled per turn. If all are late, sampling continues up to the second limit.
 _COMPARED = 8
 _MOST_COMPARED = 160
 
-# What a partition got counts half after so many seconds.
+# Half-life in seconds of a partition's recently assigned bytes.
 _HALF_LIFE = 10.0
 
-# The chance of the partition with the highest load, as a part of that of one without any.
+# The weight of the most loaded partition, relative to an idle one.
 _LEAST_CHANCE = 1 / 32.0
 
-# The partition that had the last turn has another one if it is behind by so many of them.
+# A partition gets two turns in a row only if it is this many turns behind.
 _BEHIND = 3
 
 
 class StickyState(object):
-    """Which ``partition`` of a topic has its turn, or had the last one.
+    """A topic's current or most recent sticky ``partition``.
 
-    ``batch`` is what records of this turn are in, and others may follow (Accumulator.join); None when it is over.
-    ``size`` is how many bytes the last turn has brought.
+    ``batch`` is the batch that further records can join (Accumulator.join), or None between turns. ``size`` is the
+    number of bytes in the last turn.
     """
 
     __slots__ = ("partition", "batch", "ends_at", "size", "_got", "_faded_at")
@@ -46,12 +46,12 @@ class StickyState(object):
         # type: () -> None
         self.partition, self.batch = None, None  # type: Any, Optional[Batch]
         self.ends_at, self.size = 0, 0  # type: float, int
-        # {partition: bytes that it got, or None if it was late since}
+        # {partition: recently assigned bytes, or None if it has been late since}
         self._got, self._faded_at = {}, 0  # type: Dict[int, Optional[float]], float
 
     def end(self):
         # type: () -> None
-        """Count what the partition got; the next record begins another turn."""
+        """End the turn and add its bytes to the partition's load."""
         if self.batch is not None:
             self.size = self.batch.builder.size - self.batch.counted_bytes
             self._got[self.partition] = self._got_by([self.partition])[0] + self.size
@@ -60,7 +60,7 @@ class StickyState(object):
 
     def fade(self, now):
         # type: (float) -> None
-        """Have what partitions got count the less the longer it is ago."""
+        """Apply exponential decay to the recently assigned bytes."""
         if now - self._faded_at >= 1:
             factor = 0.5 ** min((now - self._faded_at) / _HALF_LIFE, 100)
             self._got = {partition: got and got * factor for partition, got in self._got.items()}
@@ -68,12 +68,12 @@ class StickyState(object):
 
     def pass_over(self, partition):
         # type: (int) -> None
-        """It is late. What it doesn't get for that isn't made up later, or it would be flooded."""
+        """Skip a late partition. It does not catch up afterwards, which would flood it."""
         self._got[partition] = None
 
     def loads(self, held):
         # type: (List[Tuple[int, float]]) -> List[Tuple[int, float]]
-        """[(partition, load)] of [(partition, bytes that it holds)]."""
+        """Return [(partition, load)] for [(partition, unacknowledged bytes)]."""
         got = self._got_by([partition for partition, _ in held])
         return [(partition, size + each) for (partition, size), each in zip(held, got)]
 
@@ -89,9 +89,9 @@ class StickyState(object):
 
 def draw(loads, last, size, chance):
     # type: (List[Tuple[int, float]], Optional[int], float, float) -> int
-    """One of the partitions in [(partition, load)]: the higher its load, the less its chance.
+    """Draw a partition from [(partition, load)], favouring low loads.
 
-    The one that had the `last` turn, of `size` bytes, has hardly ever the next one too.
+    The `last` partition, whose turn had `size` bytes, is rarely drawn again.
     """
     highest = max(load for _, load in loads) or 1
     weights = [
@@ -107,27 +107,25 @@ def draw(loads, last, size, chance):
 
 
 class StickyPartitioner(object):
-    """Gives turns to the partitions of topics.
+    """Chooses the sticky partition of each topic (an intake.TopicState).
 
-    A topic has a ``name``, its ``turn``, and lists of its ``partitions`` and of those that have a leader, ``led``.
-
-    :param accumulator: what has the partitions' batches
-    :param availability: what knows of their brokers
-    :param leader: (topic's name, partition) -> broker id or None
-    :param linger: the seconds for which batches wait for more records
-    :param chance: gives a number from 0 up to 1
+    :param accumulator: the Accumulator with the partitions' batches
+    :param availability: the Availability of their brokers
+    :param leader: (topic name, partition) -> broker id or None
+    :param linger: the linger time in seconds
+    :param chance: returns a random number in [0, 1)
     """
 
     def __init__(self, accumulator, availability, leader, linger, chance):
         # type: (Accumulator, Availability, Callable[[str, int], Any], float, Callable[[], float]) -> None
         self.availability = availability
         self._accumulator, self._leader, self._linger, self._chance = accumulator, leader, linger, chance
-        # Topics in which a turn is under way
+        # Topics with a turn in progress
         self._open = set()  # type: Set[Any]
 
     def choose(self, topic, size, generation, now):
         # type: (Any, int, int, float) -> int
-        """The partition for a record of up to `size` bytes; `joined` is to follow."""
+        """Return the partition for a record of up to `size` bytes. Call `joined` after appending it."""
         turn = topic.turn
         if turn.batch is None or not turn.batch.takes(size, generation):
             turn.end()
@@ -137,7 +135,7 @@ class StickyPartitioner(object):
 
     def joined(self, topic, partition):
         # type: (Any, int) -> bool
-        """The record is in the partition's last batch, where others may follow it; whether a turn began with it."""
+        """Note that a record was appended to the partition's last batch. Return whether that started a turn."""
         turn = topic.turn
         if turn.batch is not None:
             return False
@@ -147,7 +145,7 @@ class StickyPartitioner(object):
 
     def end_some(self, now):
         # type: (float) -> float
-        """End the turns that are over; gives when the next one is."""
+        """End the expired turns, and return when the next one expires."""
         next_end = NEVER
         for topic in list(self._open):
             turn = topic.turn
@@ -179,7 +177,7 @@ class StickyPartitioner(object):
 
     def _standing(self, topic, partition, now):
         # type: (Any, int, float) -> Tuple[bool, int]
-        """(whether the partition is late, how many bytes it holds)"""
+        """Return (whether the partition is late, its unacknowledged bytes)."""
         sent_at, size = self._accumulator.unacknowledged(topic.name, partition)
         is_late = sent_at is not None and 0 < self.availability.timeout < now - sent_at
         if not is_late and self.availability.is_any_owing:

@@ -1,7 +1,7 @@
-"""Begins and ends a producer's transactions: it does what the table in transactions.py has words for.
+"""Begins, commits and aborts a producer's transactions, driving the state machine in transaction_state.py.
 
-One thing is done at a time. A transaction is open for its coordinator once it has heard of anything in it: before that
-there is nothing to end there.
+Operations run one at a time. The coordinator knows a transaction only once a partition or group has been added to it;
+until then, ending it requires no request.
 """
 import logging
 
@@ -25,7 +25,7 @@ from kiel.producing.transaction_requests import NoWayBackError, TransactionReque
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
 
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
@@ -33,30 +33,29 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 log = logging.getLogger(__name__)
 
-# So much of transaction_timeout_ms may pass: the coordinator's word that it is aborted has to be there before the rest.
+# Abort after this fraction of transaction_timeout_ms, so that the abort completes before the coordinator's timeout.
 SHARE_OF_TIMEOUT = 0.9
 
-# After these a commit may have been made: the latter may come from a look-up of the coordinator, after a lost answer.
+# A commit may have succeeded despite these. The second can come from a coordinator lookup after a lost response.
 _UNCERTAIN = "UNKNOWN_SERVER_ERROR", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
 
 # The only responses to a repeated commit that prove that no earlier attempt succeeded
 _NOT_COMMITTED = "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"
 
-# Whether a transaction is complete is asked no sooner after its end than that takes on a broker at rest, and not at all
-# when it has surely happened.
+# Seconds after EndTxn: the earliest that an idle broker completes a transaction, and when completion is assumed.
 QUICKEST_COMPLETION_SECONDS, COMPLETION_SECONDS = 0.0012, 0.02
 
 _TIMEOUT_REFUSED = "INVALID_TRANSACTION_TIMEOUT"
 
 
 class TransactionManager(object):
-    """:param client: the Producer, whose ``send`` it uses
-    :param tasks: its Tasks
-    :param numbering: gives its batches their numbers
-    :param sender: sends them
-    :param flush: gives a Future of the time when nothing that was produced is left to be sent or acknowledged
+    """Runs one producer's transactions. ``machine`` is its TransactionState.
 
-    ``machine`` is where the transaction is: a Transactions.
+    :param client: the Producer, which sends the requests
+    :param tasks: its Tasks
+    :param sequences: its TransactionalSequences
+    :param sender: its Sender
+    :param flush: returns a Future that resolves when every accepted record is acknowledged or has failed
     """
 
     def __init__(self, client, tasks, sequences, sender, flush, transactional_id, timeout_ms):
@@ -68,25 +67,25 @@ class TransactionManager(object):
         self._coordinators = Coordinators(client, tasks)
         self._lock = locks.Lock()
         self._alarm = None  # type: Any
-        # Whether the coordinator may have heard of anything in the transaction
+        # _is_known: whether the coordinator may know of the transaction
         self._is_known, self._is_timed, self._ended_at = False, False, 0.0
         self._end_attempts = 0
         self._groups = set()  # type: Set[str]
         self._adding = None  # type: Any
         # Futures of requests that belong to the transaction
         self._in_flight = set()  # type: Set[Any]
-        # {(topic, partition): the error with which the coordinator has refused it last}
+        # {(topic, partition): the coordinator's latest error for it}
         self._refused = {}  # type: Dict[Tuple[str, int], KielError]
 
     def _ask(self, make, is_wanted=lambda: True):
         # type: (Callable[[Any], Any], Callable[[], bool]) -> Any
-        """A Future of what the transaction's coordinator answers."""
+        """Return a Future of the transaction coordinator's response."""
         return self._coordinators.ask(TRANSACTION, self._id, make, self._seconds, is_wanted)
 
     @property
     def _seconds(self):
         # type: () -> float
-        """How long it is gone on trying."""
+        """The time limit for retries."""
         seconds = self._client.api_timeout_ms / 1000.0  # type: float
         return seconds
 
@@ -102,7 +101,7 @@ class TransactionManager(object):
     @gen.coroutine
     def prepare(self):
         # type: () -> Any
-        """Have all that it takes to begin. Who had the transactional id before is fenced, its transaction aborted."""
+        """Obtain a producer id and epoch. This fences the previous producer and aborts its transaction."""
         with (yield self._lock.acquire()):
             yield self._prepare()
 
@@ -111,7 +110,7 @@ class TransactionManager(object):
         # type: () -> Any
         machine = self.machine
         if machine.state == "doomed":
-            # It wasn't heard that it is aborted.
+            # The last abort was not confirmed.
             yield self._abort()
             if machine.state == "doomed":
                 text = "transactional id %s: the coordinator has not confirmed the previous abort; retry later"
@@ -152,7 +151,7 @@ class TransactionManager(object):
     @gen.coroutine
     def begin(self):
         # type: () -> Any
-        """Begin a transaction; no request is sent for that, but where the last one went wrong."""
+        """Begin a transaction. This sends requests only to recover from the previous one."""
         with (yield self._lock.acquire()):
             self._client.check_usable()
             yield self._prepare()
@@ -166,7 +165,7 @@ class TransactionManager(object):
 
     def _start_clock(self):
         # type: () -> None
-        """The coordinator is about to hear of the transaction: its time begins."""
+        """Start the transaction timeout, just before the coordinator starts its own."""
         if not self._is_timed:
             self._is_timed = True
             if self._alarm is None:
@@ -175,41 +174,41 @@ class TransactionManager(object):
 
     def _overdue(self):
         # type: () -> None
-        """Abort it before its coordinator does: that would fence this producer."""
+        """Abort before the coordinator does, which would fence this producer."""
         cause = transaction_state.overdue(self._timeout_ms)
         if self.fail(cause):
             log.warning("transactional id %s: aborting: %s", self._id, cause)
         if self.machine.state == "doomed":
             self._tasks.spawn(self._abort_overdue())
 
-    # -- what belongs to it
+    # -- records and offsets
 
     def check_open(self):
         # type: () -> None
-        """Raise what says why no record can be produced now."""
+        """Raise unless a record can be produced now."""
         self.machine.check_open()
 
     def fail(self, cause):
         # type: (Any) -> bool
-        """Something of the transaction has failed, so that it can't be committed; gives whether that is news."""
+        """Record an abortable error. Return whether it is the transaction's first."""
         is_first = self.machine.fail(cause)
         if is_first:
-            # (Whoever waits for a record needn't wait for longer.)
+            # Fail unsent records now, so that their callers stop waiting.
             self._sender.drop(self.machine.error())
         return is_first
 
     def record_failed(self, cause):
         # type: (KielError) -> KielError
-        """A record has failed, and with it the transaction; gives what who waits for it is told."""
+        """Fail the transaction because a record failed. Return the cause to report for that record."""
         self.fail(cause)
         error = self.machine.error()
         return error if error is not None and transaction_state.is_of_all(cause) else cause
 
     def _failed(self, error):
         # type: (KielError) -> None
-        """A coordinator, or the way to it, has an error that no trying mends."""
+        """Handle a non-retriable error from a coordinator request."""
         if not self.machine.is_at_risk:
-            # It was aborted meanwhile (who had stood still hears of all at once): the answer is about what is over.
+            # The error is stale: the transaction was aborted meanwhile, for example after the process stalled.
             return
         if transaction_state.verdict(error) == transaction_state.FENCED:
             self.machine.fence(error)
@@ -221,14 +220,14 @@ class TransactionManager(object):
 
     def mark(self, request):
         # type: (Any) -> None
-        """Say which transaction the records of a ProduceRequest belong to."""
+        """Mark a ProduceRequest as part of the transaction."""
         request.transactional_id, request.transaction_version = self._id, self._requests.version
         self._is_known = True
         self._start_clock()
 
     def tend(self):
         # type: () -> None
-        """See to what batches wait for: that the coordinator has heard of their partitions, or can."""
+        """Unblock waiting batches: add their partitions, or wait for the previous transaction to complete."""
         if self._sequences.lacks_identity and self._may_send():
             self.fail(KielError("cannot split an oversized batch that may have been written; retry the transaction"))
         if self._sequences.unknown and self._adding is None and self._may_send():
@@ -238,7 +237,7 @@ class TransactionManager(object):
 
     def note(self, asking):
         # type: (Any) -> Any
-        """Have the transaction's end wait for a Future."""
+        """Make commit and abort wait for a Future."""
         self._in_flight.add(asking)
         asking.add_done_callback(self._in_flight.discard)
         return asking
@@ -246,7 +245,7 @@ class TransactionManager(object):
     @gen.coroutine
     def _await_all(self):
         # type: () -> Any
-        """Wait for all that is on its way: what comes to a broker after the end would begin another transaction."""
+        """Wait for all in-flight requests: one that arrived after EndTxn would start another transaction."""
         yield self._flush()
         while self._in_flight:
             yield futures.ended(list(self._in_flight))
@@ -269,21 +268,21 @@ class TransactionManager(object):
             yield self._register(lambda _: request)
         except KielError as error:
             for tp, own in self._refused.items():
-                # (Only these records are at fault.)
+                # Only this partition's records get its error.
                 self._sender.refuse(tp, own)
             self._failed(error)
         else:
             if sequences.partitions is not None:
                 sequences.partitions.update(tps)
-            # (Batches have been looked through meanwhile.)
+            # The accumulator may have marked them unknown again meanwhile.
             sequences.unknown -= tps
 
     def read_partitions(self, response):
         # type: (Any) -> Optional[KielError]
-        """The decisive error of an AddPartitionsToTxnResponse, or None."""
+        """Return the most severe error of an AddPartitionsToTxnResponse, or None."""
         found = refused_partitions(response)
         if any(errors.lookup(error.code).reaction == errors.REFRESH_METADATA for error in found.values()):
-            # Nothing was sent to them, so no other answer tells that they may be gone.
+            # No produce request went to these partitions, so nothing else would trigger a metadata refresh.
             self._client.heal_cluster = True
         self._refused = {tp: error for tp, error in found.items() if error.name in transaction_state.OF_PARTITIONS}
         return transaction_state.decisive(found.values())
@@ -291,7 +290,7 @@ class TransactionManager(object):
     @gen.coroutine
     def _register(self, make):
         # type: (Callable[[Any], Any]) -> Any
-        """Have the coordinator hear of something in the transaction: with that it begins there, unless it refuses."""
+        """Add partitions or a group. Unless the coordinator rejects the request, it now knows the transaction."""
         try:
             yield self._ask(make, self._may_send)
         except BrokerError:
@@ -305,9 +304,9 @@ class TransactionManager(object):
     @gen.coroutine
     def _await_completion(self):
         # type: () -> Any
-        """Wait until the transaction before is complete.
+        """Wait until the previous transaction has completed.
 
-        A broker that gets something of the next one sooner looks again after 20 ms alone, as it comes
+        A broker that receives the next transaction's requests sooner retries only after 20 ms by default
         (add.partitions.to.txn.retry.backoff.ms).
         """
         since = clock.now() - self._ended_at
@@ -316,7 +315,7 @@ class TransactionManager(object):
         try:
             yield self._ask(lambda _: self._requests.completion(), self._may_send)
         except KielError as error:
-            # (If it matters, whoever gets the records says so.)
+            # If the error matters, the produce response reports it too.
             log.debug("transactional id %s: cannot check whether the last transaction completed: %s", self._id, error)
         self._sequences.go_on()
 
@@ -326,7 +325,7 @@ class TransactionManager(object):
 
     def commit_offsets(self, group, committer, offsets):
         # type: (str, Callable[[], CommittingMember], Dict[Tuple[str, int], Any]) -> Any
-        """Commit {(topic, partition): Committed} along with the transaction; `committer` says who does, each time."""
+        """Add {(topic, partition): Committed} to the transaction. `committer` returns the member for each attempt."""
         return self.note(self._commit_offsets(group, committer, offsets))
 
     @gen.coroutine
@@ -364,9 +363,9 @@ class TransactionManager(object):
     @gen.coroutine
     def commit(self):
         # type: () -> Any
-        """Have all that was produced count, and the offsets: or else raise what says why nothing of it does.
+        """Commit the records and offsets, or raise the reason for the failure.
 
-        UncertainError if no answer comes in time: then only another call tells.
+        Raises UncertainError if the coordinator does not respond in time; another call resolves the outcome.
         """
         with (yield self._lock.acquire()):
             machine = self.machine
@@ -387,7 +386,7 @@ class TransactionManager(object):
     @gen.coroutine
     def abort(self):
         # type: () -> Any
-        """Have nothing of the transaction count, if there is one."""
+        """Abort the transaction, if there is one."""
         with (yield self._lock.acquire()):
             yield self._abort()
             self.machine.forget()
@@ -395,7 +394,7 @@ class TransactionManager(object):
     @gen.coroutine
     def close(self):
         # type: () -> Any
-        """Abort the transaction, if there is one, since the producer closes: whoever has it hears of that."""
+        """Abort any transaction because the producer is closing, and keep that cause for its owner."""
         with (yield self._lock.acquire()):
             self.fail(ClosedError("the producer was closed"))
             yield self._abort()
@@ -425,7 +424,7 @@ class TransactionManager(object):
     @gen.coroutine
     def _end(self, is_committed):
         # type: (bool) -> Any
-        """Tell the coordinator, where it knows of the transaction."""
+        """Send EndTxn if the coordinator knows the transaction."""
         machine = self.machine
         self.stop()
         if self._is_known:
@@ -446,7 +445,7 @@ class TransactionManager(object):
 
     def _end_failed(self, is_committed, error):
         # type: (bool, KielError) -> None
-        """Take in why the coordinator hasn't said that it is ended; UncertainError if it may have been committed."""
+        """Handle a failed EndTxn. Raise UncertainError if the commit may have succeeded."""
         is_certain = isinstance(error, BrokerError) and error.name not in _UNCERTAIN
         if isinstance(error, DeadlineError) or is_committed and not is_certain:
             self.machine.move("unanswered")
@@ -466,6 +465,6 @@ class TransactionManager(object):
 
     def stop(self):
         # type: () -> None
-        """There is no time that may be over any more."""
+        """Cancel the transaction timeout."""
         if self._alarm is not None:
             self._alarm.stop()

@@ -1,4 +1,4 @@
-"""What a transactional producer asks coordinators, and how their answers are read: requests and responses alone."""
+"""Builds a transactional producer's coordinator requests and parses their responses, without I/O."""
 import collections
 
 from kiel.exc import UnsupportedVersionError, UsageError
@@ -18,7 +18,7 @@ from kiel.protocol.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401
 
     from kiel.exc import BrokerError, KielError  # noqa: F401
@@ -26,50 +26,50 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     TP = Tuple[str, int]
 
-# The cluster's feature that says which protocol transactions go by, and the one by which brokers tell the coordinator
-# of partitions and groups, and each transaction has an epoch of its own (KIP-890)
+# The cluster feature that selects the transaction protocol, and the level from which brokers add partitions and groups
+# themselves and every transaction bumps the epoch (KIP-890)
 FEATURE, BY_BROKERS = "transaction.version", 2
 
-# The first version of InitProducerId that takes the last epoch: it fences no newer producer (KIP-360, Kafka 2.5)
+# The first InitProducerId version that accepts the current epoch, and so fences no newer producer (KIP-360, Kafka 2.5)
 KNOWS_EPOCH = 3
 
 _CONCURRENT = errors.named("CONCURRENT_TRANSACTIONS").code
-# What a transaction is while its end is written to its partitions
+# Transaction states while the coordinator writes the markers
 _COMPLETING = "PrepareCommit", "PrepareAbort"
 
 
 class CommittingMember(collections.namedtuple("CommittingMember", ("generation", "member_id", "instance_id"))):
-    """Who commits offsets: a member of a group, as its coordinator knows it; generation -1: it doesn't."""
+    """The group member that commits offsets. The generation is -1 if the coordinator does not know it."""
 
     __slots__ = ()
 
 
 class NoWayBackError(UnsupportedVersionError):
-    """The producer can't get another epoch."""
+    """The broker is too old to bump the producer epoch."""
 
 
 class TransactionRequests(object):
-    """Makes requests of the producer with a transactional id, by the ``identity`` that it has, or had last.
+    """Builds requests with the producer's latest ``identity``.
 
-    ``version`` is the cluster's of transactions, as it was when the producer got its epoch.
+    ``version`` is the cluster's transaction.version when the producer obtained its epoch.
     """
 
     def __init__(self, transactional_id, timeout_ms):
         # type: (str, int) -> None
         self.identity, self.version = None, 0  # type: Optional[Identity], int
         self._id, self._timeout_ms = transactional_id, timeout_ms
-        # The partition of a group whose offsets it has committed, where Kafka doesn't know members
+        # The only (group, topic, partition) that this producer may commit if Kafka cannot fence group members
         self._one_partition = None  # type: Optional[Tuple[str, str, int]]
 
     @property
     def are_partitions_told(self):
         # type: () -> bool
-        """Whether it is the producer that tells the coordinator of partitions and groups."""
+        """Whether the producer must add partitions and groups to the transaction explicitly."""
         return self.version < BY_BROKERS
 
     def is_outdated(self, connection):
         # type: (Any) -> bool
-        """Whether the coordinator, by its connection, goes by another version of transactions."""
+        """Whether the coordinator's connection reports a different transaction.version."""
         return _version_of(connection) != self.version
 
     @property
@@ -80,7 +80,7 @@ class TransactionRequests(object):
 
     def epoch(self, connection):
         # type: (Any) -> Any
-        """For an epoch; NoWayBackError if Kafka is too old for another one."""
+        """Build InitProducerId. Raise NoWayBackError if Kafka is too old to bump the epoch."""
         self.version = _version_of(connection)
         request = InitProducerIdRequest(
             transactional_id=self._id, transaction_timeout_ms=self._timeout_ms
@@ -96,7 +96,7 @@ class TransactionRequests(object):
 
     def partitions(self, tps):
         # type: (Iterable[TP]) -> AddPartitionsToTxnRequest
-        """To tell the coordinator of partitions."""
+        """Build AddPartitionsToTxn."""
         producer_id, epoch = self._own
         return AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._id, v3_and_below_producer_id=producer_id,
@@ -109,7 +109,7 @@ class TransactionRequests(object):
 
     def group(self, group):
         # type: (str) -> AddOffsetsToTxnRequest
-        """To tell the coordinator of a group whose offsets are to be committed."""
+        """Build AddOffsetsToTxn."""
         producer_id, epoch = self._own
         return AddOffsetsToTxnRequest(
             transactional_id=self._id, producer_id=producer_id, producer_epoch=epoch, group_id=group
@@ -117,7 +117,7 @@ class TransactionRequests(object):
 
     def offsets(self, connection, group, member, offsets):
         # type: (Any, str, CommittingMember, Dict[TP, Any]) -> Any
-        """To commit {(topic, partition): Committed}, for the group's coordinator."""
+        """Build TxnOffsetCommit for {(topic, partition): Committed}; it goes to the group coordinator."""
         producer_id, epoch = self._own
         request = TxnOffsetCommitRequest(
             transactional_id=self._id, group_id=group, producer_id=producer_id, producer_epoch=epoch,
@@ -134,7 +134,7 @@ class TransactionRequests(object):
 
     def _check_one_partition(self, group, offsets, knows_members):
         # type: (str, Dict[TP, Any], bool) -> None
-        """Where Kafka doesn't know who commits, only the transactional id can keep out who had a partition before."""
+        """Allow one partition only: without member fencing, only the transactional id fences its previous owner."""
         named = {(group, topic, partition) for topic, partition in offsets}
         if self._one_partition is not None:
             named.add(self._one_partition)
@@ -149,7 +149,7 @@ class TransactionRequests(object):
 
     def end(self, is_committed):
         # type: (bool) -> EndTxnRequest
-        """To commit or abort."""
+        """Build EndTxn."""
         producer_id, epoch = self._own
         request = EndTxnRequest(
             transactional_id=self._id, producer_id=producer_id, producer_epoch=epoch, committed=is_committed
@@ -159,7 +159,7 @@ class TransactionRequests(object):
 
     def completion(self):
         # type: () -> DescribeTransactionsRequest
-        """To know whether the last transaction is complete."""
+        """Build DescribeTransactions, to check whether the last transaction has completed."""
         return DescribeTransactionsRequest(transactional_ids=[self._id])
 
 
@@ -169,12 +169,12 @@ def _version_of(connection):
     return version
 
 
-# -- what handlers give for responses
+# -- response parsing
 
 
 def read_error(response):
     # type: (Any) -> Any
-    """The response, or the BrokerError that it has."""
+    """Return the response, or its BrokerError."""
     if not response.error_code:
         return response
     return errors.exception(response.error_code, about="transactional id %s" % response.request.transactional_id)
@@ -195,7 +195,7 @@ def refused_partitions(response):
 
 def read_offsets(response):
     # type: (Any) -> Optional[KielError]
-    """The decisive error of a TxnOffsetCommitResponse, or None."""
+    """Return the most severe error of a TxnOffsetCommitResponse, or None."""
     group = response.request.group_id
     return transaction_state.decisive(
         errors.exception(each.error_code, about="group %s, %s[%d]" % (group, topic.name, each.partition_index))

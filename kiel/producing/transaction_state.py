@@ -1,42 +1,41 @@
-"""The states of a producer with a transactional id, and what errors say of its transaction: no sockets, no clocks.
+"""The transactional producer's state machine and error classification, without I/O or clocks.
 
-A producer has an epoch, by which brokers know the newest of all that have had its transactional id (KIP-98). It is
-``new`` as long as it has none that it can use. Whatever goes wrong in a transaction that is ``open`` leaves it
-``doomed``: nothing but aborting it ends it then. One that may have been committed is ``in doubt`` until a broker says
-so. Whose epoch is over is ``fenced``, for good.
+Brokers identify the newest producer of a transactional id by its epoch (KIP-98). A producer is ``new`` until it has a
+usable epoch. An abortable error moves an ``open`` transaction to ``doomed``, which only an abort ends. A commit with an
+unknown outcome is ``in doubt`` until a broker confirms it. ``fenced`` is final.
 """
 from kiel.exc import BrokerError, DeadlineError, FencedError, KielError, TransactionAbortedError, UsageError
 from kiel.producing.batching import may_pass
 from kiel.protocol import errors
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Iterable, Optional  # noqa: F401
 
-# {(state, word for what happened): next state}
+# {(state, event): next state}
 TRANSITIONS = {
-    # It needs an epoch: it has none yet, or one under which it can't number its batches any more.
+    # The producer has no epoch, or its sequence numbers under the current one are unusable.
     ("new", "epoch given"): "ready",
     ("new", "fenced"): "fenced",
     # No transaction is open.
     ("ready", "begun"): "open",
     ("ready", "epoch of no use"): "new",
-    # Records and offsets are added to it.
+    # The transaction accepts records and offsets.
     ("open", "committing"): "committing",
     ("open", "aborting"): "aborting",
     ("open", "failed"): "doomed",
     ("open", "fenced"): "fenced",
-    # It can't be committed any more.
+    # An abortable error occurred.
     ("doomed", "aborting"): "aborting",
     ("doomed", "failed"): "doomed",
     ("doomed", "fenced"): "fenced",
-    # It waits for the last records, and then for its coordinator.
+    # Waiting for the last records, then for the coordinator.
     ("committing", "ended"): "ready",
     ("committing", "unanswered"): "in doubt",
     ("committing", "failed"): "doomed",
     ("committing", "fenced"): "fenced",
-    # No answer has come in time. To commit it once more tells what has become of it.
+    # The commit timed out. Repeating it reveals the outcome.
     ("in doubt", "committing"): "committing",
-    # What wasn't sent is dropped, and what is on its way waited for; then its coordinator is.
+    # Unsent records are dropped. Waiting for those in flight, then for the coordinator.
     ("aborting", "ended"): "ready",
     ("aborting", "unanswered"): "doomed",
     ("aborting", "refused"): "new",
@@ -46,24 +45,24 @@ TRANSITIONS = {
     ("fenced", "fenced"): "fenced",
 }
 
-# What an error from a coordinator calls for
-RETRY = "retry"  # the same again, after a while
-LOOK_UP = "look up"  # the same again, from whoever is the coordinator by then
+# Actions for a coordinator error
+RETRY = "retry"  # retry after a backoff
+LOOK_UP = "look up"  # rediscover the coordinator, then retry
 ABORT = "abort"  # the transaction can't be committed
-FENCED = "fenced"  # the producer is over
+FENCED = "fenced"  # the producer must be closed
 
 _FENCED = "PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"
-# Those of a record, beside those that call for another epoch
+# Produce errors that concern the whole transaction, besides those that require a new epoch
 _OF_ALL = "PRODUCER_FENCED", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
-# Those by which a coordinator refuses a partition, and not the transaction
+# Errors that reject one partition rather than the transaction
 OF_PARTITIONS = "TOPIC_AUTHORIZATION_FAILED", "INVALID_TOPIC_EXCEPTION"
-# What a part of a request has when another part is at fault
+# Reported for one part of a request when another part failed
 _NOT_ATTEMPTED = "OPERATION_NOT_ATTEMPTED"
 
 
 def verdict(error):
     # type: (KielError) -> str
-    """What an error from a coordinator, or on the way to it, calls for."""
+    """Return the action for a coordinator or connection error."""
     if isinstance(error, BrokerError):
         if error.name in _FENCED:
             return FENCED
@@ -75,7 +74,7 @@ def verdict(error):
 
 def is_of_all(error):
     # type: (KielError) -> bool
-    """Whether an error that a record has failed with is about its transaction, and not about the record."""
+    """Whether a record's error concerns the whole transaction rather than that record."""
     if not isinstance(error, BrokerError):
         return isinstance(error, TransactionAbortedError)
     return error.name in _OF_ALL or calls_for_epoch(error)
@@ -83,13 +82,13 @@ def is_of_all(error):
 
 def calls_for_epoch(error):
     # type: (KielError) -> bool
-    """Whether the producer's id and epoch are of no use any more, by this error."""
+    """Whether the error invalidates the producer id and epoch."""
     return isinstance(error, BrokerError) and errors.lookup(error.code).reaction == errors.NEW_PRODUCER_ID
 
 
 def decisive(failures):
     # type: (Iterable[Optional[KielError]]) -> Optional[KielError]
-    """Of the errors for the parts of a request the one that says most of what to do; None if there is none."""
+    """Return the most severe of a request's per-partition errors, or None."""
     order = {FENCED: 0, ABORT: 1, LOOK_UP: 2, RETRY: 3}
 
     def rank(error):
@@ -101,7 +100,7 @@ def decisive(failures):
 
 
 class TransactionState(object):
-    """``state`` is one of TRANSITIONS; ``cause`` says why the last transaction can't be committed, None if it can."""
+    """``state`` is a state in TRANSITIONS; ``cause`` is why the last transaction cannot be committed, or None."""
 
     def __init__(self, transactional_id):
         # type: (str) -> None
@@ -110,7 +109,7 @@ class TransactionState(object):
 
     def move(self, event):
         # type: (str) -> None
-        """Take in what happened."""
+        """Apply an event."""
         self.state = TRANSITIONS[self.state, event]
         if event == "begun":
             self.cause = None
@@ -118,12 +117,12 @@ class TransactionState(object):
     @property
     def is_at_risk(self):
         # type: () -> bool
-        """Whether a transaction is there that an answer about its records or offsets can say something of."""
+        """Whether a response about records or offsets can still affect a transaction."""
         return self.state in ("open", "committing", "doomed")
 
     def fail(self, cause):
         # type: (KielError) -> bool
-        """Something of the transaction has failed for good; gives whether that is news."""
+        """Record an abortable error. Return whether it is the transaction's first."""
         is_first = self.cause is None and (self.state, "failed") in TRANSITIONS
         if is_first:
             self.cause = cause
@@ -132,26 +131,26 @@ class TransactionState(object):
 
     def fence(self, cause):
         # type: (KielError) -> None
-        """The producer is over."""
+        """Mark the producer as fenced, permanently."""
         self.move("fenced")
         self.cause = cause
 
     def error(self):
         # type: () -> Optional[KielError]
-        """What whoever goes on with the transaction is told: a new one each time; None if it can be committed."""
+        """Return a new exception for the transaction's failure, or None if it can be committed."""
         if self.state == "fenced":
             return FencedError(self._id, self.cause)
         return None if self.cause is None else TransactionAbortedError(self.cause)
 
     def forget(self):
         # type: () -> None
-        """Whoever had the transaction has been told what became of it."""
+        """Clear the cause once it has been reported to the application."""
         if self.state != "fenced":
             self.cause = None
 
     def check_open(self):
         # type: () -> None
-        """Raise what says why nothing can be added to a transaction now."""
+        """Raise unless a transaction is open and has not failed."""
         error = self.error()
         if error is not None:
             raise error

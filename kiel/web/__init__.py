@@ -1,4 +1,4 @@
-"""What web applications on Tornado need around Kafka (Python 3.8 and later)."""
+"""Kafka integration for Tornado web applications (Python 3.8 and later)."""
 from kiel.web.health import HealthHandler
 from kiel.web.otel_metrics import instrument
 from kiel.web.producing import ProducingMixin

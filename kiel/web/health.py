@@ -1,4 +1,4 @@
-"""Says by HTTP whether clients are well, for Kubernetes and other monitors."""
+"""HTTP health checks for Kubernetes and other monitors."""
 from __future__ import annotations
 
 import weakref
@@ -13,7 +13,7 @@ from kiel.clients.producer import Producer
 from kiel.processing.partition import RUNNING, WAITING
 from kiel.web.stream.topic_stream import TopicStream
 
-# What is asked: whether the process should be started anew, and whether it should get work
+# The probes: liveness and readiness
 ALIVE, READY = "alive", "ready"
 
 STUCK_MS = 300000.0
@@ -22,20 +22,20 @@ TP = Tuple[str, int]
 
 
 class Problem(NamedTuple):
-    """``is_deadly``: to start the process anew may mend it."""
+    """A failed check. ``is_fatal`` means that a restart may help, so liveness fails too."""
 
     text: str
     is_fatal: bool = False
 
 
 class StallTracker:
-    """Since when partitions have been at the same place, as far as somebody has asked."""
+    """Tracks how long each partition's position has been unchanged across health checks."""
 
     def __init__(self) -> None:
         self._since: Dict[TP, Tuple[Any, float]] = {}
 
     def look(self, positions: Dict[TP, Any], now: float) -> Dict[TP, float]:
-        """{(topic, partition): seconds}, by the place where each partition that has something to do is now."""
+        """Return {(topic, partition): seconds stalled}, given the positions of the partitions with pending records."""
         before, self._since = self._since, {}
         for tp, position in positions.items():
             self._since[tp] = before[tp] if tp in before and before[tp][0] == position else (position, now)
@@ -46,7 +46,7 @@ _stall_trackers: MutableMapping[Any, StallTracker] = weakref.WeakKeyDictionary()
 
 
 def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> List[Problem]:
-    """What is wrong with a client, or a TopicStream, now."""
+    """Return the current problems of a client or TopicStream."""
     if isinstance(client, TopicStream):
         if client.problem is not None:
             return [Problem(client.problem)]
@@ -57,14 +57,14 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
     if client.closing:
         return [Problem("closed")]
     if isinstance(client, GroupConsumer) and client._processing_failed is not None:
-        # (Who has called it may do so again, after a while.)
+        # The application may call process() again after a delay.
         error, since = client._processing_failed
         text = "process() failed with %s; see the log" % type(error).__name__
         return [Problem(text, is_fatal=clock.now() - since > stuck_ms / 1000.0)]
     if not client._is_connected:
         return [Problem("not connected yet")]
     if client.cluster.is_out_of_reach:
-        # A client that is idle wouldn't look again for minutes, and gets no work as long as it isn't ready.
+        # An idle client would not refresh metadata for minutes, and receives no traffic while it is not ready.
         client.cluster.heal()
         return [Problem("no broker is reachable")]
     if isinstance(client, GroupConsumer):
@@ -115,7 +115,7 @@ def _deserializer_outages(health: Dict[str, Any]) -> Set[TP]:
 
 
 def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
-    """Which attempt at which record each partition is at; none of those that rest after a failure, or in an outage."""
+    """Return each partition's (offset, attempts), except during a retry backoff or with the circuit breaker open."""
     if processing["is_outage"] or processing["held"]:
         return {}
     return {

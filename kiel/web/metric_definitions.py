@@ -1,7 +1,7 @@
-"""What clients have counted, under the names of OpenTelemetry's conventions for messaging.
+"""Maps client metrics to the names in OpenTelemetry's messaging conventions.
 
-These have names for records and durations; what they lack is called ``kiel.…``. Prometheus and OpenTelemetry get the
-same: `gather` reads the dicts that ``metrics()`` gives, and knows nothing of either.
+The conventions cover record counts and durations; other metrics start with ``kiel.``. Both exporters use `gather`,
+which reads the dicts from ``metrics()`` and depends on neither Prometheus nor OpenTelemetry.
 """
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from kiel.metrics.durations import COMMIT, HANDLER, REQUEST
 from kiel.tracing import PARTITION, TOPIC
 
 Attributes = Dict[str, Union[str, int]]
-# A number, or for a HISTOGRAM what kiel.metrics.durations.Histogram.told() gives
+# The value is a number or, for a HISTOGRAM, the result of kiel.metrics.durations.Histogram.told().
 Sample = Tuple[Attributes, Any]
 
 COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
 
 
 class Instrument(NamedTuple):
-    """``unit`` is that of OpenTelemetry: "s", "By", or a noun in braces."""
+    """A metric definition. ``unit`` uses OpenTelemetry's notation: "s", "By", or a noun in braces."""
 
     name: str
     kind: str
@@ -55,12 +55,12 @@ INSTRUMENTS = (
     FETCHED_BYTES, FETCHES, LAG, MEMBER, REBALANCES, COMMITS, HANDLERS, OUTCOMES, BROWSERS, LOOP_DELAY,
 )  # fmt: skip
 
-# {Instrument: the name of it in what metrics() tells of each partition}
+# {Instrument: its key in the per-partition dicts of metrics()}
 PRODUCED_NAMES = {
     SENT: "records", SENT_BYTES: "bytes", SENT_BATCHES: "batches", RETRIES: "retries", QUEUED: "queued_seconds",
 }  # fmt: skip
 CONSUMED_NAMES = {CONSUMED: "records", FETCHED_BYTES: "bytes", FETCHES: "fetches", LAG: "lag"}
-# What the conventions for Kafka call the operations that these count
+# Operation names from the Kafka semantic conventions
 OPERATION_NAMES = {SENT: "send", CONSUMED: "poll"}
 
 # Names of attributes
@@ -69,9 +69,9 @@ ERROR, OPERATION = "error.type", "messaging.operation.name"
 
 
 def gather(named: Mapping[str, Any], by_partition: bool = True) -> Iterator[Dict[Instrument, List[Sample]]]:
-    """Short steps to {Instrument: [Sample]} of clients and TopicStreams, {the name that tells it from others: each}.
+    """Collect {Instrument: [Sample]} from {unique name: client or TopicStream}, in short steps.
 
-    Without `by_partition` there are sums for each topic.
+    Without `by_partition`, values are summed per topic.
     """
     found: Dict[Instrument, List[Sample]] = {}
     for name, client in named.items():
@@ -81,27 +81,27 @@ def gather(named: Mapping[str, Any], by_partition: bool = True) -> Iterator[Dict
             found.setdefault(instrument, []).append((attributes, value))
             yield found
         if "loop_delay" in snapshot:
-            # (It is the same for all that run on the loop.)
+            # All clients on an event loop share this histogram.
             found[LOOP_DELAY] = [({}, snapshot["loop_delay"])]
     yield found
 
 
 def add_names(named: Dict[str, Any], clients: Iterable[Any]) -> None:
-    """Put clients into a dict by their client_id, with a number where that is taken: "kiel", "kiel-2"."""
+    """Add clients to `named` by client_id, numbering duplicates: "kiel", "kiel-2"."""
     for client in clients:
-        # (Brokers take a client without one.)
+        # Brokers accept a null client id.
         client_id = own_client(client).client_id or ""
         names = itertools.chain([client_id], ("%s-%d" % (client_id, number) for number in itertools.count(2)))
         named[next(name for name in names if name not in named)] = client
 
 
 def own_client(client: Any) -> Any:
-    """A TopicStream has a client of its own; others are themselves."""
+    """Return a TopicStream's consumer, or the client itself."""
     return getattr(client, "client", client)
 
 
 def own_attributes(name: str, group: Optional[str]) -> Attributes:
-    """Those of all that a client counts."""
+    """Return the attributes common to all metrics of a client."""
     own: Attributes = {SYSTEM: "kafka", CLIENT: name}
     return own if group is None else dict(own, **{GROUP: group})
 
@@ -109,7 +109,7 @@ def own_attributes(name: str, group: Optional[str]) -> Attributes:
 def of_operation(
     own: Attributes, brokers: Mapping[int, Tuple[str, int]], what: str, which: Any, error: Optional[str]
 ) -> Tuple[Instrument, Attributes]:
-    """The Instrument and the attributes of an operation, as Durations has it; `brokers` has their addresses."""
+    """Return the Instrument and attributes for a Durations key. `brokers` maps ids to addresses."""
     attributes = dict(own)
     if error is not None:
         attributes[ERROR] = error
@@ -145,7 +145,7 @@ def _of_client(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrum
             yield (*of_operation(own, snapshot["brokers"], what, which, error), histogram)
     for labels, numbers in _by_partition(snapshot.get("consumed", {}), own):
         for instrument, key in CONSUMED_NAMES.items():
-            # (The lag may not be known.)
+            # The lag may be unknown.
             if numbers.get(key) is not None:
                 yield instrument, _named(labels, instrument), numbers[key]
     for labels, numbers in _by_partition(snapshot.get("produced", {}), own):
@@ -163,13 +163,13 @@ def _of_client(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrum
 
 
 def _named(labels: Attributes, instrument: Instrument) -> Attributes:
-    """With the name of the operation, where the conventions want it."""
+    """Add the operation name if the conventions require it."""
     name = OPERATION_NAMES.get(instrument)
     return labels if name is None else dict(labels, **{OPERATION: name})
 
 
 def _by_address(snapshot: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[str, Any]]:
-    """{(broker's id, API): times}, with one id for each address: whoever is there may have had another one before."""
+    """Return {(broker id, API): times}, merged by address: the broker at an address may have changed its id."""
     ids: Dict[Any, int] = {}
     found: Dict[Tuple[int, str], Mapping[str, Any]] = {}
     for broker, apis in snapshot["requests"].items():
@@ -181,7 +181,7 @@ def _by_address(snapshot: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[st
 
 
 def _both(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
-    """What Durations.told gives of an operation, for two as one."""
+    """Merge two entries of Durations.told."""
     errors = dict(one["errors"])
     for name, histogram in other["errors"].items():
         errors[name] = _added(errors[name], histogram) if name in errors else histogram
@@ -194,7 +194,7 @@ def _added(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any
 
 
 def _summed(snapshot: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The same with one partition for each topic, which has no number."""
+    """Return the metrics with each topic's partitions summed under the key None."""
     found = dict(snapshot)
     for what in {"consumed", "produced"}.intersection(snapshot):
         found[what] = {topic: {None: _sum(partitions.values())} for topic, partitions in snapshot[what].items()}

@@ -1,4 +1,4 @@
-"""Gives OpenTelemetry what clients count."""
+"""Exports client metrics through OpenTelemetry."""
 from __future__ import annotations
 
 import asyncio
@@ -20,15 +20,15 @@ from kiel.web.stream.topic_stream import TopicStream
 
 log = logging.getLogger(__name__)
 
-# The attributes of a sum
+# The attributes that identify a time series
 Series = Tuple[Tuple[str, Any], ...]
 
 Found = Dict[Instrument, List[Sample]]
 
-# A reader on another thread waits for the loop no longer than this: it may itself be what holds the loop.
+# How long a metric reader on another thread waits for the event loop, which may be blocked on that reader.
 PATIENCE_SECONDS = 1.0
 
-# So many sums of a counter are kept in mind that nobody adds to any more.
+# The maximum number of inactive series kept per counter.
 MOST_PAST = 2000
 
 
@@ -46,10 +46,10 @@ def instrument(*clients: Any, meter_provider: Any = None) -> None:
 
 
 class _Instruments:
-    """A MeterProvider's, for the clients of all loops."""
+    """One MeterProvider's instruments, shared by the clients of all event loops."""
 
     def __init__(self, library: Any, provider: Any) -> None:
-        self._groups: Dict[Any, _LoopClients] = {}  # by their loop
+        self._groups: Dict[Any, _LoopClients] = {}  # keyed by event loop
         self._histograms: Dict[Instrument, Any] = {}
         self._has_failed = False
         self._totals = {each: Total() for each in INSTRUMENTS if each.kind == COUNTER}
@@ -65,7 +65,7 @@ class _Instruments:
                 create(each.name, [functools.partial(self._observe, each, library.Observation)], **details)
 
     def add(self, clients: Iterable[Any]) -> None:
-        """Tell of these, too."""
+        """Start exporting these clients' metrics."""
         loop = asyncio.get_running_loop()
         if loop not in self._groups:
             self._groups[loop] = _LoopClients(loop)
@@ -77,7 +77,7 @@ class _Instruments:
                 client.on_new_client.append(listen)
 
     def _listen(self, name: str, client: Any) -> None:
-        # (The client has this.)
+        # The client holds the listener, so a strong reference would form a cycle.
         client._durations.listeners.append(functools.partial(self._record, weakref.ref(client), name))
 
     def _record(self, client: Any, name: str, what: str, which: Any, error: Optional[str], seconds: float) -> None:
@@ -89,14 +89,14 @@ class _Instruments:
     def _record_duration(self, instrument: Instrument, attributes: Attributes, seconds: float) -> None:
         try:
             self._histograms[instrument].record(seconds, attributes)
-        except Exception as error:  # a part of OpenTelemetry may be the application's
+        except Exception as error:  # OpenTelemetry may call application code
             if not self._has_failed:
                 self._has_failed = True
                 text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
                 log.warning(text, type(error).__name__, exc.text_of(error))
 
     def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: Any) -> List[Any]:
-        """For a reader, which may be on any thread, and asks for one instrument after the other."""
+        """The callback for a metric reader, which runs on any thread and observes the instruments in order."""
         if instrument is INSTRUMENTS[0]:
             for group in list(self._groups.values()):
                 group.collect()
@@ -108,7 +108,7 @@ class _Instruments:
         if instrument in self._totals:
             samples = self._totals[instrument].told()
         else:
-            # (Of those with the same attributes the last one counts.)
+            # Among samples with equal attributes, the last one wins.
             founds = [found for group in self._groups.values() for found in (group.last, group.found)]
             samples = [sample for found in founds for sample in found.get(instrument, ())]
         return [observation(value, attributes) for attributes, value in samples]
@@ -118,9 +118,9 @@ _instruments: MutableMapping[Any, _Instruments] = weakref.WeakKeyDictionary()
 
 
 class Total:
-    """A counter's sums, by their attributes. What a client has counted stays when it closes; another may get its name.
+    """A counter's totals by series. They outlive a closed client, whose name another client may reuse.
 
-    If they began anew, who exports what has come since the last time would have negative numbers.
+    Resetting them would make delta exporters report negative values.
     """
 
     def __init__(self) -> None:
@@ -128,15 +128,15 @@ class Total:
         self._now: Dict[_LoopClients, Dict[Series, float]] = {}
 
     def take(self, group: _LoopClients, samples: Iterable[Sample], last: Iterable[Sample]) -> None:
-        """This is what the crowd's clients have counted, and what those had `last` that are closed now."""
+        """Update the totals from the `samples` of open clients and the `last` samples of closed ones."""
         before, now = self._now.pop(group, {}), {_series(attributes): value for attributes, value in samples}
         ended = [(_series(attributes), value) for attributes, value in last]
         for series, _ in ended:
             before.pop(series, None)
-        # (A topic may have been forgotten, and come again.)
+        # A topic's counters may have been evicted and then restarted.
         ended += [(series, value) for series, value in before.items() if series not in now or now[series] < value]
         for series, value in ended:
-            # (The latest is the last to be forgotten.)
+            # Reinsert, so that the most recent series is evicted last.
             self._past[series] = self._past.pop(series, 0) + value
         if now:
             self._now[group] = now
@@ -158,9 +158,9 @@ def _series(attributes: Attributes) -> Series:
 
 
 class _LoopClients:
-    """The clients of one loop, by name, until they are closed: their names are free then.
+    """The clients of one event loop, by name. Closing a client frees its name.
 
-    ``found`` is what they had counted by the last look, and ``last`` what those had that were closed by then.
+    ``found`` has the latest samples of open clients, and ``last`` the final samples of newly closed ones.
     """
 
     def __init__(self, loop: Any) -> None:
@@ -171,14 +171,14 @@ class _LoopClients:
         self.last: Found = {}
 
     def add(self, clients: Iterable[Any]) -> Dict[str, Any]:
-        """Those of them that are new, by name."""
+        """Add clients, and return the new ones by name."""
         self._retire_closed()
         known, before = {id(client) for client in self._named.values()}, set(self._named)
         metric_definitions.add_names(self._named, [client for client in clients if id(client) not in known])
         return {name: client for name, client in self._named.items() if name not in before}
 
     def collect(self) -> None:
-        """See what they have counted."""
+        """Collect the samples, on the clients' event loop if possible."""
         if loops.running() is not self._loop and self._loop.is_running():
             asked = asyncio.run_coroutine_threadsafe(self._collect_on_loop(), self._loop)
             try:
@@ -192,7 +192,7 @@ class _LoopClients:
         self._take(*await futures.in_slices(self._counted()))
 
     def _counted(self) -> Iterator[Tuple[Found, Found, int]]:
-        """Short steps to ``found``, ``last``, and how many that is from."""
+        """Compute (``found``, ``last``, the number of closed clients in ``last``) in short steps."""
         self._retire_closed()
         found: Found = {}
         last: Found = {}
@@ -211,7 +211,7 @@ class _LoopClients:
         del self._closed[:count]
 
     def _retire_closed(self) -> None:
-        """Who is closed counts no more."""
+        """Set closed clients aside for a final collection."""
         self._closed += [(name, client) for name, client in self._named.items() if self._is_over(client)]
         self._named = {name: client for name, client in self._named.items() if not self._is_over(client)}
 

@@ -1,4 +1,4 @@
-"""Request handlers that produce, and say so where there is no room."""
+"""Turns producer backpressure and retriable errors into HTTP 503 responses."""
 from __future__ import annotations
 
 import logging
@@ -31,20 +31,20 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
 
     def finish(self, chunk: Any = None) -> Any:
         if self._is_full:
-            # (Here no handler's own page for errors leaves it out.)
+            # Set here, so that a custom error page has the header too.
             self.set_header("Retry-After", str(self.retry_after_seconds))
         return super().finish(chunk)
 
     def log_exception(self, typ: Any, value: Optional[BaseException], tb: Any) -> None:
         if _is_retriable(value):
-            # (A line for each comes from Tornado, at a time when there are many.)
+            # Tornado already logs each request, and there are many during an outage.
             log.debug("%s: %s", self._request_summary(), value)
         else:
             super().log_exception(typ, value, tb)
 
 
 def _is_retriable(error: Any) -> bool:
-    """Whether the same request may go through later."""
+    """Whether the same request may succeed later."""
     while isinstance(error, (ProduceError, TransactionAbortedError)) and isinstance(error.cause, Exception):
         error = error.cause
     return isinstance(error, BufferFullError) or may_pass(error)

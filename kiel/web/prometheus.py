@@ -1,4 +1,4 @@
-"""Gives Prometheus what clients have counted."""
+"""Exports client metrics to Prometheus."""
 from __future__ import annotations
 
 import asyncio
@@ -13,7 +13,7 @@ from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
 
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}
 
-# So many are written at a time, which takes about a millisecond.
+# Samples formatted per step, which takes about a millisecond.
 SAMPLES_AT_A_TIME = 200
 
 
@@ -48,24 +48,24 @@ class MetricsHandler(web.RequestHandler):
         for text in texts(library, await futures.in_slices(metric_definitions.gather(named, self._by_partition))):
             self.write(text)
             if clock.now() - since > constants.SLICE_SECONDS:
-                # (The whole of it would be looked through for an ETag.)
+                # Flushing also stops Tornado from hashing the whole body for an ETag.
                 await self.flush()
                 await asyncio.sleep(0)
                 since = clock.now()
 
 
 def texts(library: Any, found: Dict[Instrument, List[Sample]]) -> Iterator[bytes]:
-    """What Prometheus reads, in parts that take little time each."""
+    """Yield the Prometheus text format in chunks that are quick to generate."""
     for instrument, samples in found.items():
         for start in range(0, len(samples), SAMPLES_AT_A_TIME):
             metric = _metric(library, instrument, samples[start : start + SAMPLES_AT_A_TIME])
             text: bytes = library.generate_latest(_Registry([metric]))
-            # (The two lines that say what it is stand once.)
+            # Only the first chunk keeps the HELP and TYPE lines.
             yield text if start == 0 else text.split(b"\n", 2)[2]
 
 
 class _Registry:
-    """All of a registry that prometheus-client needs to write metrics."""
+    """The minimal registry that prometheus-client needs to format metrics."""
 
     def __init__(self, metrics: List[Any]) -> None:
         self._metrics = metrics
@@ -75,7 +75,7 @@ class _Registry:
 
 
 def name_of(instrument: Instrument) -> str:
-    """As OpenTelemetry's exporter names it for Prometheus; counters get "_total" at their end, too."""
+    """Return the name that OpenTelemetry's Prometheus exporter uses, without a counter's "_total" suffix."""
     return instrument.name.replace(".", "_") + SUFFIXES.get(instrument.unit, "")
 
 

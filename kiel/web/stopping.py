@@ -1,4 +1,4 @@
-"""An orderly end: nothing that was accepted is dropped, and what isn't done goes to others."""
+"""Graceful shutdown: finishes accepted work, and leaves unprocessed records to other group members."""
 from __future__ import annotations
 
 import asyncio
@@ -25,21 +25,21 @@ SIGNALS = signal.SIGTERM, signal.SIGINT
 # Supervisors commonly kill a process 30 s after SIGTERM.
 TIMEOUT_MS = 25000
 
-# So much of that requests may take at most: clients need the rest.
+# The fraction of the timeout available to HTTP requests; clients need the rest.
 SHARE_OF_REQUESTS = 0.4
 
-# Records that a task has in hand are waited for so long: nothing tells whether it still works on them, or is done and
-# asks for more much later. Where there is little time, consumers need the rest of it to commit.
+# How long to wait for delivered records to be acknowledged. A task may still be processing them, or may have finished
+# and consume again much later. With a short timeout, the fraction leaves consumers time to commit.
 RECORDS_SECONDS = 3.0
 SHARE_OF_RECORDS = 0.8
 LOOK_SECONDS = 0.02
-# A wait for them that takes longer is told of.
+# A longer wait for acknowledgements is logged.
 MOMENT_SECONDS = 0.5
 
-# So long others go on when a part has failed, and when consumers are closed: some never end by themselves.
+# Grace period for application tasks after one fails, and after consumers close. Some never finish.
 PARTS_SECONDS = 1.0
 
-# A parent that was killed passes no signal on, so it is looked for so often.
+# Poll interval for the parent process, which forwards no signal if it is killed.
 PARENT_SECONDS = 1.0
 
 
@@ -92,10 +92,10 @@ async def _wait_and_end(
 
 
 def _raise_error(first: List[asyncio.Future[Any]], awaited: List[asyncio.Future[Any]]) -> None:
-    """Raise what a part has failed with; `first` are those that had ended before the others were to."""
+    """Raise the error of a failed task. `first` lists the tasks that finished before the shutdown."""
     ended = [*first, *[each for each in awaited if each.done() and each not in first]]
     failed = [each for each in ended if not each.cancelled() and each.exception() is not None]
-    # That a client is closed, or a task cancelled, mostly comes of the end of something else, whose error says why.
+    # ClosedError and cancellation usually result from another failure, whose error is more useful.
     own = [each for each in failed if not isinstance(each.exception(), ClosedError)]
     for each in own[1:]:
         log.error("another task passed to run_until_stopped() also failed", exc_info=each.exception())
@@ -110,7 +110,7 @@ async def _end(
     began, is_asked = clock.now(), not any(each.done() for each in parts)
     if server is not None:
         server.stop()
-        # Who has kept a connection, as proxies do, is told with the next answer that it is the last one there.
+        # Close each keep-alive connection, such as a proxy's, after its next response.
         server.conn_params.no_keep_alive = True
     for stream in streams:
         await stream.close()
@@ -119,11 +119,11 @@ async def _end(
     if requests:
         log.warning("shutdown timed out waiting for %d requests; raise timeout_ms to wait longer", len(requests))
     consumers = [each for each in clients if isinstance(each, BaseConsumer)]
-    # (What a part has in hand that has ended by itself stays there.)
+    # A task that has already finished will never acknowledge its records.
     ack_end = min(began + seconds * SHARE_OF_RECORDS, clock.now() + (RECORDS_SECONDS if is_asked else PARTS_SECONDS))
     await asyncio.gather(*[_close_consumer(each, parts, ack_end, began + seconds) for each in consumers])
     if consumers and parts:
-        # Who has consumed may still have something to send, such as a sum.
+        # A consuming task may still have something to produce, such as an aggregate.
         await asyncio.wait(parts, timeout=max(0.0, min(PARTS_SECONDS, began + seconds - clock.now())))
     await asyncio.gather(*[_close(each, began + seconds) for each in clients if each not in consumers])
     if requests is not None:
@@ -132,17 +132,17 @@ async def _end(
 
 
 async def _close_consumer(consumer: Any, parts: List[asyncio.Future[Any]], ack_end: float, end: float) -> None:
-    # close() itself waits for the handlers of process(). What was read without a group is never committed, and may be
-    # in hand for ever, as where an application has looked something up once.
+    # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may stay
+    # unacknowledged forever, for example after a one-off lookup.
     if isinstance(consumer, GroupConsumer) and consumer._processing is None and consumer._is_on_loop():
         await _finish_records(consumer, parts, ack_end)
     await _close(consumer, end)
 
 
 async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:
-    """Hand out nothing more, and wait until what was handed out is acknowledged: by the next call for more, mostly."""
+    """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls, log_at = 0, clock.now() + MOMENT_SECONDS
-    # (A call that had found records before the first look has handed them out by the second.)
+    # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
         for topic, partitions in consumer.allocation.items():
             if len(consumer.paused(topic)) < len(partitions):
@@ -166,11 +166,11 @@ async def _close(client: Any, end: float) -> None:
 
 
 class _Signals:
-    """Turns signals into the end of a wait."""
+    """Waits for a signal or another reason to shut down."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        # (Others may well outlive who has started them.)
+        # Only forked workers watch their parent; other processes may outlive theirs.
         self._parent = os.getppid() if process.task_id() is not None else None
         self._stopped: asyncio.Future[str] = self._loop.create_future()
         for number in SIGNALS:
@@ -181,7 +181,7 @@ class _Signals:
             self._stopped.set_result("received %s" % number.name)
 
     async def wait(self, awaited: List[asyncio.Future[Any]]) -> str:
-        """Why it is to end; from then on signals do what they do by themselves."""
+        """Return the reason for the shutdown, and restore the default signal handlers."""
         try:
             return await self._wait(awaited)
         finally:

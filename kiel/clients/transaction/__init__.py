@@ -1,4 +1,4 @@
-"""A transaction, as the application has it."""
+"""The public Transaction class and its lifecycle: begin, produce, commit and abort."""
 import logging
 import sys
 
@@ -12,7 +12,7 @@ from kiel.consuming.handover import Handover
 from kiel.coordination import arguments
 from kiel.exc import FencedError, TransactionAbortedError, UncertainError, UsageError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
 
     from kiel.clients.committing import CommittingConsumer  # noqa: F401
@@ -43,10 +43,10 @@ class Transaction(object):
         # Futures of the produce_many() calls that are still reading their iterables
         self._reading = set()  # type: Set[Any]
         self._state = "new"
-        self._ended = None  # type: Any  # a Future of the end of what is going on with it
-        # Whether begin() was cancelled, so that nobody may have it who would end it, or abort() came first
+        self._ended = None  # type: Any  # a Future that resolves when the pending begin, commit or abort ends
+        # Whether begin() was cancelled, which may leave nobody to end the transaction, or abort() preceded its end
         self._is_cancelled = False
-        # What commit() has given, and the error after which it may be committed all the same
+        # The Future that commit() returned, and the error that left its outcome unknown
         self._committing, self._outcome_error = None, None  # type: Any, Optional[KielError]
 
     def begin(self):
@@ -67,7 +67,7 @@ class Transaction(object):
         def pass_on(begun):
             # type: (Any) -> None
             if result.cancelled() and begun.exception() is None:
-                # That came when it had begun already.
+                # The cancellation arrived after the transaction had begun.
                 result.give_back()
             futures.pass_on(begun, result)
 
@@ -76,7 +76,7 @@ class Transaction(object):
 
     def _cancel_begin(self):
         # type: () -> None
-        """Have it not begin. What its consumer has in hand for it comes again, as after an abort."""
+        """Cancel a pending begin(). The consumer's unacknowledged records are redelivered, as after an abort."""
         is_first, self._is_cancelled = not self._is_cancelled, True
         for source in self._consumers if is_first else ():
             if self._state == "waiting":
@@ -94,7 +94,7 @@ class Transaction(object):
         self._state = "waiting"
         try:
             while self._slot.transaction is not None and not self._is_cancelled:
-                # (Several may wait for the same end: one of them has the turn then, and the others look again.)
+                # Several transactions may be waiting: one takes the slot, and the others check again.
                 yield self._slot.await_end()
         except Exception as error:
             if not isinstance(error, UsageError):
@@ -245,11 +245,11 @@ class Transaction(object):
         except UncertainError as error:
             self._state, self._outcome_error = "in doubt", error
             if self._transactor.is_closing:
-                # Nobody can find out any more, and others may have the consumers.
+                # The outcome can no longer be resolved, so release the consumers.
                 self._leave_inputs()
             raise
         except FencedError as error:
-            # (What the coordinator has said before that may be lost.)
+            # An earlier successful response may have been lost.
             self._outcome_error = error
             self._leave_inputs()
             self._slot.transaction, self._state = None, "fenced"
@@ -304,7 +304,7 @@ class Transaction(object):
 
     def _leave_inputs(self):
         # type: () -> None
-        """It may be committed, or not: their groups know."""
+        """The outcome is unknown, so resume each consumer at its group's committed offsets."""
         for source in self._consumers:
             source.go_on_as_committed()
 
@@ -330,7 +330,7 @@ class Transaction(object):
         self._slot.scope.leave(self._block)
         leaving = self._shielded(self._leave(kind))
         if kind is None:
-            # (Whoever is cancelled here doesn't hear whether it is committed, so that abort() has to say it.)
+            # A caller that is cancelled here misses the outcome, so abort() must report it.
             self._committing = leaving
         return leaving
 
@@ -338,7 +338,7 @@ class Transaction(object):
     def _leave(self, kind):
         # type: (Any) -> Any
         if kind is not None:
-            # (Who is cancelled hears of nothing else. The next transaction waits for a commit that is under way.)
+            # No other error may replace a cancellation. The next transaction waits for a pending commit.
             if self._state == "open" and issubclass(kind, CancelledError):
                 self._slot.tasks.spawn(self._abort())
             elif self._state == "open" or issubclass(kind, Exception):

@@ -62,7 +62,7 @@ class TransactionConsumers(object):
     @gen.coroutine
     def commit_offsets(self, source, offsets, metadata):
         # type: (TransactionInput, Dict[Tuple[str, int], int], Any) -> Any
-        """(``process()`` does this, too, which knows itself what is done, and has a text for each.)"""
+        """Add validated offsets to the transaction, and report a rejection to their TransactionInput."""
         try:
             commits = source.told(offsets, metadata)
             yield self._transactor.commit_offsets(source.group_name, source.committer, commits)
@@ -86,7 +86,7 @@ def _checked_topics(consumer, topics):
 
 def check_consumer(consumer):
     # type: (Any) -> None
-    """Raise what says why its offsets can't be committed by a transaction."""
+    """Raise unless a transaction can commit this consumer's offsets."""
     if not isinstance(consumer, CommittingConsumer):
         text = "a transaction requires a consumer in a group (ManagedConsumer or GroupedConsumer), not a %s"
         raise ConfigurationError(text % type(consumer).__name__)

@@ -18,7 +18,7 @@ _WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed:
 
 
 class TransactionSlot(object):
-    """Whose turn a producer's transactor is: ``transaction`` is the Transaction that isn't over, or None.
+    """Holds a producer's unfinished ``transaction``, or None.
 
     :param tasks: the producer's Tasks
     """
@@ -32,34 +32,34 @@ class TransactionSlot(object):
     @gen.coroutine
     def close(self, seconds):
         # type: (float) -> Any
-        """The producer closes: what is open is aborted, and one in doubt was to be committed, which is tried once more.
+        """Abort an open transaction, or retry a commit whose outcome is unknown, as the producer closes.
 
-        gen.TimeoutError if what is open can't be aborted within the seconds.
+        Raises gen.TimeoutError if the abort takes longer than `seconds`.
         """
         previous = self.transaction
         if previous is None or previous._state != "in doubt":
             yield futures.within(seconds, self.transactor.close())
             return
         committing = previous._commit(True)
-        # (It ends with the connections at the latest.)
+        # The commit ends when the connections close, at the latest.
         self.tasks.when_ended(committing, lambda _: None)
         try:
             yield futures.within(seconds, committing)
         except TransactionAbortedError as error:
             log.warning(_WAS_IN_DOUBT, self.producer.transactional_id, error)
         except (KielError, gen.TimeoutError):
-            # (Whoever has it was told so.)
+            # The application has already received UncertainError.
             text = "transactional id %s: closing the producer although the outcome of its last commit is unknown"
             log.warning(text, self.producer.transactional_id)
 
     @gen.coroutine
     def await_end(self):
         # type: () -> Any
-        """Wait for the end of one that is being ended, and find out what has become of one in doubt."""
+        """Wait for the current transaction if it is ending, or resolve it if in doubt. Raise UsageError if open."""
         previous = self.transaction
         if previous._state == "in doubt":
             try:
-                # (Not by commit(): whoever has it and hasn't heard of its end can still ask for that by abort().)
+                # Bypass commit(), so that a cancelled caller can still learn the outcome from abort().
                 yield previous._commit(True)
             except TransactionAbortedError as error:
                 log.warning(_WAS_IN_DOUBT, self.producer.transactional_id, error)

@@ -1,4 +1,4 @@
-"""What a topic had before a TopicStream came: its latest records, of all partitions together."""
+"""Loads a topic's latest records, across all partitions, when a TopicStream connects."""
 from __future__ import annotations
 
 import asyncio
@@ -16,24 +16,26 @@ SizedRecord = Tuple[Any, int]
 
 log = logging.getLogger(__name__)
 
-# So many records of each partition are read first, or what a new browser is to see. How large and how old they are says
-# of which partitions more is wanted: from a quarter of what is there to four times as much, and so on.
+# The first pass reads FIRST records per partition, or `latest` if greater. Their sizes and timestamps determine which
+# partitions need more. Each later pass reads between 1/GROWTH and GROWTH times the number already read.
 FIRST, GROWTH = 100, 4
 
-# So many at a time: others on the loop have their turn.
+# Records per consume call, to avoid blocking the event loop.
 AT_A_TIME = 500
 
-# Those that a new browser doesn't see are waited for no longer than this.
+# The time limit for reading records older than those that a new browser receives.
 MORE_SECONDS = 5.0
 
-# A broker keeps a fetch for half of that where nothing comes, and whoever goes back has to wait for its answer.
+# A seek must wait for the fetch in flight, which an idle broker holds for half of this time.
 MAX_WAIT_MS = 20
 
 
 class Backfill:
-    """:param most: so many records are wanted
-    :param most_bytes: or so many bytes of them
-    :param weigh: makes a record that was consumed a pair of the record and its size
+    """Reads backwards until either limit is reached.
+
+    :param most: the record limit
+    :param most_bytes: the size limit
+    :param measure: converts a consumed record to (record, size)
     """
 
     def __init__(
@@ -41,12 +43,12 @@ class Backfill:
     ) -> None:
         self._consumer, self._topic, self._most, self._most_bytes = consumer, topic, most, most_bytes
         self._measure = measure
-        # {partition: what was read of it}, and {partition: the offset from which on}
+        # {partition: records read} and {partition: the offset at which they start}
         self._found: Dict[int, List[SizedRecord]] = {}
         self._starts: Dict[int, int] = {}
 
     async def read(self, latest: int) -> None:
-        """Read what is there, and at least so many records of each partition; the consumer goes on behind that."""
+        """Read the backfill, starting with `latest` records per partition. The consumer resumes after it."""
         consumer, max_wait_time = self._consumer, self._consumer.max_wait_time
         consumer.max_wait_time = min(max_wait_time, MAX_WAIT_MS)
         try:
@@ -68,7 +70,7 @@ class Backfill:
         await self._read_older(begin, began + consumer.api_timeout_ms / 1000.0)
         while True:
             older, newest = await futures.in_slices(self._compare())
-            # (Only those may have more whose leader was there.)
+            # Only partitions whose leader was available can have older records to read.
             starts = {each: self._starts[each] for each in older if each in first}
             wanted = {
                 each: max(first[each], start - self._step(ends[each] - start, older[each], len(older)))
@@ -79,12 +81,12 @@ class Backfill:
                 break
             try:
                 await self._read_older(wanted, began + MORE_SECONDS)
-            except Exception as error:  # `on_error` is the application's, and may raise any
+            except Exception as error:  # the application's `on_error` may raise anything
                 if consumer.closing:
                     raise
                 text = "cannot read older records of topic %s; reconnecting browsers may miss them: %s"
                 log.warning(text, topic, error)
-                # (Others have got records meanwhile, which are the newest.)
+                # Other partitions have received newer records meanwhile.
                 _, newest = await futures.in_slices(self._compare())
                 break
         for each, count in newest.items():
@@ -92,14 +94,13 @@ class Backfill:
 
     @staticmethod
     def _step(has: int, more: int, partitions: int) -> int:
-        """How far to go back in one of so many partitions that may have `more` of what is wanted."""
+        """Return how many offsets to go back in one of `partitions` partitions that may have `more` records."""
         return min(max(more // partitions, has // GROWTH, 1), has * GROWTH)
 
     def _compare(self) -> Iterator[Tuple[Dict[int, int], Dict[int, int]]]:
-        """Short steps to a look at what is here, from the newest record on, until there is as much as is wanted.
+        """Scan the records newest first, in short steps, until a limit is reached.
 
-        It gives {partition: about how many that are older than all it has here may be wanted}, and {partition: how many
-        of those that are here}.
+        Yields ({partition: estimated number of older records needed}, {partition: number of records to keep}).
         """
         older: Dict[int, int] = {}
         newest = dict.fromkeys(self._found, 0)
@@ -117,14 +118,14 @@ class Backfill:
             yield older, newest
 
     def _keep(self, partition: int, count: int) -> None:
-        """Forget all but so many of the partition's newest records."""
+        """Keep only the partition's newest `count` records."""
         records = self._found[partition]
         if count < len(records):
             self._starts[partition] = records[len(records) - count - 1][0].offset + 1
             del records[: len(records) - count]
 
     async def _read_older(self, starts: Dict[int, int], deadline: float) -> None:
-        """Read what lies between these offsets and what is here; each partition goes on where it was after that."""
+        """Read from `starts` up to the records already loaded, then restore each partition's position."""
         consumer, topic = self._consumer, self._topic
         resume_at = {**self._starts, **consumer.offsets[topic]}
         older: Dict[int, List[SizedRecord]] = {each: [] for each in starts}
@@ -133,7 +134,7 @@ class Backfill:
         try:
             while True:
                 positions = consumer.offsets[topic]
-                # (Where one isn't known it is being looked up.)
+                # A missing position is still being looked up.
                 left = {each: self._starts[each] - positions.get(each, 0) for each in older}
                 for partition in [each for each in older if left[each] <= 0]:
                     consumer.seek(topic, partition, resume_at[partition])
@@ -164,16 +165,16 @@ class Backfill:
             return []
 
     def positions(self) -> Dict[int, int]:
-        """{partition: the offset from which on nothing is missing}, also for those without records."""
-        # (Not where the consumer is: that may lie behind the marker of a transaction, and a browser's mark in another
-        # process doesn't. One whose leader wasn't there has begun since.)
+        """Return {partition: the offset from which the backfill is complete}, including empty partitions."""
+        # The consumer's position may be past a transaction marker, unlike a mark from another process, so it is not
+        # used. A partition whose leader was unavailable starts at its first record.
         return {
             partition: self._starts[partition] if partition in self._starts else records[0][0].offset
             for partition, records in self._found.items()
         }
 
     def records(self) -> Iterator[SizedRecord]:
-        """All of them, in the order of their timestamps as far as that of each partition allows."""
+        """Return all records merged by timestamp, preserving the order within each partition."""
         return heapq.merge(*self._found.values(), key=_time_of)
 
 

@@ -1,8 +1,8 @@
-"""The latest records of a topic as browsers get them, and which of them one that was here before hasn't seen.
+"""Buffers a topic's latest rendered records, and works out where a reconnecting browser resumes. No I/O or clocks.
 
-Nothing here knows of a loop, a socket or a clock. Records have numbers in the order in which they came; a browser is at
-the number of its next one. What it keeps in mind is a mark: the next offset of each partition, "15.20.7", from that of
-partition 0 on. Another process may get the partitions' records in another order, and a mark means the same there.
+Entries are numbered in arrival order, and a subscriber's position is the number of its next entry. A browser stores a
+"mark", its event id: the next offset of each partition starting with partition 0, such as "15.20.7". A mark is valid in
+any process, however that process interleaves the partitions.
 """
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _MARK = re.compile(r"\d{0,19}(\.\d{0,19}){0,99999}$")
 
 
 class Entry(NamedTuple):
-    """A record with its text, the mark of who has seen it and all before it, and both as a server-sent event.
+    """A record with its rendered text, the mark after it, and both encoded as a server-sent event.
 
-    ``size`` is what it counts for in a StreamBuffer.
+    ``size`` counts towards the StreamBuffer's byte limit.
     """
 
     partition: int
@@ -28,7 +28,7 @@ class Entry(NamedTuple):
     size: int
 
     def marked(self, mark: str) -> Entry:
-        """The same with another mark."""
+        """Return a copy with another mark."""
         return self._replace(mark=mark, event=event_of(mark, self.text))
 
 
@@ -37,14 +37,14 @@ _EVICTED = Entry(-1, -1, "", "", b"", None, 0)
 
 def event_of(mark: str, text: str) -> bytes:
     """A server-sent event with a record's text."""
-    # (Its lines end with \n, \r\n or \r; one that isn't marked as data would be a field of its own.)
+    # Lines end with \n, \r\n or \r. A line without the data prefix would be parsed as a separate field.
     lines = text.replace("\r\n", "\n").replace("\r", "\n").split("\n")
-    # (What isn't Unicode, such as half of a pair, can't be sent.)
+    # Lone surrogates cannot be encoded.
     return ("id: %s\n%s\n" % (mark, "".join("data: %s\n" % line for line in lines))).encode("utf-8", "replace")
 
 
 def read_mark(mark: str) -> Optional[Dict[int, int]]:
-    """{partition: next offset}; None for what is no mark."""
+    """Parse a mark into {partition: next offset}; return None if it is invalid."""
     if not mark or not _MARK.match(mark):
         return None
     return {partition: int(offset) for partition, offset in enumerate(mark.split(".")) if offset}
@@ -56,10 +56,10 @@ def as_mark(positions: Dict[int, int]) -> str:
 
 
 def merged(mark: str, seen: Dict[int, int]) -> str:
-    """The mark of who has seen what either of these says."""
+    """Return the mark with the higher offset of `mark` and `seen` for each partition."""
     if not seen:
         return mark
-    # (Some browsers need this for each record: only what `seen` has is looked at.)
+    # This may run for every record, so parse only the partitions in `seen`.
     offsets = mark.split(".")
     offsets += [""] * (max(seen) + 1 - len(offsets))
     for partition, offset in seen.items():
@@ -69,31 +69,33 @@ def merged(mark: str, seen: Dict[int, int]) -> str:
 
 
 class StreamBuffer:
-    """:param most: so many records are kept
-    :param most_bytes: of these, or of their events where those are larger
+    """Holds the entries numbered from ``first`` up to, but excluding, ``end``.
 
-    They have the numbers from ``first`` to before ``end``. Hundreds of browsers take some a hundred times a second, so
-    each gets a slice of a list.
+    Reads are list slices, because hundreds of browsers each read a hundred times per second.
+
+    :param most: the record limit
+    :param most_bytes: the size limit; an entry counts with the larger of its record and event sizes
     """
 
     def __init__(self, most: int, most_bytes: int) -> None:
         self._most, self._most_bytes = most, most_bytes
-        # The entries from number `_start` on, with _GONE in the place of those before `first`, and for each the size of
-        # all events before it
+        # Entries from number `_start`, with _EVICTED for those before `first`, and the cumulative event size before
+        # each
         self._entries: List[Entry] = []
         self._before: List[int] = []
         self._start = self.first = self.end = self.size = self._total = 0
-        # {partition: offset}: of the next record, and the one from which on nothing is missing here
+        # {partition: next offset}
         self._next: Dict[int, int] = {}
-        # What a mark of the former has of each partition: to make all of them anew for each record would take long
+        # `_next` as strings, cached because formatting every offset for every record is slow
         self._marked: List[str] = []
+        # {partition: the offset from which no record is missing}
         self._complete_from: Dict[int, int] = {}
 
     def __len__(self) -> int:
         return self.end - self.first
 
     def begin(self, positions: Dict[int, int]) -> None:
-        """Records come from these offsets on, {partition: offset}."""
+        """Set the starting offsets, {partition: offset}."""
         self._complete_from.update(positions)
         for partition, offset in positions.items():
             self._advance(partition, offset)
@@ -104,7 +106,7 @@ class StreamBuffer:
         self._marked[partition] = str(offset)
 
     def add(self, record: Any, text: Optional[str], size: int = 0) -> None:
-        """A record of so many bytes has come; without a text it is one that nobody is to see."""
+        """Append a record of `size` bytes. If `text` is None, it is hidden and only advances the offset."""
         if record.offset < self._next.get(record.partition, 0):
             self._reset()
         self._complete_from.setdefault(record.partition, record.offset)
@@ -113,7 +115,7 @@ class StreamBuffer:
             return
         mark = ".".join(self._marked)
         event = event_of(mark, text)
-        # (A short text may be of a large record, which is kept for `accepts`.)
+        # The record is kept for `accepts`, and may be much larger than its text.
         size = max(size, len(event))
         self._entries.append(Entry(record.partition, record.offset, mark, text, event, record, size))
         self._before.append(self._total)
@@ -130,12 +132,12 @@ class StreamBuffer:
         self.size -= oldest.size
         self.first += 1
         if place > len(self):
-            # (To close the gap each time would move all that follow.)
+            # Compact only occasionally, since it moves every remaining entry.
             del self._entries[: place + 1], self._before[: place + 1]
             self._start = self.first
 
     def _reset(self) -> None:
-        """The topic was deleted and made again: its offsets say nothing of what was here."""
+        """Clear the buffer: the topic was recreated, so the old offsets are meaningless."""
         while len(self):
             self._drop_oldest()
         self._next.clear()
@@ -143,18 +145,18 @@ class StreamBuffer:
         self._complete_from.clear()
 
     def mark_at(self, number: int) -> str:
-        """The mark of who has seen all before the record with this number."""
+        """Return the mark just before entry `number`."""
         if number >= self.end:
             return ".".join(self._marked)
         entry = self._entries[max(number, self.first) - self._start]
         return as_mark({**(read_mark(entry.mark) or {}), entry.partition: entry.offset})
 
     def latest(self, count: int) -> int:
-        """The number to begin with for who is to see so many that are here already."""
+        """Return the number of the first of the latest `count` entries."""
         return max(self.first, self.end - count)
 
     def look_back(self, count: int, accepts: Callable[[Entry], bool]) -> Iterator[int]:
-        """Short steps to the same for who is to see but what `accepts` says."""
+        """Like `latest`, but in short steps, and counting only entries that pass `accepts`."""
         at = self.end
         while count and at > self.first:
             at -= 1
@@ -163,28 +165,28 @@ class StreamBuffer:
         yield at
 
     def ahead(self, seen: Dict[int, int]) -> Dict[int, int]:
-        """What a mark says of the partitions of which it has more than has come here."""
+        """Return the offsets in `seen` that are ahead of the buffer."""
         return {each: seen[each] for each, offset in self._next.items() if seen.get(each, 0) > offset}
 
     def at_most(self, seen: Dict[int, int], partitions: List[int]) -> Dict[int, int]:
-        """The mark with no more of these partitions than has come here."""
+        """Return `seen` with these partitions capped at the buffer's next offsets."""
         return {**seen, **{each: min(seen[each], self._next.get(each, seen[each])) for each in partitions}}
 
     def still_seen(self, seen: Dict[int, int]) -> Dict[int, int]:
-        """A mark without the partitions that were made anew since: of these all that is here is new."""
+        """Return `seen` without recreated partitions, whose buffered records are all new to the browser."""
         return {partition: offset for partition, offset in seen.items() if offset <= self._next.get(partition, offset)}
 
     def seen_here(self, seen: Dict[int, int]) -> Dict[int, int]:
-        """What a mark says of the records that are here. It may name any partitions, and most may be idle."""
+        """Return the offsets in `seen` that cover buffered records. A mark may list unknown or idle partitions."""
         before = read_mark(self.mark_at(self.first)) or {}
         return {each: offset for each, offset in seen.items() if each in self._next and offset > before.get(each, 0)}
 
     def missed(self, seen: Dict[int, int]) -> int:
-        """How many offsets aren't here any more of what comes after a mark; a partition that it lacks is newer."""
+        """Count the offsets after `seen` that are no longer buffered. A partition missing from it starts at 0."""
         return sum(max(0, offset - seen.get(partition, 0)) for partition, offset in self._complete_from.items())
 
     def take(self, number: int, most_bytes: int) -> Tuple[List[Entry], int]:
-        """([Entry], the number after them) from there on, up to about so many bytes of events."""
+        """Return (entries from `number` with about `most_bytes` of events, the next number)."""
         place = max(number, self.first) - self._start
         if place == len(self._entries):
             return [], self.end

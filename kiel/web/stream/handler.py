@@ -1,4 +1,4 @@
-"""Shows a topic to a browser, as server-sent events or by a WebSocket."""
+"""Serves a topic to one browser, as server-sent events or over a WebSocket."""
 from __future__ import annotations
 
 import asyncio
@@ -39,9 +39,9 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     def initialize(self, stream: TopicStream) -> None:
         self._stream = stream
         self._stream_subscriber: Optional[Subscriber] = None
-        self._ended = asyncio.Event()  # set when the browser has left, or is sent nothing more
-        self._mark: Optional[str] = ""  # with which the browser goes on; None if it can't yet
-        self._last = ""  # the one that a WebSocket was told last
+        self._ended = asyncio.Event()  # set when the browser disconnects or the stream ends
+        self._mark: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
+        self._last = ""  # the last event id sent over the WebSocket
 
     # -- to be overridden
 
@@ -60,19 +60,19 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """
         return True
 
-    # -- how it begins and ends
+    # -- connection lifecycle
 
     async def get(self, *args: Any, **kwargs: Any) -> None:
         await self._check_access()
         if self._finished:
-            # (It has been sent to where one logs in, say.)
+            # authorize() has responded, for example with a redirect to a login page.
             return
         if inspect.iscoroutinefunction(self.accepts):
             raise UsageError("%s.accepts must not be a coroutine; do lookups in authorize()" % type(self).__name__)
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
         self._mark = await self._stream.catch_up(last)
         if self._ended.is_set():
-            # (Tornado tells of that once, and would open a WebSocket all the same.)
+            # The browser has disconnected. Tornado reports that only once, and would still open a WebSocket.
             return
         # Tornado checks a WebSocket's origin too, but would take an awaitable result for True.
         origin = self.request.headers.get("Origin", self.request.headers.get("Sec-Websocket-Origin"))
@@ -83,7 +83,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             return
         self.set_header("Content-Type", "text/event-stream")
         self.set_header("Cache-Control", "no-store")
-        # (nginx would wait for more.)
+        # Disable nginx's response buffering.
         self.set_header("X-Accel-Buffering", "no")
         self.write("retry: 1000\n\n")
         try:
@@ -116,7 +116,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._begin()
 
     def on_message(self, message: Any) -> None:
-        """A browser has nothing to say here, but some libraries have it say "ping" now and then."""
+        """Ignore incoming messages; some client libraries send "ping" periodically."""
 
     def _begin(self) -> None:
         self._stream_subscriber = Subscriber(self._stream, self)
@@ -126,27 +126,27 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._ended.set()
         if self._stream_subscriber is not None:
             self._stream.remove(self._stream_subscriber)
-        # (This calls on_close(), which an application may have for itself.)
+        # This calls on_close(), which the application may override.
         super().on_connection_close()
 
     def end(self) -> None:
-        """The stream ends: the browser may connect again."""
+        """Close the connection gracefully. The browser may reconnect."""
         if self.ws_connection is not None:
             self.close(1001, "the stream has ended")
         self._ended.set()
 
     def cut_off(self) -> None:
-        """The browser doesn't take what it is sent: nothing of that is waited for."""
+        """Disconnect a stalled browser without waiting for pending writes."""
         if self.ws_connection is None:
             self.request.connection.close()
         self.end()
 
-    # -- what is sent
+    # -- sending
 
     def send(self, entries: List[Entry], missed: int, mark: str) -> Any:
-        """A Future of the time when the browser has taken these; with nothing it is a sign of life.
+        """Send entries, or a heartbeat if there is nothing to report. Return a Future of the write.
 
-        `mark` is that of what comes before them, if any were missed or there are none.
+        `mark` is the event id before the entries. It is used if records were missed or there are no entries.
         """
         if self.ws_connection is not None:
             last = entries[-1].mark if entries else mark
@@ -160,7 +160,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         events = [entry.event for entry in entries]
         if missed:
             events.insert(0, b"id: %s\nevent: missed\ndata: %d\n\n" % (mark.encode("ascii"), missed))
-        # (An event without data only has the browser keep its id in mind.)
+        # An event without data only updates the browser's last event id.
         self.write(b"".join(events) or b"id: %s\n\n" % mark.encode("ascii"))
         return self.flush()
 

@@ -1,4 +1,4 @@
-"""A browser that looks at a topic: where it is, and what it is sent next."""
+"""Tracks one browser's position in the stream buffer and selects the records to send next."""
 from __future__ import annotations
 
 from typing import Any, Dict, List, Optional, Protocol, Tuple
@@ -9,13 +9,13 @@ from kiel import clock, futures
 from kiel.constants import SLICE_SECONDS
 from kiel.web.stream.buffer import Entry, StreamBuffer, merged
 
-# What becomes of a browser that falls behind
+# Policies for a browser that falls behind
 SKIP, DISCONNECT = "skip", "disconnect"
 
-# One write has no more; the next one comes when the browser has taken that.
+# The size limit of one write. The next write waits for it to complete.
 MOST_BYTES = 64 * 1024
 
-# A browser that hears nothing for so long is sent a sign of life, which tells whether it is still there.
+# An idle browser receives a heartbeat after this long, which detects dead connections.
 QUIET_SECONDS = 15.0
 
 
@@ -51,23 +51,23 @@ class Subscriber:
         self._is_busy, self._sent_at = False, float("-inf")
 
     def resume(self, window: StreamBuffer, seen: Dict[int, int]) -> None:
-        """It was here before, and has `seen` what comes before these, {partition: next offset}."""
+        """Resume a reconnecting browser at `seen`, {partition: next offset}."""
         self._at, self._seen, self._missed = window.first, window.seen_here(seen), window.missed(seen)
 
     def begin_with(self, window: StreamBuffer, count: int) -> None:
-        """It begins with the latest records that it is to see, up to `count`."""
+        """Start with up to `count` of the latest records that pass the filter."""
         self._at = window.latest(count)
         if self._handler._has_record_filter():
             self._is_busy = True
             futures.in_slices(window.look_back(count, self._accepts)).add_done_callback(self._found)
 
     def _found(self, looking: Any) -> None:
-        # (What is older may have gone meanwhile.)
+        # Older entries may have been evicted meanwhile.
         self._at, self._is_busy = max(looking.result(), self._stream.window.first), False
         self._stream.wake()
 
     def write(self, window: StreamBuffer, now: float) -> None:
-        """Send what is new, unless the last of it is still on its way."""
+        """Send new entries, unless a write is still in flight."""
         if self._at < window.first and self._stream.slow == DISCONNECT:
             self.end()
             return
@@ -81,21 +81,21 @@ class Subscriber:
             chosen, count = self._choose(chosen)
             self._at = start + count
         if chosen or self._missed or now - self._sent_at > QUIET_SECONDS:
-            # (With a mark who sees few records, or none yet, goes on in the right place, too.)
+            # The mark lets a browser that receives few or no records resume at the right position.
             self._send(chosen, self._missed, mark if chosen else self._mark_at(self._at), now)
             self._missed = 0
         elif self._at < window.end:
-            # None of these was for it: no news and no end of a write would have it go on.
+            # All entries were filtered out, so no write completion will trigger the next pass.
             self._stream.wake()
         if self._at == window.end:
-            # Who was here before has passed all that it may have seen.
+            # A resumed browser is now past every record that it may have seen.
             self._seen = None
 
     def _mark_at(self, number: int) -> str:
         return merged(self._stream.window.mark_at(number), self._seen or {})
 
     def _choose(self, entries: List[Entry]) -> Tuple[List[Entry], int]:
-        """Those that it is to see, and how many were looked at: no more than others can wait for."""
+        """Filter entries for one time slice at most. Return those to send and the number examined."""
         chosen, count, slice_end = [], 0, clock.now() + SLICE_SECONDS
         for count, entry in enumerate(entries, 1):
             unseen = self._unseen(entry, self._seen) if self._seen else entry
@@ -106,19 +106,19 @@ class Subscriber:
         return chosen, count
 
     def _unseen(self, entry: Entry, seen: Dict[int, int]) -> Optional[Entry]:
-        """None if it has seen that; `seen` keeps the partitions of which it may have seen what comes next."""
+        """Return None for a duplicate. Remove a partition from `seen` once it can have no more duplicates."""
         end = seen.get(entry.partition, 0)
         if entry.offset >= end - 1:
             seen.pop(entry.partition, None)
         if entry.offset < end:
             return None
-        # (Another process may have had the records in another order: this one's mark would give up some.)
+        # Another process may have interleaved partitions differently, so the entry's own mark could move backwards.
         return entry.marked(merged(entry.mark, seen)) if seen else entry
 
     def _accepts(self, entry: Entry) -> bool:
         try:
             return self._handler._passes_record_filter(entry.record)
-        except Exception:  # it is the application's
+        except Exception:  # accepts() is application code
             text = "accepts() failed for a record of topic %s; the record is hidden"
             self._stream.log_once("accepts", text % self._stream.topic)
             return False
@@ -128,7 +128,7 @@ class Subscriber:
         try:
             sending = self._handler.send(entries, missed, mark)
         except websocket.WebSocketClosedError:
-            # (It is about to be told of that.)
+            # Tornado has not called on_connection_close() yet.
             self._stream.remove(self)
         else:
             sending.add_done_callback(self._sent)
@@ -143,10 +143,10 @@ class Subscriber:
             self._stream.wake()
 
     def end(self) -> None:
-        """Have the browser's connection end; it may come again."""
+        """Disconnect the browser, which may reconnect."""
         self._stream.remove(self)
         if self._is_busy:
-            # What it doesn't take could be waited for for ever. It gets that when it comes again.
+            # The pending write may never complete. The browser receives those records after reconnecting.
             self._handler.cut_off()
         else:
             self._handler.end()

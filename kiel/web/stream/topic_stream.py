@@ -1,4 +1,4 @@
-"""Reads a topic once, for all browsers that want to see it."""
+"""Consumes a topic once and fans its records out to all subscribers."""
 from __future__ import annotations
 
 import asyncio
@@ -19,12 +19,11 @@ from kiel.web.stream.subscriber import DISCONNECT, QUIET_SECONDS, SKIP, Subscrib
 
 log = logging.getLogger(__name__)
 
-# What comes in so many seconds is written at once: a write for each record would take all of the processor's time where
-# there are hundreds of browsers.
+# Writes are coalesced over this interval: with hundreds of browsers, one write per record would saturate the CPU.
 TOGETHER_SECONDS = 0.01
 AGAIN_SECONDS = 1.0
-# One process is behind another for a moment, mostly. After that the broker is asked: what a browser has beyond the end
-# of a partition is of a topic that was deleted. The rest is waited for so long in all; proxies may give up after 60 s.
+# A process usually lags another only briefly. After the first limit it fetches end offsets: a browser position beyond
+# them belongs to a deleted topic. The second limit bounds the whole wait, since proxies may time out at 60 s.
 BEHIND_SECONDS = 1.0
 MOST_BEHIND_SECONDS = 30.0
 LOOK_SECONDS = 0.1
@@ -61,15 +60,15 @@ class TopicStream:
         options = {"auto_offset_reset": "earliest", **options, "deserializer": partial(_with_size, deserialize)}
         self._new_consumer = partial(SingleConsumer, brokers, **options)
         self._consumer = self._new_consumer()
-        # Called with what stands in for a `client` that couldn't connect
+        # Called with the replacement for a `client` that failed to connect
         self.on_new_client: List[Callable[[SingleConsumer], None]] = []
         self._subscribers: Dict[Subscriber, None] = {}
         self._wakeup = asyncio.Event()
         self._jobs: List[asyncio.Future[None]] = []
         self._logged: Set[str] = set()
-        self._rounds = 0  # with each all that was handed out before is in the window
+        self._rounds = 0  # incremented once all records consumed so far are in the buffer
         self._was_asked_to_connect, self._connecting = False, asyncio.Lock()
-        self.problem: Optional[str] = None  # why nothing new is read
+        self.problem: Optional[str] = None  # why the stream is stalled
 
     async def __aenter__(self) -> TopicStream:
         await self.connect()
@@ -104,14 +103,14 @@ class TopicStream:
         self._jobs = [asyncio.ensure_future(each) for each in (self._read(), self._write())]
 
     async def _begin(self) -> None:
-        """Take in what is to be kept of what is there."""
+        """Connect and backfill the buffer."""
         consumer = self._consumer
         await consumer.connect()
         backfill = Backfill(consumer, self.topic, self._kept, self._kept_bytes, _sized)
         await backfill.read(self._latest)
-        # (One that was cancelled may have begun to fill the last.)
+        # A cancelled connect() may have partly filled the previous buffer.
         self.window = StreamBuffer(self._kept, self._kept_bytes)
-        # A mark has to name partitions without records, too: else what comes there first can't be missed.
+        # Marks must include empty partitions, or their first records could not be reported as missed.
         self.window.begin(backfill.positions())
         await self._take(backfill.records())
         consumer.check_usable()
@@ -132,7 +131,7 @@ class TopicStream:
             self._rounds += 1
             try:
                 records = await self._consumer.consume_records(self.topic)
-            except Exception as error:  # `on_error` is the application's, and may raise any
+            except Exception as error:  # the application's `on_error` may raise anything
                 self.problem = str(error)
                 log.warning("the TopicStream for topic %s is stalled; retrying: %s", self.topic, self.problem)
                 await asyncio.sleep(AGAIN_SECONDS)
@@ -157,13 +156,13 @@ class TopicStream:
                 callbacks.refuse_awaitable("render", text)
                 raise TypeError("render must return a string or None, not a %s" % type(text).__name__)
             return text
-        except Exception:  # it is the application's
+        except Exception:  # render() is application code
             place = self.topic, record.partition, record.offset
             self.log_once("render", "cannot render %s[%d] at offset %d; the record is hidden" % place)
             return None
 
     def log_once(self, what: str, text: str) -> None:
-        """Log the error that is being handled; what comes of the same code later is most likely the same."""
+        """Log the current exception once per callback; later ones are probably the same."""
         if what not in self._logged:
             self._logged.add(what)
             log.exception("%s (further errors of this kind are not logged)", text)
@@ -171,14 +170,14 @@ class TopicStream:
     # -- browsers
 
     async def catch_up(self, mark: str) -> Optional[str]:
-        """Wait for what a browser has from another process, which may be ahead of this one.
+        """Wait until the buffer reaches a browser's mark, which may come from a process that is further ahead.
 
-        It gives the mark with which the browser goes on, or None if it has to come again since that takes too long.
+        Return the mark to resume at, or None if the wait timed out and the browser must reconnect.
         """
         if not self._was_asked_to_connect:
             raise UsageError("the TopicStream for topic %s is not connected; await its connect() first" % self.topic)
         async with self._connecting:
-            # What is kept is there by then.
+            # Wait for the backfill.
             pass
         seen, began = read_mark(mark) or {}, clock.now()
         while self.window.ahead(seen) and not self._consumer.closing:
@@ -188,7 +187,7 @@ class TopicStream:
         return mark
 
     async def _wait_on(self, seen: Dict[int, int], deadline: float) -> Optional[str]:
-        """The same for a browser that has been ahead for longer than a moment."""
+        """Continue `catch_up` after BEHIND_SECONDS, comparing the mark with the end offsets."""
         consumer, topic, ahead = self._consumer, self.topic, self.window.ahead(seen)
         wanted = {(topic, partition): consumer.END for partition in ahead}
         looking = futures.keep_quiet(consumer._find_offsets(wanted, in_part=True))
@@ -201,7 +200,7 @@ class TopicStream:
             rounds, positions = self._rounds, consumer.offsets.get(topic, {})
             await asyncio.sleep(LOOK_SECONDS)
             if self._rounds > rounds:
-                # (Behind the last record here there may be markers of transactions, which don't come here.)
+                # Transaction markers may follow the last buffered record; they never enter the buffer.
                 passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
                 seen = self.window.at_most(seen, passed)
             ends = looking.result() if looking.done() and looking.exception() is None else {}
@@ -213,9 +212,9 @@ class TopicStream:
         return as_mark(seen)
 
     def add(self, subscriber: Subscriber, mark: Optional[str] = "") -> None:
-        """A browser has come; `mark` is what ``catch_up`` gave for the last that it has, if it was here before."""
+        """Add a subscriber. For a reconnecting browser, `mark` is the result of ``catch_up``."""
         if mark is None or self._consumer.closing or not self._jobs:
-            # Its connection may be one that was kept; or connect() has failed, and the browser may come again.
+            # A keep-alive connection can bring a request after close(), or connect() failed. The browser may retry.
             subscriber.end()
             return
         seen = read_mark(mark)
@@ -224,20 +223,20 @@ class TopicStream:
         else:
             subscriber.resume(self.window, self.window.still_seen(seen))
         self._subscribers[subscriber] = None
-        # (Not later: what goes from the window until then would count as missed, though it may well have seen that.)
+        # Write now: entries evicted before the next pass would count as missed even if the browser has seen them.
         subscriber.write(self.window, clock.now())
 
     def remove(self, subscriber: Subscriber) -> None:
-        """It has gone."""
+        """Remove a subscriber."""
         self._subscribers.pop(subscriber, None)
 
     def wake(self) -> None:
-        """A browser takes more."""
+        """Schedule another write pass."""
         self._wakeup.set()
 
     @property
     def client(self) -> SingleConsumer:
-        """What reads the topic."""
+        """The stream's consumer."""
         return self._consumer
 
     def metrics(self) -> Dict[str, Any]:
@@ -255,7 +254,7 @@ class TopicStream:
             began = since = clock.now()
             for subscriber in list(self._subscribers):
                 if subscriber not in self._subscribers:
-                    # It has gone while others had their turn, and can't be written to any more.
+                    # It disconnected earlier in this pass.
                     continue
                 subscriber.write(self.window, clock.now())
                 if clock.now() - since > SLICE_SECONDS:
@@ -275,7 +274,7 @@ async def _await_with_size(size: int, value: Any) -> Any:
 
 
 def _sized(record: Any) -> SizedRecord:
-    """The record as the application knows it, and about how many bytes it has: its value came with its size."""
+    """Unpack the result of `_with_size`: return the plain record and its approximate size in bytes."""
     size, value = (0, None) if record.value is None else record.value
     size += len(record.key or b"") + sum(len(name) + len(content or b"") for name, content in record.headers)
     return record._replace(value=value), size
@@ -284,6 +283,6 @@ def _sized(record: Any) -> SizedRecord:
 def _as_json(record: Any) -> str:
     text = str(to_json(record.value), "utf-8")
     if "NaN" in text or "Infinity" in text:
-        # Python writes and reads such numbers; a browser refuses all of the text for them, and writes null itself.
+        # JSON.parse rejects these numbers, which Python allows. Use null, as JSON.stringify does.
         text = json.dumps(json.loads(text, parse_constant=lambda _: None))
     return text
