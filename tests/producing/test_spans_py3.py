@@ -158,7 +158,8 @@ def test_a_span_says_what_its_record_has_failed_with(spans, logbook):
         assert cancelled.status.status_code is StatusCode.UNSET and "messaging.kafka.offset" not in cancelled.attributes
 
     asyncio.run(scene())
-    logbook.expect("records for t")
+    logbook.expect("were not acknowledged")
+    logbook.expect("cannot be sent")
 
 
 @pytest.mark.parametrize("is_known", [True, False])
