@@ -53,5 +53,5 @@ def test_a_broker_that_stops_answering_is_found_by_the_request_time_out(impatien
     sent = yield producer.produce("stopped", 3)
     assert sent.offset >= 1
     yield producer.close()
-    logbook.expect("records for stopped[0]")
+    logbook.expect("stopped[0]: ")
     logbook.expect("no broker could be reached")
