@@ -1,4 +1,4 @@
-"""Which loop runs in this thread, found out quickly: each call of a client asks."""
+"""Identifies the event loop running in this thread. Every client call checks this, so it must be fast."""
 import threading
 
 import six
@@ -7,7 +7,7 @@ from tornado.concurrent import Future
 
 from kiel import futures
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable  # noqa: F401
 
 if six.PY3:
@@ -15,7 +15,7 @@ if six.PY3:
 
     def running():
         # type: () -> Any
-        """asyncio's loop, or None where none runs."""
+        """Return the running asyncio loop, or None."""
         try:
             return asyncio.get_running_loop()
         except RuntimeError:
@@ -25,34 +25,34 @@ else:
 
     def running():
         # type: () -> Any
-        """The IOLoop that is current, or None."""
+        """Return the current IOLoop, or None."""
         return ioloop.IOLoop.current(instance=False)
 
 
 class LoopAffinity(object):
-    """The loop and the thread where it was made; ``loop`` is the IOLoop."""
+    """Records the event loop and thread that created it. ``loop`` is the IOLoop."""
 
     def __init__(self):
         # type: () -> None
         self.loop = ioloop.IOLoop.current()
-        # (It may not run yet.)
+        # The loop may not be running yet.
         self._running = self.loop.asyncio_loop if six.PY3 else self.loop
         self._thread = threading.current_thread()
 
     def is_here(self):
         # type: () -> bool
-        """Whether this is called there: on the loop, or in its thread while no loop runs."""
+        """Whether the caller runs on the owning loop, or in its thread while no loop is running."""
         now = running()
         return now is self._running or (now is None and threading.current_thread() is self._thread)
 
     def is_running_here(self):
         # type: () -> bool
-        """Whether the loop itself calls this."""
+        """Whether the caller runs on the owning loop."""
         return running() is self._running
 
     def ask(self, call):
         # type: (Callable[[], Any]) -> Any
-        """From another loop: a Future of what that of `call` ends with."""
+        """Run `call` on the owning loop, and return a Future of its outcome on the caller's loop."""
         asked, here = Future(), ioloop.IOLoop.current()
 
         def begin():
@@ -65,5 +65,5 @@ class LoopAffinity(object):
 
     def is_running(self):
         # type: () -> bool
-        """Whether the loop can still do something, in another thread."""
+        """Whether the owning loop is still running, possibly in another thread."""
         return six.PY3 and self._running.is_running()

@@ -1,17 +1,17 @@
-"""What a client has going on beside its application's calls, and the pauses in that: they end when the client does."""
+"""A client's background tasks and sleeps, which end when the client closes."""
 import logging
 import random
 
 from kiel import backoff, futures
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Set  # noqa: F401
 
 log = logging.getLogger(__name__)
 
 
 class Tasks(object):
-    """:param client: whose they are"""
+    """Tracks the background tasks of `client`."""
 
     def __init__(self, client):
         # type: (Any) -> None
@@ -21,13 +21,13 @@ class Tasks(object):
 
     def spawn(self, task):
         # type: (Any) -> None
-        """Look after a Future that nobody waits for: close() waits for its end, and an error is logged."""
+        """Track a Future that nothing awaits. close() waits for it, and its error is logged."""
         self._running.add(task)
         task.add_done_callback(self._ended)
 
     def when_ended(self, future, callback):
         # type: (Any, Callable[[Any], None]) -> None
-        """Call `callback` with a Future that has ended; close() waits for that."""
+        """Call `callback` with `future` when it completes. close() waits for this."""
         def ended(future):
             # type: (Any) -> None
             self._running.discard(future)
@@ -44,32 +44,32 @@ class Tasks(object):
 
     def tell_of(self, error):
         # type: (Exception) -> None
-        """Log an error that shouldn't have come."""
+        """Log an unexpected error."""
         name = type(self._client).__name__
         log.error("%s: a background task failed: %r", name, error, exc_info=futures.exc_info(error))
 
     def sleep_unless_closing(self, seconds):
         # type: (float) -> Any
-        """A Future that ends after `seconds`, or at once if the client is closing."""
+        """Return a Future that resolves after `seconds`, or immediately if the client is closing."""
         return self._closed.wait(0 if self._client.closing else seconds)
 
     def sleep_unless_closed(self, seconds):
         # type: (float) -> Any
-        """A Future that ends after `seconds`, or when close() is through with everything else."""
+        """Return a Future that resolves after `seconds`, or when close() has finished its other work."""
         return self._closed.wait(seconds)
 
     def backoff(self, attempt):
         # type: (int) -> float
-        """Seconds to wait before a request is tried again after failure number `attempt` (from 0)."""
+        """Return the retry backoff in seconds after failure number `attempt`, counted from 0."""
         client = self._client
         return backoff.delay(attempt, client.retry_backoff_ms, client.retry_backoff_max_ms, random.random()) / 1000.0
 
     def stop_sleeping(self):
         # type: () -> None
-        """The client has closed: whoever sleeps goes on."""
+        """Wake all sleeping tasks, because the client has closed."""
         self._closed.ring()
 
     def ended(self):
         # type: () -> Any
-        """A Future of the end of all that is under way."""
+        """Return a Future that resolves when all running tasks have finished."""
         return futures.ended(list(self._running))

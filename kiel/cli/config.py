@@ -1,6 +1,6 @@
-"""The config file of ``python -m kiel``: what doesn't have to be typed each time.
+"""Reads default options for ``python -m kiel`` from the config file.
 
-A section for each cluster has the options that reach it, without the dashes in front; [DEFAULT] holds for all::
+Each section holds one cluster's connection options, without the leading dashes. [DEFAULT] applies to all::
 
     [DEFAULT]
     brokers = localhost:9092
@@ -20,10 +20,10 @@ from six.moves import configparser
 from kiel import settings
 from kiel.exc import ConfigurationError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterable, List, Optional  # noqa: F401
 
-# Where the file is, if not here
+# The environment variable that overrides the default path.
 VARIABLE = "KIEL_CONFIG"
 PLACE = os.path.join("~", ".config", "kiel.ini")
 
@@ -35,10 +35,10 @@ _MERGED_OPTION = re.compile(r"\n.*=|\npassword\s|\spassword\s*[=:]", re.IGNORECA
 
 def read(cluster, options, flags):
     # type: (Optional[str], Iterable[str], Iterable[str]) -> Dict[str, Any]
-    """{option: value} of a cluster's section; `options` are those that there may be, `flags` those without a value.
+    """Return {option: value} for a cluster's section. `options` lists the valid names, and `flags` the boolean ones.
 
-    ConfigurationError if the file, or the section, can't be read, or has something else in it. Errors never quote
-    a value or an unknown option name: on a malformed line, either may contain a password.
+    Raise ConfigurationError if the file or section is unreadable or invalid. Errors never quote a value or an unknown
+    option name: on a malformed line, either may contain a password.
     """
     path = os.path.expanduser(os.environ.get(VARIABLE) or PLACE)
     if cluster is None and not os.environ.get(VARIABLE) and not os.path.exists(path):

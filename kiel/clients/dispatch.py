@@ -1,4 +1,4 @@
-"""A call of ``Client.send``: requests that are on their way to brokers, and what comes of each."""
+"""Tracks the in-flight requests and the results of one ``Client.send`` call."""
 import functools
 import sys
 
@@ -9,7 +9,7 @@ from kiel import callbacks, clock, futures
 from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
 from kiel.metrics.durations import REQUEST
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Optional  # noqa: F401
 
 # Waiting for a coroutine handler ends with the handler or with the client; this only paces the timer.
@@ -17,7 +17,7 @@ HANDLER_CHECK_SECONDS = 60
 
 
 class Dispatch(object):
-    """``ended`` is the Future of the results, ``waits_for`` the number of those to come."""
+    """One call. ``ended`` is the Future of its results, and ``waits_for`` counts the outstanding ones."""
 
     def __init__(self, client, requests, lane):
         # type: (Any, Dict[int, Any], Optional[str]) -> None
@@ -28,7 +28,7 @@ class Dispatch(object):
 
     def end(self):
         # type: () -> None
-        """All results are there: heal the cluster if that is needed."""
+        """Complete the call once all results have arrived, and refresh the metadata if needed."""
         client = self.client
         if self.exc_info is not None:
             future_set_exc_info(self.ended, self.exc_info)
@@ -44,9 +44,9 @@ class Dispatch(object):
 
 
 class PendingResponse(object):
-    """Stands in for the Future of a response, and has it handled at once: a Future takes a round of the loop for it.
+    """Replaces a response's Future and calls the handler immediately, which saves an event-loop iteration.
 
-    It notes how long that took.
+    It also records the request latency.
     """
 
     __slots__ = ("_sending", "_broker_id", "_request", "_handler", "_is_done", "_began")
@@ -69,10 +69,10 @@ class PendingResponse(object):
             try:
                 result = self._handler(response)
             except StopIteration:
-                # No Future can end with it.
+                # A Future cannot hold a StopIteration.
                 error = RuntimeError("handle_%s_response raised StopIteration" % response.api)
                 self._sending.exc_info = futures.exc_info(error)
-            except Exception:  # an application's handlers may raise any
+            except Exception:  # application handlers may raise anything
                 self._sending.exc_info = sys.exc_info()
         if result is not None and callbacks.is_awaitable(result):
             self._is_done = True
@@ -113,7 +113,7 @@ class PendingResponse(object):
         # type: (Optional[BaseException]) -> None
         client = self._sending.client
         if client.closing and getattr(error, "stage", None) == "closed":
-            # (It isn't wanted any more, which is no failure of the broker's.)
+            # The client abandoned the request, so this is not a broker failure.
             return
         which = self._broker_id, self._request.api
         client._durations.add(REQUEST, which, clock.now() - self._began, error)
@@ -129,7 +129,7 @@ class PendingResponse(object):
 
 def send_when_open(request, timeout_ms, answer, opening):
     # type: (Any, Optional[float], PendingResponse, Any) -> None
-    """Send a request by the connection that the Future `opening` gives."""
+    """Send a request on the connection that the completed Future `opening` holds."""
     if opening.exception() is not None:
         answer.set_exception(opening.exception())
     else:

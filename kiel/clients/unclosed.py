@@ -1,4 +1,4 @@
-"""Clients that are never closed: a program that ends is told what that costs."""
+"""Cleanup and warnings for clients that the application never closes."""
 import atexit
 import sys
 import warnings
@@ -6,7 +6,7 @@ import weakref
 
 from kiel import futures, process
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, MutableSet  # noqa: F401
 
 # How long the end of asyncio.run() waits for a close() that is in progress
@@ -16,9 +16,9 @@ _connected = weakref.WeakSet()  # type: MutableSet[Any]
 
 
 class _Goodbye(object):
-    """What asyncio takes for an asynchronous generator: before ``asyncio.run`` closes its loop it awaits ``aclose()``.
+    """Poses as an asynchronous generator, so that ``asyncio.run`` awaits ``aclose()`` before it closes the loop.
 
-    It is the only moment at which a client that nobody closes can still send something. (Tornado's loops have none.)
+    This is an unclosed client's only chance to send anything. Tornado's loops have no such hook.
     """
 
     def __init__(self, client):
@@ -35,9 +35,9 @@ class _Goodbye(object):
 
 def watch(client):
     # type: (Any) -> Any
-    """The client is connected: unless it is closed, its ``_end_unclosed`` is called before the process ends.
+    """Register a connected client. Unless it is closed, its ``_end_unclosed`` is called at process exit.
 
-    Before its loop is closed ``_before_loop_closes`` is called, if the client keeps what this gives.
+    If the client keeps the returned object, its ``_before_loop_closes`` is called before the event loop closes.
     """
     _connected.add(client)
     hooks = sys.get_asyncgen_hooks() if hasattr(sys, "get_asyncgen_hooks") else None
@@ -55,7 +55,7 @@ def forget(client):
 
 def warn(client):
     # type: (Any) -> None
-    """The client isn't used any more, and was never closed. (Python shows this with ``-X dev`` alone.)"""
+    """Emit a ResourceWarning for a discarded, unclosed client. Python hides it by default; ``-X dev`` shows it."""
     name = type(client).__name__
     warnings.warn("a %s was garbage-collected without close()" % name, ResourceWarning, source=client)  # noqa: F821
 
@@ -64,6 +64,6 @@ def warn(client):
 def _tell():
     # type: () -> None
     for client in list(_connected):
-        # (A forked child has copies of its parent's.)
+        # A forked child holds copies of its parent's clients.
         if client._process == process.current_id():
             client._end_unclosed()

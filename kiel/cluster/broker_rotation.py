@@ -1,20 +1,20 @@
-"""Whom to ask next: not the one again whose last answer has led to the same question."""
+"""Sends a repeated request to a different broker, because the previous response did not help."""
 import collections
 
 from kiel import clock
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Deque, Hashable, List, Optional, Tuple  # noqa: F401
 
-# For so many seconds a question that comes again goes to another broker.
+# A request that is repeated within this time goes to another broker.
 LATELY_SECONDS = 10.0
 
-# So many brokers are passed over then. More of them hardly lag at once, and each may need a new connection.
+# The number of recent brokers to skip. More are rarely stale at once, and each alternative may need a new connection.
 PASSED_OVER = 2
 
 
 class BrokerRotation(object):
-    """The turns of one question, like "where is the coordinator?"."""
+    """The broker rotation for one kind of request, such as FindCoordinator."""
 
     def __init__(self):
         # type: () -> None
@@ -23,26 +23,26 @@ class BrokerRotation(object):
 
     def begin(self, about):
         # type: (Hashable) -> None
-        """What is asked now is about this; if that is something else than before, no answer has failed to help yet."""
-        # (What it was about isn't kept: that may be the names of thousands of topics.)
+        """Set the subject of the next request. A new subject resets the rotation."""
+        # Keep only the hash: the subject may be thousands of topic names.
         if hash(about) != self._about:
             self._about = hash(about)
             self._asked.clear()
 
     def note(self, broker_id):
         # type: (int) -> None
-        """The broker has been asked."""
+        """Record a request to the broker."""
         self._asked.append((broker_id, clock.now()))
 
     def lately(self):
         # type: () -> List[int]
-        """The ids of the brokers that were asked lately, those first that it is longest ago for."""
+        """Return the ids of the recently queried brokers, oldest first."""
         since = clock.now() - LATELY_SECONDS
         return [broker_id for broker_id, when in self._asked if when >= since]
 
     def order(self, ready, others):
         # type: (List[int], List[int]) -> List[int]
-        """The ids in the order to ask them in: `ready` ones are connected, `others` would have to be."""
+        """Return broker ids in the order to query them. `ready` brokers are connected, and `others` are not."""
         lately = self.lately()
         fresh = [each for each in ready if each not in lately]
         new = [each for each in others if each not in lately]

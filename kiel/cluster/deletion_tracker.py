@@ -1,15 +1,15 @@
-"""What metadata doesn't have: only what stays away is gone, since a broker may be behind, or have just started."""
+"""Distinguishes deletion from brief absence in metadata, since a broker may be stale or may have just started."""
 from kiel import clock
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Dict, Hashable, Iterable, Set, Tuple  # noqa: F401
 
-# Nothing is taken for gone before it was missing for so many seconds, and in a later answer than the first one too.
+# An item counts as deleted once it has been missing for this long, and from more than one response.
 GONE_SECONDS = 1.0
 
 
 class DeletionTracker(object):
-    """Remembers since when things were missing."""
+    """Records when each item first went missing."""
 
     def __init__(self):
         # type: () -> None
@@ -17,7 +17,7 @@ class DeletionTracker(object):
 
     def lasting(self, missing, answers):
         # type: (Iterable[Hashable], int) -> Set[Hashable]
-        """Those of what is missing now that are gone; `answers` is the cluster's, by now."""
+        """Return the `missing` items that count as deleted. `answers` is the cluster's metadata response count."""
         now = clock.now()
         self._first = {each: self._first.get(each, (now, answers)) for each in missing}
         return {each for each, (since, then) in self._first.items() if now - since >= GONE_SECONDS and answers > then}

@@ -1,11 +1,11 @@
-"""Which brokers are out of reach: when to try them again, and what to say of it."""
+"""Reconnect backoff, errors and logging for unreachable brokers."""
 import collections
 import logging
 
 from kiel import clock
 from kiel.exc import AuthenticationError, BrokerConnectionError, NoBrokersError, text_of
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Counter, Dict, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.cluster.cluster import Broker  # noqa: F401
@@ -13,14 +13,14 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 log = logging.getLogger(__name__)
 
-# A broker that is out of reach for so many seconds is worth a log line: its partitions wait, and nothing else tells.
+# Warn when a broker is unreachable for this long. Its partitions are stalled, and nothing else reports that.
 AWAY_SECONDS = 30.0
-# One that never was in reach hardly comes back: what is advertised is wrong, or a firewall is.
+# Warn sooner if it was never reachable: the likely cause is a wrong advertised listener or a firewall.
 NEVER_THERE_SECONDS = 3.0
 
 
 class Reachability(object):
-    """:param delay: attempt -> seconds to wait before connecting again to a broker that couldn't be reached"""
+    """Tracks connection failures. ``delay(attempt)`` returns the reconnect backoff in seconds."""
 
     def __init__(self, delay):
         # type: (Callable[[int], float]) -> None
@@ -32,7 +32,7 @@ class Reachability(object):
 
     def pause(self, broker_id):
         # type: (int) -> float
-        """How many seconds have to pass before the broker is tried again; 0 or less if none."""
+        """Return the broker's remaining reconnect backoff in seconds, or at most 0 if there is none."""
         return self._retry_at.get(broker_id, 0) - clock.now()
 
     def works(self, host, port):
@@ -41,7 +41,7 @@ class Reachability(object):
 
     def is_back(self, broker_id):
         # type: (int) -> None
-        """There is a connection to the broker."""
+        """Record a successful connection to the broker."""
         self._failures.pop(broker_id, None)
         self._away_since.pop(broker_id, None)
         if broker_id in self._told:
@@ -50,9 +50,9 @@ class Reachability(object):
 
     def failed(self, broker, error, source, is_told):
         # type: (Broker, KielError, str, bool) -> KielError
-        """The error to raise for a `broker` that couldn't be reached; `source` is the address that told of it.
+        """Record a connection failure and return the error to raise. `source` advertised the broker's address.
 
-        One that stays out of reach is logged, once. `is_told` is True if that isn't needed: all are.
+        A broker that stays unreachable is logged once, unless `is_told` says that a cluster-wide outage was logged.
         """
         self._retry_at[broker.id] = clock.now() + self._delay(self._failures[broker.id])
         self._failures[broker.id] += 1
@@ -67,7 +67,7 @@ class Reachability(object):
 
     def keep(self, broker_ids):
         # type: (Collection[int]) -> None
-        """Forget all brokers but these."""
+        """Discard the state of all other brokers."""
         for each in (self._failures, self._retry_at, self._away_since):
             for broker_id in [known for known in each if known not in broker_ids]:
                 del each[broker_id]
@@ -76,7 +76,7 @@ class Reachability(object):
 
 def _with_hint(broker, error, source):
     # type: (Broker, Any, str) -> BrokerConnectionError
-    """`error`; of an address that never worked it says where the address came from."""
+    """Return a copy of `error` that names the source of an address that has never worked."""
     reason = "%s; broker %d's address came from %s; its advertised.listeners must be reachable from here" % (
         error.reason, broker.id, source,
     )
@@ -85,18 +85,18 @@ def _with_hint(broker, error, source):
 
 def no_brokers(failures):
     # type: (List[Tuple[Optional[str], KielError]]) -> Tuple[KielError, KielError]
-    """(the NoBrokersError for [(who, error)] of all that were asked, the error to raise)."""
+    """Return (NoBrokersError, error to raise), given [(broker label, error)] for all brokers tried."""
     causes = [error for _, error in failures]
     lasting = [error for error in causes if error.permanent]
     reasons = "; ".join(_reason(who, error) for who, error in failures)
     error = NoBrokersError("no broker could be reached: %s" % reasons, (lasting or causes)[0])
-    # One broker that refuses the credentials speaks for all, even if the others are away.
+    # One authentication failure is conclusive, even if the other brokers are unreachable.
     speaks_for_all = any(isinstance(each, AuthenticationError) for each in lasting)
     return error, lasting[0] if speaks_for_all or len(lasting) == len(causes) else error
 
 
 def _reason(who, error):
     # type: (Optional[str], KielError) -> str
-    """What to say of a broker that didn't answer; `who` it is may be None where the error names it already."""
+    """Describe one broker's failure. The label `who` may be None if the error already names the broker."""
     named = who is None or isinstance(error, BrokerConnectionError)
     return text_of(error) if named else "%s: %s" % (who, text_of(error))

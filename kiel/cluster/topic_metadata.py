@@ -1,4 +1,4 @@
-"""What brokers have told of topics, and which of it counts: a broker that lags tells what was."""
+"""Caches topic metadata, and rejects stale metadata from lagging brokers."""
 import collections
 
 from kiel import clock
@@ -7,40 +7,40 @@ from kiel.protocol import errors
 from kiel.protocol.incremental import finish
 from kiel.protocol.primitives import NO_UUID
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Container, Dict, FrozenSet, Iterator, Optional, Set, Tuple, Union  # noqa: F401
 
     from kiel.exc import BrokerError  # noqa: F401
 
     Claim = Union[str, bytes]
 
-# Before this version of Metadata (Kafka 2.4) an epoch may be an old one as long as replicas are moved (KAFKA-9212).
+# Before this Metadata version (Kafka 2.4), leader epochs may be stale during a reassignment (KAFKA-9212).
 RELIABLE_EPOCHS = 9
 
-# ``leader`` is None while there is none; ``leader_epoch`` is -1 where the broker doesn't tell.
+# ``leader`` is None for a leaderless partition. ``leader_epoch`` is -1 if the broker does not report it.
 Partition = collections.namedtuple("Partition", ("leader", "leader_epoch", "replicas", "isr"))
 
 API = "metadata"
 
-# No broker lags for so many seconds while others do too. Those that tell older epochs of the same topic for longer, or
-# fewer partitions, are right: the cluster was restored from a backup.
+# If several brokers report older epochs or fewer partitions for the same topic for this many seconds, they are not
+# lagging: the cluster was restored from a backup.
 LONGEST_LAG = 30.0
 
-# So many partitions take a fraction of a millisecond.
+# A step of this size takes a fraction of a millisecond.
 PARTITIONS_A_STEP = 200
 
 
 class TopicMetadataCache(object):
-    """``known`` is {topic: {partition: Partition}}, ``errors`` {topic: what the last answer said instead}.
+    """``known`` is {topic: {partition: Partition}}, and ``errors`` is {topic: error in the latest response}.
 
-    ``ids`` is {topic: the id that was told last}, which tells whether it is still the same topic. ``current_ids``
-    has what the last answer said, by which requests can name topics: NO_UUID where that broker knew no id, as some do
-    in the middle of an upgrade. ``names`` is {id: topic} for what names topics by their ids alone.
+    ``ids`` is {topic: last reported id}, which detects a recreated topic. ``current_ids`` holds the ids from the latest
+    response, for use in requests. It has NO_UUID if that broker knew no id, as happens during an upgrade. ``names`` is
+    {id: topic}, for messages that identify topics only by id.
 
-    A partition's leader of an older epoch than the one that is known is passed over. Where a topic is made again, its
-    epochs begin anew. Its id tells that; ids have no order, though, so one that was replaced comes back only if
-    two brokers say so, and so does an older epoch where there are no ids (Kafka 2.4 to 2.7). For the same id they
-    have to say so for LONGEST_LAG. The only broker of a cluster is believed at once.
+    A leader with an older epoch than the cached one is ignored. A recreated topic restarts its epochs and has a new id.
+    Ids are unordered, so a replaced id is accepted again only if two brokers report it. The same rule applies to an
+    older epoch on brokers without ids (Kafka 2.4 to 2.7). If the id is unchanged, they must report the older epoch for
+    LONGEST_LAG. The broker of a single-broker cluster is trusted immediately.
     """
 
     def __init__(self):
@@ -48,10 +48,10 @@ class TopicMetadataCache(object):
         self.known, self.errors = {}, {}  # type: Dict[str, Dict[int, Partition]], Dict[str, BrokerError]
         self.ids, self.current_ids = {}, {}  # type: Dict[str, bytes], Dict[str, bytes]
         self.names = {}  # type: Dict[bytes, str]
-        # What was known last, also of a topic that a broker doesn't know any more
+        # The last known partitions, even of a topic that a broker no longer reports.
         self._latest = {}  # type: Dict[str, Dict[int, Partition]]
-        self._replaced = {}  # type: Dict[str, Set[bytes]]  # {topic: the ids that it had before}
-        # {topic: (what goes back on what is known, who says so, since when)}
+        self._replaced = {}  # type: Dict[str, Set[bytes]]  # {topic: previous ids}
+        # {topic: (claim that contradicts the cache, brokers that report it, time of the first report)}
         self._claims = {}  # type: Dict[str, Tuple[Claim, FrozenSet[str], float]]
 
     def forget(self, name):
@@ -62,7 +62,7 @@ class TopicMetadataCache(object):
 
     def start_over(self):
         # type: () -> None
-        """Believe what comes next, whatever was known: it may be another cluster's."""
+        """Accept the next metadata unconditionally, because it may come from a different cluster."""
         self.known.clear()
         self._latest.clear()
         self._replaced.clear()
@@ -70,7 +70,7 @@ class TopicMetadataCache(object):
 
     def take(self, topic, version, source, is_alone):
         # type: (Any, int, str, bool) -> None
-        """Take in a MetadataResponseTopic of `version`; `source` is who tells, and `is_alone` if there is no other."""
+        """Merge a MetadataResponseTopic of `version` from broker `source`. `is_alone` means it is the only broker."""
         name = topic.name
         if topic.error_code:
             self._refuse(name, errors.exception(topic.error_code, about="topic %s" % name, api=API))
@@ -91,7 +91,7 @@ class TopicMetadataCache(object):
             self._claims.pop(name, None)
         told.update((number, latest[number]) for number in older)
         if is_same:
-            # No topic loses partitions, but by a backup that has fewer.
+            # A topic never loses partitions, unless it is restored from a backup.
             told.update((number, each) for number, each in latest.items() if number not in told)
         if is_other:
             self._replaced.setdefault(name, set()).add(before)
@@ -105,13 +105,13 @@ class TopicMetadataCache(object):
 
     def miss(self, name):
         # type: (str) -> None
-        """An answer about all topics has left this one out."""
+        """Record that a response listing all topics omitted this one."""
         code = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
         self._refuse(name, errors.exception(code, about="topic %s" % name, api=API))
 
     def are_complete(self, name):
         # type: (str) -> bool
-        """Whether none of the topic's partitions can be missing in what is known: its id tells who is behind."""
+        """Whether the cached partition list is complete. This requires a topic id, which exposes stale brokers."""
         return self.current_ids.get(name, NO_UUID) != NO_UUID
 
     def _refuse(self, name, error):
@@ -120,12 +120,12 @@ class TopicMetadataCache(object):
         if isinstance(error, UnknownTopicError) or not error.retriable:
             self.known.pop(name, None)
             if name not in self.ids:
-                # If it comes back nothing tells whether it is the same topic.
+                # Without an id, a topic that reappears may be a different one.
                 self._latest.pop(name, None)
 
     def _is_seconded(self, name, claim, source, is_alone, seconds=0):
         # type: (str, Claim, str, bool, float) -> bool
-        """Whether another broker than `source` has claimed the same, and for so many seconds, or there is no other."""
+        """Record a claim. Return whether two brokers agree and it has lasted `seconds`, or `source` is the only one."""
         now = clock.now()
         known, by, since = self._claims.get(name, (None, frozenset(), now))
         if known != claim:
@@ -139,7 +139,7 @@ class TopicMetadataCache(object):
 
     def follow(self, leaders, brokers):
         # type: (Dict[Tuple[str, int], Any], Container[int]) -> bool
-        """Go by {(topic, partition): what has its leader_id and leader_epoch} where that is newer; whether any is."""
+        """Apply the newer of {(topic, partition): struct with leader_id and leader_epoch}; return whether any was."""
         followed = False
         for (name, partition), told in leaders.items():
             known = self.known.get(name, {}).get(partition)
@@ -150,7 +150,7 @@ class TopicMetadataCache(object):
 
     def leaders(self):
         # type: () -> Set[Optional[int]]
-        """The ids of all brokers that lead something."""
+        """Return the ids of all brokers that lead a partition."""
         return {each.leader for partitions in self.known.values() for each in partitions.values()}
 
 
@@ -186,5 +186,5 @@ def _partition(told, has_epochs):
 
 def _is_older(told, known):
     # type: (Partition, Partition) -> bool
-    """Whether it is of an epoch before; nothing is told by one without an epoch."""
+    """Whether `told` has an earlier leader epoch than `known`. A missing epoch is never older."""
     return 0 <= told.leader_epoch < known.leader_epoch

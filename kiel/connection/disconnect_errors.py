@@ -1,11 +1,11 @@
-"""What it means that a broker hangs up, or speaks something else."""
+"""Diagnoses a peer that closes the connection or does not speak the Kafka protocol."""
 import ssl
 
 from kiel.connection import handshake, tls
 from kiel.exc import AuthenticationError, BrokerConnectionError
 from kiel.protocol.conversation import HTTP, TLS
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Optional  # noqa: F401
 
     from kiel.connection.connection import Connection  # noqa: F401
@@ -13,7 +13,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 def foreign(connection, spoken):
     # type: (Connection, Optional[str]) -> Optional[BrokerConnectionError]
-    """The error that says what is `spoken` there instead of Kafka's protocol, if that shows from the start."""
+    """Return the error for a peer that answers the handshake with TLS or HTTP, or None for other protocols."""
     if connection.state != "handshaking":
         return None
     address = connection.address
@@ -26,16 +26,12 @@ def foreign(connection, spoken):
 
 def hung_up(connection, error, stage, awaits_token, is_served):
     # type: (Connection, Exception, str, bool, bool) -> BrokerConnectionError
-    """The error for a stream that has ended with `error`.
-
-    `awaits_token` is whether the last that was sent was a token of SASL, and `is_served` whether the broker has
-    answered a request after the handshake.
-    """
+    """Return the error for a stream that closed with `error`."""
     reason = getattr(error, "real_error", None)
     if awaits_token:
         return AuthenticationError(connection.address, handshake.REFUSED_SILENTLY)
     if connection.state == "handshaking" and isinstance(reason, ssl.SSLError):
-        # With TLS 1.3 a client hears only now of what the broker thinks of its certificate.
+        # With TLS 1.3, the client learns only now that the broker rejected its certificate.
         told, permanent = tls.explain(reason, connection.host, is_secured=True)
         if permanent:
             return BrokerConnectionError(connection.address, "tls", told, permanent)

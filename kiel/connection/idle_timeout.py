@@ -1,15 +1,12 @@
-"""When a connection that nobody uses is closed: before a firewall, or the broker, forgets it."""
+"""Closes an idle connection before a firewall or the broker drops it."""
 from kiel import clock
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable  # noqa: F401
 
 
 class IdleTimeout(object):
-    """:param seconds: for how long a connection may be idle
-    :param is_idle: whether nothing is under way on it
-    :param close: called when it has been idle for that long
-    """
+    """Calls `close` after `seconds` without activity. ``is_idle()`` returns whether nothing is in flight."""
 
     def __init__(self, loop, seconds, is_idle, close):
         # type: (Any, float, Callable[[], bool], Callable[[], None]) -> None
@@ -24,7 +21,7 @@ class IdleTimeout(object):
 
     def use(self):
         # type: () -> None
-        """Something is sent or comes in, or is about to."""
+        """Record current or imminent activity."""
         self._since = clock.now()
 
     def end(self):

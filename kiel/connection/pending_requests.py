@@ -1,25 +1,25 @@
-"""What waits on a connection: requests whose answers are due, and those that may not be sent yet."""
+"""A connection's in-flight and queued requests, and their deadlines."""
 import collections
 
 from kiel import clock, constants
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Deque, Dict, List  # noqa: F401
 
-# A broker that names a longer throttle time is believed only so far: nothing may wait for good.
+# Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
 LONGEST_THROTTLE = 300.0
 
 PendingRequest = collections.namedtuple("PendingRequest", ("future", "deadline", "request", "version"))
 
 
 class PendingRequests(object):
-    """``sent`` is {correlation id: PendingRequest}, in order; ``held`` has those that wait to be sent.
+    """``sent`` is {correlation id: PendingRequest} in send order, and ``held`` is the queue of unsent requests.
 
-    Nothing is sent before ``held_until``, and ``unread_until`` is when the broker may read what is sent now. While
-    ``is_reading``, a long response is taken in, and nothing is overdue: it may be what has come.
+    Nothing is sent before ``held_until``. The broker may not read a new request until ``unread_until``. While
+    ``is_reading``, a large response is being decoded, and nothing times out: its response may already have arrived.
 
-    :param on_overdue: called with a request that was sent and isn't answered in time
-    :param on_held_up: called with one that couldn't be sent in time, which isn't held any more
+    :param on_overdue: called with an in-flight request that timed out
+    :param on_held_up: called with a request that timed out in the queue, after removing it
     """
 
     def __init__(self, loop, on_overdue, on_held_up):
@@ -39,7 +39,7 @@ class PendingRequests(object):
         # type: (int, PendingRequest) -> None
         self.sent[correlation_id] = waiting
         self._alarm.set_by(waiting.deadline)
-        # Brokers read a connection's next request when they have answered the one before.
+        # A broker reads a connection's next request only after it has answered the previous one.
         held = clock.now() + getattr(waiting.request, "max_wait_ms", 0) / 1000.0
         self.unread_until = max(self.unread_until, held)
 
@@ -50,7 +50,7 @@ class PendingRequests(object):
 
     def throttle(self, seconds):
         # type: (float) -> None
-        """The broker reads nothing for so long (KIP-219), which isn't the fault of what was sent before."""
+        """Hold new requests and extend in-flight deadlines while the broker mutes the connection (KIP-219)."""
         seconds = min(seconds, LONGEST_THROTTLE)
         now = clock.now()
         self.held_until = max(self.held_until, now + seconds)
@@ -60,7 +60,7 @@ class PendingRequests(object):
 
     def take_all(self):
         # type: () -> List[PendingRequest]
-        """End: all that waited."""
+        """Stop the timer, then remove and return all requests."""
         self._alarm.stop()
         waiting = list(self.sent.values()) + list(self.held)
         self.sent.clear()

@@ -1,7 +1,7 @@
 """The buffers that responses are read into."""
 from kiel.protocol import records
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional  # noqa: F401
 
     from kiel.protocol.conversation import Conversation  # noqa: F401

@@ -10,7 +10,7 @@ import ssl
 
 from tornado import ioloop, iostream
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Optional  # noqa: F401
 
     from kiel.connection.read_buffer import ReadBuffer  # noqa: F401

@@ -1,4 +1,4 @@
-"""AlterPartitionReassignments: partitions move to other brokers (KIP-455)."""
+"""AlterPartitionReassignments: move partition replicas to other brokers (KIP-455)."""
 
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -31,7 +31,7 @@ class AlterPartitionReassignmentsResponse(Response):
 
 
 class ReassignablePartition(Struct):
-    """`replicas` None calls a move off."""
+    """``replicas=None`` cancels a reassignment."""
 
     parts = (
         Field("partition_index", Int32),

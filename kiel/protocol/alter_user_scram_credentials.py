@@ -1,4 +1,4 @@
-"""AlterUserScramCredentials: users get passwords for SCRAM, or lose them (KIP-554)."""
+"""AlterUserScramCredentials: set or delete SCRAM credentials (KIP-554)."""
 
 from kiel.protocol.primitives import Array, Bytes, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct

@@ -1,12 +1,12 @@
-"""Chooses what reads and writes structs: compiled code where there is any, which leaves the unusual to the codec.
+"""Selects the compiled struct codec if available. It delegates unusual cases to the pure-Python codec.
 
-KIEL_PURE=1 leaves all to it.
+KIEL_PURE=1 forces the pure-Python codec.
 """
 from kiel.protocol import codec
 from kiel.protocol.primitives import Array, Bytes, Fixed, Records, String
 from kiel.protocol.records import implementation
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, List, Type  # noqa: F401
 
     from kiel.protocol.schema import Field, Struct  # noqa: F401
@@ -15,16 +15,16 @@ compiled = None  # type: Any
 if implementation == "compiled":
     try:
         from kiel.protocol import compiled  # type: ignore[attr-defined, no-redef]
-    except ImportError:  # only one of the two could be compiled
+    except ImportError:  # only the records extension was built
         pass
 
-# What a number may be, by its format in the struct module
+# Maps ``struct`` formats to the compiled codec's fixed-width type codes.
 _CODES = {"?": "?", "b": "b", "h": "h", "H": "H", "i": "i", "I": "I", "q": "q", "16s": "s"}
 
 
 def compile_plan(cls, version, compact):
     # type: (Type[Struct], int, bool) -> codec.Plan
-    """The same as codec.compile_plan gives."""
+    """Return a plan equivalent to that of codec.compile_plan."""
     slow = codec.compile_plan(cls, version, compact)
     if compiled is None:
         return slow

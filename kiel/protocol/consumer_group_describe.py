@@ -1,4 +1,4 @@
-"""ConsumerGroupDescribe: state and members of groups whose broker shares out (KIP-848)."""
+"""ConsumerGroupDescribe: state and members of consumer groups with broker-side assignment (KIP-848)."""
 
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct

@@ -1,9 +1,9 @@
-"""CreateAcls: somebody may do something from now on, or may not."""
+"""CreateAcls: add ACLs that allow or deny operations."""
 
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Tuple  # noqa: F401
 
 LITERAL = 3
@@ -45,7 +45,7 @@ class CreateAclsRequest(Request):
 
     def least_version(self):
         # type: (Any) -> Tuple[int, str]
-        """What holds for names that begin with something came with KIP-290."""
+        """Prefixed resource patterns require KIP-290."""
         if any(each.resource_pattern_type != LITERAL for each in self.creations):
             return 1, "2.0"
         return super(CreateAclsRequest, self).least_version()

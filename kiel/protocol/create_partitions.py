@@ -1,4 +1,4 @@
-"""CreatePartitions: topics get more partitions."""
+"""CreatePartitions: increase the partition count of topics."""
 
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -25,7 +25,7 @@ class CreatePartitionsAssignment(Struct):
 
 
 class CreatePartitionsTopic(Struct):
-    """`count` is how many there are to be in all; `assignments`, if given, say where the new ones' replicas are."""
+    """`count` is the new total. The optional `assignments` place the replicas of the new partitions."""
 
     parts = (
         Field("name", String),

@@ -1,9 +1,9 @@
-"""CreateTopics: new topics, made by the controller."""
+"""CreateTopics: ask the controller to create topics."""
 
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Tuple  # noqa: F401
 
 
@@ -53,9 +53,9 @@ class CreatableTopicConfig(Struct):
 
 
 class CreatableTopic(Struct):
-    """`assignments`, if there are any, say where each partition's replicas are; the two numbers are -1 then.
+    """With replica `assignments`, the partition count and replication factor are -1.
 
-    -1 also stands for the cluster's default (KIP-464, Kafka 2.4).
+    Otherwise -1 selects the cluster default (KIP-464, Kafka 2.4).
     """
 
     parts = (

@@ -1,13 +1,13 @@
-"""DeleteAcls: all ACLs go that match a filter."""
+"""DeleteAcls: delete all ACLs that match a filter."""
 
 from kiel.protocol.describe_acls import without_patterns
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
 
-# The first version that tells names from what names begin with (KIP-290)
+# The first version with resource pattern types (KIP-290).
 _WITH_PATTERNS = 1
 
 

@@ -1,4 +1,4 @@
-"""DeleteGroups: groups without members go, with their offsets."""
+"""DeleteGroups: delete empty consumer groups and their offsets."""
 
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct

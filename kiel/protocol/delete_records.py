@@ -1,4 +1,4 @@
-"""DeleteRecords: what lies before an offset goes, by word of the partition's leader."""
+"""DeleteRecords: ask a partition's leader to delete the records before an offset."""
 
 from kiel.protocol.primitives import Array, Int16, Int32, Int64, String
 from kiel.protocol.schema import Field, Request, Response, Struct

@@ -1,9 +1,9 @@
-"""DeleteTopics: topics go, with all that is in them."""
+"""DeleteTopics: delete topics and their records."""
 
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
 
 # the first version that may name topics by their ids
@@ -35,7 +35,7 @@ class DeleteTopicState(Struct):
 
 
 class DeleteTopicsRequest(Request):
-    """`topics`: which ones. `topic_names` is where versions before 6 have them: encoding puts them there."""
+    """Set `topics`. For versions before 6, encoding copies their names to `topic_names`."""
 
     api, key, versions, flexible_from = "delete_topics", 20, (0, 6), 4
     kafka = "0.10.1"

@@ -1,15 +1,15 @@
-"""DescribeAcls: who may do what."""
+"""DescribeAcls: list the ACLs that match a filter."""
 
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
 
-# The first version that tells names from what names begin with (KIP-290)
+# The first version with resource pattern types (KIP-290).
 _WITH_PATTERNS = 1
 
-# Kafka's number for what names begin with
+# Kafka's code for the prefixed pattern type.
 PREFIXED = 4
 
 
@@ -63,7 +63,7 @@ class DescribeAclsRequest(Request):
 
 def without_patterns(asked):
     # type: (Any) -> Any
-    """A filter for brokers whose ACLs are all about one name, or about all: but for "prefixed" it is the same there."""
+    """Adapt a filter for brokers with only literal and wildcard ACLs, where all but "prefixed" are equivalent."""
     if asked.pattern_type_filter == PREFIXED:
         return asked
     values = {field.name: getattr(asked, field.name) for field in asked.parts if field.name != "pattern_type_filter"}

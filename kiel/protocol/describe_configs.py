@@ -1,4 +1,4 @@
-"""DescribeConfigs: the settings of topics and brokers, with where each comes from."""
+"""DescribeConfigs: topic and broker configs, and their sources."""
 
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct

@@ -1,4 +1,4 @@
-"""DescribeLogDirs: how much a broker has of each partition, and where."""
+"""DescribeLogDirs: the size and log directory of each replica on a broker."""
 
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Int64, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -48,7 +48,7 @@ class DescribableLogDirTopic(Struct):
 
 
 class DescribeLogDirsRequest(Request):
-    """`topics` None asks for all."""
+    """``topics=None`` selects all topics."""
 
     api, key, versions, flexible_from = "describe_log_dirs", 35, (0, 5), 2
     kafka = "1.0"

@@ -1,4 +1,4 @@
-"""DescribeQuorum: who leads the controllers of a cluster without ZooKeeper (KIP-595)."""
+"""DescribeQuorum: the leader of the KRaft controller quorum (KIP-595)."""
 
 from kiel.protocol.primitives import Array, Int16, Int32, Int64, Nullable, String, UInt16, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct

@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials: which users have passwords for SCRAM (KIP-554)."""
+"""DescribeUserScramCredentials: list the users with SCRAM credentials (KIP-554)."""
 
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -35,7 +35,7 @@ class UserName(Struct):
 
 
 class DescribeUserScramCredentialsRequest(Request):
-    """`users` None asks for all."""
+    """``users=None`` selects all users."""
 
     api, key, versions, flexible_from = "describe_user_scram_credentials", 50, (0, 0), 0
     kafka = "2.7"

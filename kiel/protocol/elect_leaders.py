@@ -1,4 +1,4 @@
-"""ElectLeaders: partitions are led by the first of their replicas again, or by one that isn't in sync (KIP-460)."""
+"""ElectLeaders: run a preferred or unclean leader election (KIP-460)."""
 
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -36,7 +36,7 @@ class TopicPartitions(Struct):
 
 
 class ElectLeadersRequest(Request):
-    """`topic_partitions` None means all."""
+    """``topic_partitions=None`` selects all partitions."""
 
     api, key, versions, flexible_from = "elect_leaders", 43, (0, 2), 2
     kafka = "2.2"

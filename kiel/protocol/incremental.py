@@ -1,13 +1,13 @@
-"""Long messages in short steps, between which whoever has a clock can let others go on.
+"""Encodes and decodes large messages in short steps, so that the caller can yield to the event loop.
 
-What makes a message long are its arrays. Here they are gone through some items at a time, arrays in their items too;
-all else is read and written at once, by the codec's own readers and writers, so the results and errors are the same.
-A generator gives None after each step, and its result last.
+Arrays make a message large, so they are processed a few items at a time, including nested arrays. Everything else goes
+through the codec's own readers and writers, so results and errors are identical. Each generator yields None after a
+step, and yields its result last.
 """
 from kiel.protocol import codec
 from kiel.protocol.primitives import Array, Fixed
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterator, List, Optional, Tuple, Type  # noqa: F401
 
     from kiel.protocol.schema import Field, Struct  # noqa: F401
@@ -15,13 +15,13 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     Reader = Callable[[bytes, int, int], Iterator[Any]]
     Writer = Callable[[List[bytes], Any], Iterator[None]]
 
-# So many items take a fraction of a millisecond, whatever they are.
+# A step of this size takes a fraction of a millisecond for any item type.
 ITEMS_A_STEP = 50
 
 
 def finish(steps):
     # type: (Iterator[Any]) -> Any
-    """The result of a generator of steps, with nothing between them."""
+    """Run a step generator to completion and return its result."""
     result = None
     for result in steps:
         pass
@@ -30,16 +30,16 @@ def finish(steps):
 
 def compile_steps(cls, version, compact):
     # type: (Type[Struct], int, bool) -> codec.Plan
-    """What codec.compile_plan gives, but with generators.
+    """Like codec.compile_plan, but the plan's functions are generators.
 
-    ``read(data, at, end)`` gives (struct, the position after it) last; ``write(out, struct)`` has no result.
+    ``read(data, at, end)`` finally yields (struct, next position). ``write(out, struct)`` has no result.
     """
     return codec.Plan(_struct_reader(cls, version, compact), _struct_writer(cls, version, compact))
 
 
 def _is_long(field):
     # type: (Optional[Field]) -> bool
-    """Whether a field may have many items, each of which takes some time."""
+    """Whether a field is an array that must be processed item by item."""
     if field is None or field.lenient:
         return False
     return isinstance(field.kind, Array) and not isinstance(field.kind.of, Fixed)
@@ -136,7 +136,7 @@ def _array_writer(cls, field, version, compact):
         write_count(out, items)
         for number, item in enumerate(items or (), 1):
             if write_long_item is None or not isinstance(item, of):
-                write_item(out, item)  # which refuses what is none
+                write_item(out, item)  # rejects an item of the wrong type
                 if number % ITEMS_A_STEP == 0:
                     yield None
             else:

@@ -1,4 +1,4 @@
-"""IncrementalAlterConfigs: some settings of topics and brokers change (KIP-339)."""
+"""IncrementalAlterConfigs: change individual topic and broker configs (KIP-339)."""
 
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments: which partitions are on their way to other brokers (KIP-455)."""
+"""ListPartitionReassignments: list the reassignments in progress (KIP-455)."""
 
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -38,7 +38,7 @@ class ListPartitionReassignmentsTopics(Struct):
 
 
 class ListPartitionReassignmentsRequest(Request):
-    """`topics` None asks for all."""
+    """``topics=None`` selects all topics."""
 
     api, key, versions, flexible_from = "list_partition_reassignments", 46, (0, 0), 0
     kafka = "2.4"

@@ -1,4 +1,4 @@
-"""OffsetDelete: a group forgets offsets (KIP-496)."""
+"""OffsetDelete: delete a consumer group's committed offsets (KIP-496)."""
 
 from kiel.protocol.primitives import Array, Int16, Int32, String
 from kiel.protocol.schema import Field, Request, Response, Struct

@@ -1,4 +1,4 @@
-"""Looks at groups that ZooKeeper keeps, without being a member of any."""
+"""Inspects ZooKeeper consumer groups without joining them."""
 
 import six
 from kazoo.client import KazooState
@@ -10,12 +10,12 @@ from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, List, Optional  # noqa: F401
 
 SESSION_SECONDS = 10.0
 
-# While it connects it looks so often whether ZooKeeper is there at all.
+# How often to check for a refused connection while connecting.
 LOOK_AGAIN_SECONDS = 0.1
 
 
@@ -26,10 +26,10 @@ def _all(requests):
 
 
 class Observer(object):
-    """It connects when it is asked for something first.
+    """A read-only ZooKeeper client that connects on first use.
 
-    :param zk_hosts: as for PartitionAllocator, as are `zk_options`
-    :param timeout_ms: how long it may take to connect
+    :param zk_hosts: as for PartitionAllocator, like `zk_options`
+    :param timeout_ms: the timeout for connecting and for each request
     """
 
     def __init__(self, zk_hosts, zk_options, timeout_ms):
@@ -51,18 +51,18 @@ class Observer(object):
     @futures.public_coroutine
     def groups(self):
         # type: () -> Any
-        """The names of all groups, in order."""
+        """Return the sorted group names."""
         names = yield self._children(self._root)
         raise gen.Return(sorted(names))
 
     @futures.public_coroutine
     def members(self, group):
         # type: (str) -> Any
-        """{member's name: {topic: [numbers that it has]}}; nothing of a group that there isn't."""
+        """Return {member name: {topic: [owned partitions]}}, which is empty for an unknown group."""
         try:
             root = "%s/%s" % (self._root, check_name("group", group))
         except ConfigurationError:
-            # Kafka has groups with names that no node can have.
+            # A Kafka group name need not be a valid znode name.
             raise gen.Return({})
         names, topics = yield _all([self._children(root + "/members"), self._children(root + "/owners")])
         found = {name: {} for name in names}  # type: Dict[str, Dict[str, List[int]]]
@@ -77,7 +77,7 @@ class Observer(object):
     @gen.coroutine
     def _owner(self, path):
         # type: (str) -> Any
-        """The name in a partition's node; an empty one if that has gone."""
+        """Return the owner named in a partition's znode, or "" if the znode was deleted."""
         try:
             data, _ = yield self._ask("get", path)
         except NoNodeError:
@@ -134,13 +134,13 @@ class Observer(object):
 
     def abandon(self):
         # type: () -> None
-        """The loop has ended: end the session without waiting for it."""
+        """Close the session without waiting, because the event loop has stopped."""
         if self._is_started:
             self._bridge.stop()
 
     def stop(self):
         # type: () -> Any
-        """A Future of the session's end."""
+        """Close the session, and return a Future that resolves when it is closed."""
         self._is_stopped = True
         self._news.ring()
         return self._bridge.stop() if self._is_started else futures.resolved(None)

@@ -1,13 +1,13 @@
-"""An `allocator_fn` that leaves most partitions where they are when a member comes or goes."""
+"""A consistent-hashing `allocator_fn` that moves few partitions when a member joins or leaves."""
 import bisect
 import zlib
 
 from kiel.zookeeper.shares import split
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Dict, List, Text, Tuple  # noqa: F401
 
-# So often each member is on the ring. With more of them each has nearly the same part of it, and it takes longer.
+# Points per member on the hash ring. More points balance the ring better, but take longer to compute.
 POINTS = 32
 MASK, SCATTERING = 0xFFFFFFFF, 0x9E3779B1
 
@@ -22,8 +22,8 @@ def steady_allocator(members, partitions):
     :param partitions: "topic:number" of each partition, sorted
     :returns: {member: {topic: [partition numbers]}}
     """
-    # Each partition has a place on a ring, and goes to the next member from there. If that one has its share already,
-    # it has another place, and so on. Whoever is in the ring makes no difference to the places of all others.
+    # Each partition hashes to a position on the ring and goes to the next member. If that member's quota is full, the
+    # partition is rehashed. Adding or removing a member does not change the other positions.
     ring = sorted(_scatter([(u"%s %d" % (member, at), member) for member in members for at in range(POINTS)]))
     points, owners = [point for point, _ in ring], [member for _, member in ring]
     least, more = divmod(len(partitions), len(members))
@@ -44,5 +44,5 @@ def steady_allocator(members, partitions):
 
 def _scatter(named):
     # type: (List[Tuple[Text, Text]]) -> List[Tuple[int, Text]]
-    """[(a number below 2 ** 32, what was named)]: the same everywhere, and far apart for similar names."""
+    """Map [(name, item)] to [(32-bit hash, item)]. The hash is portable and spreads similar names apart."""
     return [(zlib.crc32(name.encode("utf-8")) * SCATTERING & MASK, what) for name, what in named]

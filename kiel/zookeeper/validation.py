@@ -1,4 +1,4 @@
-"""Checks of what an application says of ZooKeeper: its addresses, and names for nodes."""
+"""Validates ZooKeeper addresses, options and znode names."""
 import re
 
 from kazoo.hosts import collect_hosts
@@ -6,13 +6,13 @@ from kazoo.hosts import collect_hosts
 from kiel import settings
 from kiel.exc import ConfigurationError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Tuple  # noqa: F401
 
 
 def check_hosts(given):
     # type: (Any) -> Tuple[str, str]
-    """("host:port,host:port", the chroot behind them or ""). It isn't kazoo's business: that one wouldn't make it."""
+    """Return ("host:port,host:port", chroot or ""). kiel handles the chroot because kazoo would not create it."""
     try:
         hosts = ",".join(given) if isinstance(given, (list, tuple)) else given
         found, _ = collect_hosts(settings.text("zk_hosts", hosts))
@@ -41,7 +41,7 @@ def invalid_options(error):
 
 def check_name(what, name):
     # type: (str, str) -> str
-    """`name` if a node can have it."""
+    """Return `name`, or raise ConfigurationError if it is not a valid znode name."""
     if not settings.text(what, name) or "/" in name or name in (".", "..") or min(name) < u" ":
         raise ConfigurationError(
             '%s must be a valid ZooKeeper node name: not empty, "." or "..", and without "/" or control characters'

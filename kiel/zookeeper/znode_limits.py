@@ -1,4 +1,4 @@
-"""Nodes that grow with the cluster: ZooKeeper hangs up on whoever sends it more than it takes, and doesn't say why."""
+"""Size checks for znodes that grow with the cluster. ZooKeeper silently disconnects on an oversized request."""
 import logging
 
 from kazoo.exceptions import ConnectionClosedError, ConnectionLoss
@@ -7,24 +7,23 @@ from tornado import gen
 from kiel import clock
 from kiel.exc import ZooKeeperError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional  # noqa: F401
 
 log = logging.getLogger(__name__)
 
-# ZooKeeper's jute.maxbuffer where nobody has set it: how many bytes a request may have. What isn't the data or the path
-# takes less than these.
+# ZooKeeper's default request size limit (jute.maxbuffer), and an upper bound on the overhead beyond data and path.
 MOST_BYTES, FRAME_BYTES = 0xFFFFF, 100
 
-# From this part of it on the log tells of it.
+# Warn above this fraction of the limit.
 NEARLY = 0.75
 
-# What was too large is tried again after so many seconds. Each time costs the connection.
+# The delay before retrying an oversized write. Each attempt drops the connection.
 AGAIN_SECONDS = 60.0
 
 
 class Writer(object):
-    """Writes one node. :param link: the Link; :param what: what is in the node, in a few words"""
+    """Writes one znode through the Link `link`. `what` describes its contents for error messages."""
 
     def __init__(self, link, path, what):
         # type: (Any, str, str) -> None
@@ -35,7 +34,7 @@ class Writer(object):
     @gen.coroutine
     def write(self, method, data, *arguments, **options):
         # type: (str, bytes, Any, Any) -> Any
-        """What kazoo's `method` ("create" or "set") gives; ZooKeeperError for more than ZooKeeper takes."""
+        """Return the result of kazoo's `method` ("create" or "set"). Raise ZooKeeperError for oversized data."""
         size = len(data) + len(self._path) + FRAME_BYTES
         if self._refused_size is not None and size >= self._refused_size and clock.now() < self._again_at:
             raise self._too_large(size)

@@ -1,4 +1,4 @@
-"""``kiel acls``: who may do what."""
+"""``kiel acls``: list, add and remove ACLs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kiel.cli.commands import output, running
 from kiel.clients.admin.access import OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES
 from kiel.exc import ConfigurationError
 
-# The options without which there is no ACL, and what Acl calls them
+# (option, Acl field) for each option that a new ACL requires.
 REQUIRED = (("who", "principal"), ("operation", "operation"), ("resource", "resource"))
 
 

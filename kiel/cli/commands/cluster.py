@@ -1,4 +1,4 @@
-"""``kiel cluster``: its brokers, who leads what, and what is on its way to where."""
+"""``kiel cluster``: describe the cluster, elect leaders and reassign partitions."""
 
 from __future__ import annotations
 

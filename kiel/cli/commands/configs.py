@@ -1,4 +1,4 @@
-"""``kiel configs``: the settings that Kafka keeps, of topics, brokers and groups."""
+"""``kiel configs``: describe and alter topic, broker and group configs."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ def add_to(commands: Any) -> None:
 
 
 def run(chosen: Any) -> int:
-    """Print what was asked for; gives the exit status."""
+    """Run the command and return its exit status."""
     settings.check_topic(chosen.topic)
     if chosen.count is not None:
         settings.whole("--count", chosen.count, 1)
@@ -61,7 +61,7 @@ def run(chosen: Any) -> int:
 
 
 class Printout:
-    """What the options ask for, checked before anything is connected."""
+    """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, client_settings: Dict[str, Any]) -> None:
         self._topic, self._left, self._numbers = chosen.topic, chosen.count, chosen.partition or ()
@@ -73,7 +73,7 @@ class Printout:
         self._show = formats.shown_on(sys.stdout.isatty())
         self._rows = formats.rows(chosen.format, self._show)
         self._takes_values = chosen.format == formats.VALUE and not self._filters
-        # Records of the last batch that come after the last one to be printed
+        # The records in the final batch that follow the last printed one.
         self._unhandled: List[Any] = []
         common = dict(
             client_settings,
@@ -105,18 +105,18 @@ class Printout:
             async with Admin(**self._settings) as admin:
                 await offset_bounds.partitions_of(admin, self._topic)
                 if await admin.committed(self._group, self._topic):
-                    # What was empty when the group began has no offset yet: all that came since is to be printed.
+                    # A partition that was empty on earlier runs has no committed offset. Print all of its records.
                     self._consumer.auto_offset_reset = "earliest"
         try:
             await self._consumer.connect()
-            # From here on warnings say more than the error that ends the command.
+            # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
             await self._print(await self._found())
         finally:
             await self._consumer.close(timeout_ms=self._timeout_ms)
 
     async def _found(self) -> RangeReader:
-        """Where to read, with the consumer at its beginning."""
+        """Seek to the start of the range and return its reader."""
         topic, ends, begin = self._topic, None, None
         numbers = await offset_bounds.partitions_of(self._consumer, topic, self._numbers)
         if self._until is not None or self._begin.offsets is not None:
@@ -143,7 +143,7 @@ class Printout:
                 else:
                     printer.check()
             finally:
-                # (What Ctrl-C has come into the middle of is printed, too.)
+                # A write that Ctrl-C interrupted may still have completed.
                 if printer.is_done:
                     stretch.handled(self._unhandled)
 

@@ -1,4 +1,4 @@
-"""``kiel copy``: the records of a topic into another one, in the same cluster or in another."""
+"""``kiel copy``: copy records to another topic, in the same cluster or a different one."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ DESCRIPTION = """\
 Copy records to an existing topic, preserving keys, values, headers, timestamps, partitions and the order within each
 partition. By default, stop at the end offsets found when the command starts."""
 
-# So many records are on their way at a time, in so many batches: each takes a kilobyte or so beside its bytes.
+# Records per batch, and batches in flight. Each record has about 1 KB of memory overhead.
 AT_A_TIME, BATCHES = 2000, 10
 
 CODECS = ("gzip", "snappy", "lz4", "zstd")
@@ -54,7 +54,7 @@ def add_to(commands: Any) -> None:
 
 
 def run(chosen: Any) -> int:
-    """Copy; gives the exit status."""
+    """Run the command and return its exit status."""
     for topic in (chosen.source, chosen.target):
         settings.check_topic(topic)
     is_elsewhere = chosen.to_brokers is not None or chosen.to_cluster is not None
@@ -66,7 +66,7 @@ def run(chosen: Any) -> int:
 
 
 def _there(chosen: Any) -> Dict[str, Any]:
-    """The settings of clients of the other cluster."""
+    """Return the client settings for the target cluster."""
     named = argparse.Namespace(**dict.fromkeys(options.NAMES))
     named.cluster, named.brokers = chosen.to_cluster, chosen.to_brokers
     options.complete(named)
@@ -78,7 +78,7 @@ def _onto_itself(topic: str) -> UsageError:
 
 
 class Copy:
-    """What the options ask for, checked before anything is connected."""
+    """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, here: Dict[str, Any], there: Dict[str, Any]) -> None:
         self._source, self._target, self._here = chosen.source, chosen.target, here
@@ -98,12 +98,12 @@ class Copy:
         self._producer: Any = Producer(
             serializer=bytes,
             compression=chosen.compression,
-            # What a broker takes in one record is for the target to say.
+            # Leave the record size limit to the target broker.
             max_request_bytes=constants.MAX_FRAME_BYTES,
             buffer_bytes=2 * constants.MAX_FRAME_BYTES,
             **there,
         )
-        # {partition: the offset behind what is copied}, and how many records that was
+        # {partition: offset after the last copied record}, and the number of records copied.
         self._copied: Dict[int, int] = {}
         self._count = 0
 
@@ -111,16 +111,16 @@ class Copy:
         try:
             await self._consumer.connect()
             await self._producer.connect()
-            # From here on warnings say more than the error that ends the command.
+            # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
             await self._copy(await self._found())
         finally:
             for client in (self._consumer, self._producer):
                 try:
-                    # All that can be acknowledged is by now.
+                    # No further acknowledgements are expected.
                     await client.close(timeout_ms=0)
                 except DeadlineError:
-                    # It is closed all the same, and what has failed is being told.
+                    # The client is closed anyway, and the original failure is being reported.
                     pass
         self._show()
 
@@ -131,7 +131,7 @@ class Copy:
             output.show("%s: %d records copied to %s" % (self._source, self._count, self._target))
 
     async def _found(self) -> Tuple[RangeReader, int]:
-        """What to read, with the consumer at its beginning, and how many offsets that are."""
+        """Seek to the start of the range, and return (reader, number of offsets in the range)."""
         numbers = await offset_bounds.partitions_of(self._consumer, self._source, self._numbers)
         await self._check_target(numbers)
         found, self._copied, total = await begin(
@@ -140,11 +140,11 @@ class Copy:
         return found, total
 
     async def _check_target(self, numbers: List[int]) -> None:
-        """UsageError unless each partition has one to go to, in another topic."""
+        """Raise UsageError unless the target is a different topic with all the required partitions."""
         ids = {client.cluster.cluster_id for client in (self._consumer, self._producer)}
         if self._source == self._target and len(ids) == 1 and None not in ids:
             raise _onto_itself(self._source)
-        # It is to be there: one that came up by itself would have the cluster's number of partitions.
+        # The target must exist: an auto-created topic would get the default partition count.
         self._producer.cluster.auto_create = False
         there = await offset_bounds.partitions_of(self._producer, self._target)
         if self._keeps_partitions and not set(numbers) <= set(there):
@@ -187,7 +187,7 @@ class Copy:
             produce(
                 topic,
                 each.value,
-                # What has no time gets that of the copy.
+                # A record without a timestamp gets the current time.
                 timestamp=each.timestamp if each.timestamp >= 0 else None,
                 key=each.key,
                 headers=each.headers or None,
@@ -201,7 +201,7 @@ class Copy:
         records, futures = sent[0]
         for future in futures:
             if not future.done():
-                # (Ctrl-C would cancel it, and nobody knew what became of its record.)
+                # Without the shield, Ctrl-C would cancel the Future and lose the record's outcome.
                 await asyncio.shield(future)
             future.result()
         self._note(records)
@@ -212,11 +212,11 @@ class Copy:
         self._count += len(records)
 
     async def _settle(self, sent: Deque[_Sent]) -> bool:
-        """After a failure see how far each partition got without a gap; gives whether some got no further."""
+        """After a failure, record each partition's progress up to its first gap. Return whether there are gaps."""
         try:
             await self._producer.flush(self._timeout_ms)
         except KielError:
-            # What isn't acknowledged by now counts as not copied.
+            # Records that are still unacknowledged count as not copied.
             pass
         failed = set()
         for records, futures in sent:
@@ -228,7 +228,7 @@ class Copy:
         return bool(failed)
 
     def _state(self, has_gaps: bool) -> str:
-        """What is copied, and how to go on."""
+        """Describe the progress and how to resume."""
         offsets = ",".join("%d=%d" % item for item in sorted(self._copied.items()))
         text = "%d records were copied. To resume, repeat the command with --from %s" % (self._count, offsets)
         return text + (

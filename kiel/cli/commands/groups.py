@@ -1,4 +1,4 @@
-"""``kiel groups``: who consumes, how far behind, and from where on."""
+"""``kiel groups``: manage consumer groups, show lag and reset offsets."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin.groups import NOT_FOUND, GroupMember
 from kiel.exc import BrokerError, ConfigurationError
 
-# Clears a terminal, and begins at its top.
+# Clears the terminal and moves the cursor to the top.
 CLEAR = "\x1b[H\x1b[2J"
 
 
@@ -79,7 +79,7 @@ async def _lag(chosen: Any, admin: Admin) -> None:
             try:
                 found[name] = await admin.lag(name)
             except BrokerError as error:
-                # (It may have gone since it was listed, or be of a kind that commits nothing.)
+                # The group may have been deleted since it was listed, or be of a type that commits no offsets.
                 if chosen.groups or error.code != NOT_FOUND:
                     raise
         if chosen.watch and sys.stdout.isatty():
@@ -124,7 +124,7 @@ async def _reset(chosen: Any, admin: Admin) -> None:
 
 
 def _start(text: str) -> Any:
-    """What Admin.reset_offsets takes."""
+    """Convert ``--to`` to the `to` argument of Admin.reset_offsets."""
     place = offset_bounds.parse("--to", text)
     if place.offsets is None:
         return place.time

@@ -1,4 +1,4 @@
-"""What commands print: tables that fit the terminal, JSON, and text that can't steer it."""
+"""Command output: tables that fit the terminal, JSON, and escaping of control characters."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ import sys
 import unicodedata
 from typing import Any, Iterable, List, Sequence
 
-# What moves the cursor, changes colours, or turns the direction of what follows
+# Characters that can move the cursor, or change colours or the text direction.
 _STEERS = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ud800-\udfff]")
 
-# A column isn't cut to less than this.
+# Columns are not truncated below this width.
 LEAST_WIDTH = 8
 
-# How often to say how far something is
+# The interval between progress updates.
 PROGRESS_SECONDS = 0.5
 
 
 def plain(text: str) -> str:
-    """The text, with escapes (\\x1b) in place of what could do something to a terminal."""
+    """Return `text` with terminal control characters escaped, as in \\x1b."""
     return _STEERS.sub(lambda found: found.group().encode("unicode_escape").decode("ascii"), text)
 
 
@@ -30,7 +30,7 @@ def show(text: str) -> None:
 
 
 def show_json(document: Any) -> None:
-    """Print a document, with objects for named tuples. What isn't ASCII is escaped: nothing in it steers a terminal."""
+    """Print JSON, with named tuples as objects. Non-ASCII characters are escaped, so it is safe for a terminal."""
     show(json.dumps(_document(document), indent=2))
 
 
@@ -43,9 +43,9 @@ def _document(found: Any) -> Any:
 
 
 def show_table(names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
-    """Print rows below the names of their columns: numbers to the right, None as "-".
+    """Print a table with column headings. Numbers are right-aligned, and None is shown as "-".
 
-    On a terminal the widest columns are cut so that a row has one line.
+    On a terminal, the widest columns are truncated so that each row fits on one line.
     """
     rows = list(rows)
     table = [[_cell(each) for each in row] for row in rows]
@@ -61,14 +61,14 @@ def show_table(names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
 
 
 class ProgressLine:
-    """A line on stderr that is written over; nothing where that is no terminal."""
+    """A line on stderr that is updated in place. It is shown only on a terminal."""
 
     def __init__(self) -> None:
         self._width = 0
 
     def show(self, text: str) -> None:
         if sys.stderr.isatty():
-            # (What is written next begins where this does.)
+            # The carriage return makes the next write overwrite this line.
             sys.stderr.write(text.ljust(self._width) + "\r")
             sys.stderr.flush()
             self._width = len(text)
@@ -87,13 +87,13 @@ def _cell(value: Any) -> str:
 
 
 def _fit(widths: List[int], room: int) -> None:
-    """Make the widest narrower, one after the other, until all have room."""
+    """Shrink the widest columns until the total width fits."""
     while sum(widths) > room and max(widths) > LEAST_WIDTH:
         widths[widths.index(max(widths))] -= 1
 
 
 def _width(text: str) -> int:
-    """How many places a text takes: some letters take two, and marks above others none."""
+    """Return the display width. Wide characters take two cells, and combining marks none."""
     return sum(
         0 if unicodedata.combining(each) else 2 if unicodedata.east_asian_width(each) in "WF" else 1 for each in text
     )

@@ -1,4 +1,4 @@
-"""``kiel produce``: send the lines of a file, or what comes through a pipe, as records."""
+"""``kiel produce``: send the lines of a file or standard input as records."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def add_to(commands: Any) -> None:
         description=DESCRIPTION,
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
-        # --key is a field here, and --tls-key still the client's key.
+        # Here --key names the key field. --tls-key still sets the TLS client key.
         conflict_handler="resolve",
     )
     parser.add_argument("topic", metavar="TOPIC")
@@ -85,7 +85,7 @@ def add_to(commands: Any) -> None:
 
 
 def run(chosen: Any) -> int:
-    """Send what was asked for; gives the exit status."""
+    """Run the command and return its exit status."""
     settings.check_topic(chosen.topic)
     if chosen.partition is not None:
         settings.whole("--partition", chosen.partition)
@@ -100,7 +100,7 @@ def run(chosen: Any) -> int:
 
 
 def _unescaped(text: Any) -> Any:
-    """With what shells can't type well, such as \\t, in place of its escape."""
+    """Expand backslash escapes, such as \\t, for characters that are hard to type in a shell."""
     if text is None:
         return None
     try:
@@ -110,7 +110,7 @@ def _unescaped(text: Any) -> Any:
 
 
 class Producing:
-    """One run of the command: all is checked when this is made, and ``run`` does it."""
+    """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, reader: format_detection.Reader, file: BinaryIO) -> None:
         self._chosen, self._reader, self._file = chosen, reader, file
@@ -119,15 +119,15 @@ class Producing:
         self._producer = Producer(serializer=bytes, compression=codec, **options.client_settings(chosen))
 
     async def run(self) -> int:
-        """Send all there is, and give the exit status. KielError if not all could be read or sent."""
+        """Send the input and return the exit status. Raise KielError if reading or sending fails."""
         topic, number = self._chosen.topic, self._chosen.partition
         with self._file:
             try:
                 await self._producer.connect()
-                # What goes wrong until here is raised. From now on who waits hears of brokers that are away.
+                # Earlier failures are raised. From now on, warn the waiting user about unreachable brokers.
                 logging.getLogger("kiel").setLevel(logging.WARNING)
                 logging.getLogger("kiel.producing.outcomes").setLevel(logging.CRITICAL)
-                # A name that was mistyped makes no topic.
+                # A mistyped name must not create a topic.
                 self._producer.cluster.auto_create = False
                 await offset_bounds.partitions_of(self._producer, topic, () if number is None else [number])
                 return await self._send(topic, number)
@@ -161,17 +161,17 @@ class Producing:
         return 1 if report.refused else 0
 
     async def _close_in_time(self, delivery: RecordSender) -> None:
-        """Have what was handed over acknowledged, if that doesn't take long."""
+        """Close the producer, waiting up to the timeout for outstanding acknowledgements."""
         try:
             await self._producer.close(self._chosen.timeout_ms)
         except DeadlineError:
-            # The report says how many that are.
+            # The summary reports the number of unacknowledged records.
             pass
         await delivery.finish()
 
 
 async def _feed(reading: BackgroundReader, delivery: RecordSender, report: Report) -> Optional[KielError]:
-    """Send all that comes, and wait until it is acknowledged or has failed; gives why the rest can't be read, if so."""
+    """Send all input and wait for the outcomes. Return the error that stopped reading, or None."""
     error = None
     try:
         async for records in reading:

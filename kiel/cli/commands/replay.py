@@ -1,4 +1,4 @@
-"""``kiel replay``: dead letters once more to the group that couldn't handle them."""
+"""``kiel replay``: redeliver records from a dead-letter topic."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ def add_to(commands: Any) -> None:
 
 
 def run(chosen: Any) -> int:
-    """Send them; gives the exit status."""
+    """Run the command and return its exit status."""
     settings.check_topic(chosen.topic)
-    # (What process() is made of takes long to import, and no other command needs it.)
+    # The processing package is slow to import, and no other command needs it.
     from kiel.cli.commands.records.dead_letter_replay import Replay
 
     replay = Replay(chosen, options.client_settings(chosen))

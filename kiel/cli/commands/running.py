@@ -1,4 +1,4 @@
-"""How a command runs: on a loop of its own, until it is done, or its reader or Ctrl-C has had enough."""
+"""Runs a command on its own event loop, and provides shared parsing, prompting and reporting functions."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from kiel.cli import options
 from kiel.cli.commands import output
 from kiel.exc import AdminError, ConfigurationError, KielError, UsageError
 
-# What a shell says of a program that nobody read any more
+# The exit status that shells report for SIGPIPE.
 CLOSED_PIPE = 128 + 13
 
 
 def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True) -> int:
-    """Run an async function, which gives the exit status or None for 0."""
+    """Run an async function that returns the exit status, or None for 0."""
     logging.basicConfig(format="%(message)s", level=logging.WARNING if says_warnings else logging.CRITICAL)
     try:
         status = asyncio.run(work())
         sys.stdout.flush()
     except OSError as error:
-        # Nothing may be written there any more, not even when Python ends.
+        # Prevent further writes to the failed stdout, including the flush at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if isinstance(error, BrokenPipeError):
             return CLOSED_PIPE
@@ -35,16 +35,16 @@ def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True
 
 
 class ShortUsage(argparse.HelpFormatter):
-    """The usage has no options in it: they follow, each with its text."""
+    """Omits options from the usage line, since the help text lists them."""
 
     def add_usage(self, usage: Any, actions: Iterable[Any], groups: Any, prefix: Any = None) -> None:
         super().add_usage(usage, [each for each in actions if not each.option_strings], groups, prefix)
 
 
 def actions(commands: Any, name: str, text: str) -> Callable[..., argparse.ArgumentParser]:
-    """Add a command that has actions: a function that adds one, and gives its parser.
+    """Add a command with subcommands. Return a function that adds a subcommand and returns its parser.
 
-    It takes the action's name, ``async def work(chosen, admin)``, and a text for --help.
+    That function takes the name, ``async def work(chosen, admin)`` and the help text.
     """
     parser = commands.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".")
     added = parser.add_subparsers(metavar="ACTION", dest="action", required=True)
@@ -62,9 +62,9 @@ def actions(commands: Any, name: str, text: str) -> Callable[..., argparse.Argum
 
 
 def administer(chosen: Any, work: Callable[[Admin], Awaitable[Any]]) -> int:
-    """Run an async function with an Admin that is connected."""
+    """Run an async function with a connected Admin."""
 
-    # (It may ask for a password.)
+    # This may prompt for a password.
     given = options.client_settings(chosen)
     if getattr(chosen, "zookeeper", None):
         given["zk_hosts"] = chosen.zookeeper
@@ -73,12 +73,12 @@ def administer(chosen: Any, work: Callable[[Admin], Awaitable[Any]]) -> int:
         async with Admin(**given) as admin:
             return await work(admin)
 
-    # (What fails is raised.)
+    # Failures are raised, so warnings would be redundant.
     return run(administered, says_warnings=False)
 
 
 def typed(read: Callable[[], str]) -> str:
-    """What somebody types, by a function that waits for it. Ctrl-C ends that: asyncio would only note it for later."""
+    """Call a blocking input function, and let Ctrl-C interrupt it. asyncio's handler would defer the signal."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         return read()
@@ -87,7 +87,7 @@ def typed(read: Callable[[], str]) -> str:
 
 
 def confirm(chosen: Any, question: str) -> None:
-    """Have somebody say yes, unless there was a --yes: UsageError if nobody does."""
+    """Ask for confirmation unless --yes was passed. Raise UsageError if it is not given."""
     if chosen.yes:
         return
     if not sys.stdin.isatty():
@@ -103,7 +103,7 @@ def add_yes(parser: argparse.ArgumentParser) -> None:
 
 
 async def do(chosen: Any, what: str, things: List[str], work: Awaitable[Any], label: str = "") -> None:
-    """Await a call of an Admin's for several things, and say of which it was done, also if others have failed."""
+    """Await an Admin call for several resources, and report those that succeeded even if others failed."""
     try:
         await work
     except AdminError as error:
@@ -113,7 +113,7 @@ async def do(chosen: Any, what: str, things: List[str], work: Awaitable[Any], la
 
 
 def present(chosen: Any, found: Any, names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
-    """Print what was found: with --json as it is, else as a table."""
+    """Print a result as a table, or as JSON with --json."""
     if chosen.json:
         output.show_json(found)
     else:
@@ -129,12 +129,12 @@ def done(chosen: Any, what: str, things: List[str], label: str = "") -> None:
 
 
 def settings_named(given: List[str]) -> Dict[str, str]:
-    """{name: value} of "NAME=VALUE"."""
+    """Parse "NAME=VALUE" configs into a dict."""
     return dict(pairs(given, "a config must be NAME=VALUE, such as retention.ms=60000"))
 
 
 def pairs(given: List[str], told: str) -> List[Tuple[str, str]]:
-    """[(name, value)] of "NAME=VALUE"; ConfigurationError with the text `told` for what isn't that."""
+    """Parse "NAME=VALUE" items into [(name, value)]. An invalid item raises ConfigurationError with `told`."""
     found = [each.partition("=") for each in given]
     for number, (name, equals, _) in enumerate(found, 1):
         if not (name and equals):
@@ -144,5 +144,5 @@ def pairs(given: List[str], told: str) -> List[Tuple[str, str]]:
 
 
 def partitions_text(partitions: Mapping[str, Iterable[int]]) -> str:
-    """{topic: [numbers]} in a word for each topic, "events:0,1,2"."""
+    """Format {topic: [partitions]} with one word per topic, such as "events:0,1,2"."""
     return " ".join("%s:%s" % (topic, ",".join(map(str, numbers))) for topic, numbers in sorted(partitions.items()))

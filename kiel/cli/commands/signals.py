@@ -1,4 +1,4 @@
-"""Ctrl-C and SIGTERM: a command that reads or writes records has things to put in order first."""
+"""Graceful shutdown on Ctrl-C and SIGTERM for commands that read or write records."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import Any, Coroutine, List
 
 
 async def until_stopped(work: Coroutine[Any, Any, Any]) -> Any:
-    """What `work` gives. A signal cancels it, and gives the exit status that shells know; a second one doesn't wait."""
+    """Return the result of `work`. A signal cancels it and returns 128 + its number. A second signal does not wait."""
     loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
     told: List[int] = []
-    # (What runs in the background of a script ignores Ctrl-C.)
+    # A script's background jobs ignore SIGINT. Keep ignored signals ignored.
     watched = [each for each in (signal.SIGINT, signal.SIGTERM) if signal.getsignal(each) is not signal.SIG_IGN]
 
     def stop(number: int) -> None:

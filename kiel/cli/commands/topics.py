@@ -1,4 +1,4 @@
-"""``kiel topics``: what there is, and what becomes of it."""
+"""``kiel topics``: list, describe, create, change and delete topics."""
 
 from __future__ import annotations
 

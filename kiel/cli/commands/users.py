@@ -1,4 +1,4 @@
-"""``kiel users``: who has a password for SCRAM."""
+"""``kiel users``: manage SCRAM credentials."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kiel.cli.commands import running
 from kiel.clients.admin.access import MECHANISMS
 from kiel.exc import ConfigurationError
 
-# Where a user's new password is read from
+# The environment variable that holds a user's new password.
 NEW_PASSWORD = "KIEL_NEW_PASSWORD"
 
 

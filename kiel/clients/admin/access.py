@@ -1,4 +1,4 @@
-"""What an Admin does about who may do what: ACLs, and the passwords of SCRAM."""
+"""Admin operations for ACLs and SCRAM credentials."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from kiel.protocol.describe_acls import DescribeAclsRequest
 from kiel.protocol.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from kiel.sasl.scram import HASHES, LEAST_ITERATIONS
 
-# Kafka's numbers; ANY stands for each of them in a filter.
+# Kafka's protocol codes. In a filter, ANY matches every value.
 ANY = 1
 RESOURCES = {
     "topic": 2, "group": 3, "cluster": 4, "transactional-id": 5, "delegation-token": 6, "user": 7,
@@ -36,13 +36,13 @@ OPERATIONS = {
 PATTERNS = {"match": 2, "literal": 3, "prefixed": 4}
 PERMISSIONS = {"deny": 2, "allow": 3}
 
-# The name of the one resource of its type
+# The fixed name of the cluster resource.
 CLUSTER = "kafka-cluster"
 
 NOT_FOUND = errors.named("RESOURCE_NOT_FOUND").code
 
 MECHANISMS = {"SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2}
-# Kafka takes up to 16384.
+# Kafka accepts at most 16384 iterations.
 ITERATIONS, MOST_ITERATIONS = 8192, 16384
 SALT_BYTES = 24
 
@@ -69,7 +69,7 @@ class Acl(NamedTuple):
 
 
 class AccessAdmin(Routing):
-    """Shows, makes and deletes ACLs, and users' passwords for SCRAM."""
+    """Lists, creates and deletes ACLs and SCRAM credentials."""
 
     async def list_acls(
         self,
@@ -90,7 +90,7 @@ class AccessAdmin(Routing):
         return found
 
     def handle_describe_acls_response(self, response: Any) -> Dict[str, Any]:
-        """{"ACLs": [Acl], or the BrokerError}."""
+        """Return {"ACLs": [Acl], or BrokerError}."""
         if response.error_code:
             return {"ACLs": error_of(response, "ACLs")}
         found = [_acl(each, resource) for resource in response.resources for each in resource.acls]
@@ -107,7 +107,7 @@ class AccessAdmin(Routing):
         checked(await self._ask_each(made, self._at_controller, request, True))
 
     def handle_create_acls_response(self, response: Any) -> Dict[Acl, Any]:
-        """{Acl: None or the BrokerError}."""
+        """Return {Acl: None or BrokerError}."""
         made = [_acl(each, each) for each in response.request.creations]
         return {acl: error_of(each, acl.principal) for acl, each in zip(made, response.results)}
 
@@ -130,7 +130,7 @@ class AccessAdmin(Routing):
         return found
 
     def handle_delete_acls_response(self, response: Any) -> Dict[str, Any]:
-        """{"ACLs": [Acl that was deleted], or the BrokerError}."""
+        """Return {"ACLs": [Acl that was deleted], or BrokerError}."""
         (result,) = response.filter_results
         failed = next((each for each in [result] + list(result.matching_acls) if each.error_code), None)
         return {"ACLs": error_of(failed, "ACLs") if failed else [_acl(each, each) for each in result.matching_acls]}
@@ -143,7 +143,7 @@ class AccessAdmin(Routing):
         return found
 
     def handle_describe_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
-        """{"users": {user: {mechanism: iterations}}, or the BrokerError}."""
+        """Return {"users": {user: {mechanism: iterations}}, or BrokerError}."""
         told = [each for each in response.results if each.error_code != NOT_FOUND]
         failed = next((each for each in [response] + told if each.error_code), None)
         if failed:
@@ -163,7 +163,7 @@ class AccessAdmin(Routing):
         settings.one_of("mechanism", mechanism, sorted(MECHANISMS))
         settings.whole("iterations", iterations, LEAST_ITERATIONS, MOST_ITERATIONS)
         salt, typed = os.urandom(SALT_BYTES), settings.secret("password", password).encode("utf-8")
-        # (It takes milliseconds.)
+        # Hashing would block the event loop for milliseconds.
         salted = await asyncio.get_running_loop().run_in_executor(
             None, hashlib.pbkdf2_hmac, HASHES[mechanism]().name, typed, salt, iterations
         )
@@ -183,7 +183,7 @@ class AccessAdmin(Routing):
         await self._ask(user, self._at_controller, request, True)
 
     def handle_alter_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
-        """{user: None or the BrokerError}."""
+        """Return {user: None or BrokerError}."""
         return {each.user: error_of(each, each.user) for each in response.results}
 
 
@@ -227,7 +227,7 @@ def _creation(acl: Acl) -> AclCreation:
 
 
 def _acl(each: Any, resource: Any) -> Acl:
-    """The Acl of a struct, and of the one that says of which resource."""
+    """Build an Acl from an entry struct and the struct that describes its resource."""
     pattern = getattr(resource, "pattern_type", None) or resource.resource_pattern_type
     return Acl(
         each.principal, _name(OPERATIONS, each.operation), _name(RESOURCES, resource.resource_type),

@@ -1,4 +1,4 @@
-"""What an Admin does with brokers, and with what they lead and keep."""
+"""Admin operations for brokers, partition leaders and replicas."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from kiel.protocol.list_partition_reassignments import ListPartitionReassignment
 
 TP = Tuple[str, int]
 
-# The topic that controllers keep among themselves
+# The KRaft controllers' internal topic.
 METADATA_TOPIC = "__cluster_metadata"
 
 NOT_NEEDED = errors.named("ELECTION_NOT_NEEDED").code
@@ -67,7 +67,7 @@ class Reassignment(NamedTuple):
 
 
 class BrokerAdmin(TopicAdmin):
-    """Tells of the cluster, has other brokers lead, and moves partitions."""
+    """Describes the cluster, elects leaders and reassigns partitions."""
 
     async def describe_cluster(self) -> ClusterDescription:
         """Return a :class:`ClusterDescription`."""
@@ -78,7 +78,7 @@ class BrokerAdmin(TopicAdmin):
         features = await self._ask("features", self._at_any, request)
         controller = told.controller_id
         if told.spoken_by_all(DescribeQuorumRequest.key) is not None:
-            # There brokers name any of them as the controller.
+            # With KRaft, the metadata names an arbitrary broker as the controller.
             asked = [AskedTopic(topic_name=METADATA_TOPIC, partitions=[AskedPartition()])]
             controller = await self._ask("quorum", self._at_any, DescribeQuorumRequest(topics=asked))
         is_known = controller is not None and controller >= 0
@@ -87,7 +87,7 @@ class BrokerAdmin(TopicAdmin):
         )
 
     def handle_api_versions_response(self, response: Any) -> Dict[str, Any]:
-        """{"features": {name: Feature}, or the BrokerError}."""
+        """Return {"features": {name: Feature}, or BrokerError}."""
         if response.error_code:
             return {"features": error_of(response, "features")}
         levels = {each.name: each.max_version_level for each in response.finalized_features}
@@ -99,7 +99,7 @@ class BrokerAdmin(TopicAdmin):
         }
 
     def handle_describe_quorum_response(self, response: Any) -> Dict[str, Any]:
-        """{"quorum": the leader's id, or the BrokerError}."""
+        """Return {"quorum": the leader's id, or BrokerError}."""
         code = response.error_code or response.topics[0].partitions[0].error_code
         if code:
             return {"quorum": errors.exception(code, about="the controller quorum")}
@@ -133,7 +133,7 @@ class BrokerAdmin(TopicAdmin):
         return by_topic(checked(await self._ask_each(tps, self._at_controller, request, True)))
 
     def handle_elect_leaders_response(self, response: Any) -> Any:
-        """{(topic, partition): whether there is another leader, or the BrokerError}, or the BrokerError for all."""
+        """Return {(topic, partition): whether the leader changed, or BrokerError}, or a top-level BrokerError."""
         if response.error_code:
             return error_of(response, "leader election")
         return {
@@ -170,7 +170,7 @@ class BrokerAdmin(TopicAdmin):
         checked(await self._ask_each(wanted, self._at_controller, request, True))
 
     def handle_alter_partition_reassignments_response(self, response: Any) -> Any:
-        """{(topic, partition): None or the BrokerError}, or the BrokerError for all."""
+        """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
         if response.error_code:
             return error_of(response, "reassignments")
         return {
@@ -200,7 +200,7 @@ class BrokerAdmin(TopicAdmin):
         return by_topic(moves)
 
     def handle_list_partition_reassignments_response(self, response: Any) -> Dict[str, Any]:
-        """{"reassignments": {(topic, partition): OngoingPartitionReassignment}, or the BrokerError}."""
+        """Return {"reassignments": {(topic, partition): OngoingPartitionReassignment}, or BrokerError}."""
         if response.error_code:
             return {"reassignments": error_of(response, "reassignments")}
         found = {(topic.name, each.partition_index): each for topic in response.topics for each in topic.partitions}
@@ -220,13 +220,13 @@ class BrokerAdmin(TopicAdmin):
         return by_topic(sizes)
 
     def handle_describe_log_dirs_response(self, response: Any) -> Dict[int, Any]:
-        """{broker_id: {(topic, partition): bytes}, or the BrokerError}."""
+        """Return {broker_id: {(topic, partition): bytes}, or BrokerError}."""
         if response.error_code:
             return {response.broker_id: error_of(response, "broker %d" % response.broker_id)}
         return {
             response.broker_id: {
                 (topic.name, each.partition_index): each.partition_size
-                for directory in response.results  # (of a disk that has failed there are none)
+                for directory in response.results  # a failed disk lists no topics
                 for topic in directory.topics
                 for each in topic.partitions
                 if not each.is_future_key

@@ -1,4 +1,4 @@
-"""What an Admin does with the settings that Kafka keeps: of topics, brokers, groups."""
+"""Admin operations for topic, broker and group configs."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from kiel.protocol.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 
-# Kafka's numbers for what has settings
+# Kafka's config resource type codes.
 KINDS = {"topic": 2, "broker": 4, "broker-logger": 8, "client-metrics": 16, "group": 32}
 
-# Where a setting's value comes from, by Kafka's numbers
+# Config sources, by Kafka's code.
 SOURCES = {
     1: "topic", 2: "broker", 3: "all brokers", 4: "server.properties", 5: "default", 6: "broker-logger",
     7: "client-metrics", 8: "group",
 }  # fmt: skip
-# What has been set for the very thing that was asked about
+# The sources that count as overrides.
 OWN = ("topic", "broker", "all brokers", "broker-logger", "client-metrics", "group")
 
 SET, DELETE = 0, 1
@@ -44,7 +44,7 @@ class Config(NamedTuple):
 
 
 class ConfigAdmin(Routing):
-    """Shows and changes settings. `kind` is "topic", "broker", "group", "broker-logger" or "client-metrics"."""
+    """Describes and alters configs. `kind` is "topic", "broker", "group", "broker-logger" or "client-metrics"."""
 
     async def describe_configs(
         self, kind: str, names: Union[str, int, Iterable[Union[str, int]]], keys: Optional[Iterable[str]] = None
@@ -68,7 +68,7 @@ class ConfigAdmin(Routing):
         return checked(await self._ask_each(_names(names), self._places_of(kind, _names(names)), request))
 
     def handle_describe_configs_response(self, response: Any) -> Dict[str, Any]:
-        """{name: {setting: Config} or the BrokerError}."""
+        """Return {name: {setting: Config} or BrokerError}."""
         return {
             each.resource_name: error_of(each, each.resource_name)
             or {
@@ -113,11 +113,11 @@ class ConfigAdmin(Routing):
         )
 
     def handle_incremental_alter_configs_response(self, response: Any) -> Dict[str, Any]:
-        """{name: None or the BrokerError}."""
+        """Return {name: None or BrokerError}."""
         return {each.resource_name: error_of(each, each.resource_name) for each in response.responses}
 
     def _places_of(self, kind: str, names: Iterable[str], is_change: bool = False) -> Any:
-        """A broker's own settings are asked for, and changed, there."""
+        """Return the routing function for `kind`. Requests for a broker's own configs must go to that broker."""
         if kind.startswith("broker") and not all(re.fullmatch("[0-9]*", name) for name in names):
             raise ConfigurationError('specify a broker by its numeric id, or "" for the cluster-wide defaults')
         others = self._at_controller if is_change else self._at_any
@@ -127,7 +127,7 @@ class ConfigAdmin(Routing):
                 return await others(names)
             ids = {name: int(name) for name in names if name}
             found = await self._at_brokers(list(ids.values()))
-            # ("" stands for all brokers.)
+            # The name "" selects the cluster-wide defaults.
             return dict(await others(names), **{name: found[number] for name, number in ids.items()})
 
         return places
@@ -145,6 +145,6 @@ def _names(given: Any) -> List[str]:
 def _config(told: Any, resource_type: int) -> Config:
     source = SOURCES.get(told.config_source)
     if source is None:
-        # (Kafka before 1.1 says no more than this.)
+        # Before Kafka 1.1, brokers report only is_default.
         source = "default" if told.is_default else {2: "topic", 4: "server.properties"}.get(resource_type, "unknown")
     return Config(told.value, source, told.is_sensitive, told.read_only)

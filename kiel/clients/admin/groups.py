@@ -1,4 +1,4 @@
-"""What an Admin does with groups of consumers, wherever these are kept."""
+"""Admin operations for consumer groups, whether Kafka or ZooKeeper coordinates them."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from kiel.protocol.list_groups import ListGroupsRequest
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
 from kiel.zookeeper.observer import Observer
 
-# What a group's ``kind`` is where GroupedConsumers are its members
+# The ``kind`` of a GroupedConsumer group.
 ZOOKEEPER = "zookeeper"
 
 NOT_FOUND = errors.named("GROUP_ID_NOT_FOUND").code
 SWITCHED_OFF = errors.named("UNSUPPORTED_VERSION").code
 DEAD = "Dead"
 
-# The first version of LeaveGroup in which several leave, each with its own outcome
+# The first LeaveGroup version with several members and a result for each.
 _BY_INSTANCE = 3
 
-# The protocol type of groups that share out partitions
+# The protocol type of consumer groups.
 CONSUMERS = "consumer"
 
-# How the text begins that consumers of kiel's keep along with their offsets
+# The prefix of the commit metadata that kiel's consumers write.
 BY_A_CONSUMER = "committed by "
 
-# So many members' hosts are in a message.
+# The maximum number of member hosts in an error message.
 MOST_NAMED = 5
 
 TP = Tuple[str, int]
@@ -77,7 +77,7 @@ class Group(NamedTuple):
 
 
 class GroupAdmin(TopicAdmin):
-    """Lists, describes and deletes groups. ``_observer`` sees those that ZooKeeper keeps; None without `zk_hosts`."""
+    """Lists, describes and deletes groups. ``_observer`` reads ZooKeeper groups, and is None without `zk_hosts`."""
 
     _observer: Optional[Observer]
 
@@ -92,7 +92,7 @@ class GroupAdmin(TopicAdmin):
         return dict(sorted(found.items()))
 
     def handle_list_groups_response(self, response: Any) -> Dict[int, Any]:
-        """{broker_id: {name: GroupListing} or the BrokerError}."""
+        """Return {broker_id: {name: GroupListing} or BrokerError}."""
         if response.error_code:
             return {response.broker_id: error_of(response, "broker %d" % response.broker_id)}
         groups = {
@@ -106,14 +106,14 @@ class GroupAdmin(TopicAdmin):
         return checked(await self._describe(texts("groups", groups)))
 
     async def _describe(self, names: List[str]) -> Dict[str, Any]:
-        """{name: Group, or the KielError}."""
+        """Return {name: Group, or KielError}."""
         found = await self._ask_each(names, self._at_coordinators, lambda these: DescribeGroupsRequest(groups=these))
         others = [name for name, each in found.items() if getattr(each, "code", None) == NOT_FOUND]
         if others and self.cluster.spoken_by_all(ConsumerGroupDescribeRequest.key) is not None:
             told = await self._ask_each(
                 others, self._at_coordinators, lambda these: ConsumerGroupDescribeRequest(group_ids=these)
             )
-            # (Kafka 3.7 to 3.9 lists the API also where it is switched off.)
+            # Kafka 3.7 to 3.9 advertises the API even when it is disabled.
             found.update((name, each) for name, each in told.items() if getattr(each, "code", None) != SWITCHED_OFF)
         if self._observer is not None:
             for name in names:
@@ -124,11 +124,11 @@ class GroupAdmin(TopicAdmin):
         return {name: found[name] for name in names}
 
     def handle_describe_groups_response(self, response: Any) -> Dict[str, Any]:
-        """{name: Group or the BrokerError}."""
+        """Return {name: Group or BrokerError}."""
         return {each.group_id: _classic(each, response.broker_id) for each in response.groups}
 
     def handle_consumer_group_describe_response(self, response: Any) -> Dict[str, Any]:
-        """{name: Group or the BrokerError}."""
+        """Return {name: Group or BrokerError}."""
         found: Dict[str, Any] = {}
         for each in response.groups:
             if each.error_code:
@@ -165,7 +165,7 @@ class GroupAdmin(TopicAdmin):
         )
 
     def handle_delete_groups_response(self, response: Any) -> Dict[str, Any]:
-        """{name: None or the BrokerError}."""
+        """Return {name: None or BrokerError}."""
         return {each.group_id: error_of(each, each.group_id) for each in response.results}
 
     async def remove_members(self, group: str, members: Union[str, Iterable[str], None] = None) -> None:
@@ -180,7 +180,7 @@ class GroupAdmin(TopicAdmin):
         unknown = sorted(set(named).difference(known))
         if unknown:
             raise UsageError("group %s has no member %s" % (group, ", ".join(unknown)))
-        # (Whoever has a name of its own is known by that.)
+        # A static member is identified by its instance id.
         leaving = {known[name].instance_id or known[name].id: known[name] for name in named}
 
         def request(these: List[str]) -> LeaveGroupRequest:
@@ -200,7 +200,7 @@ class GroupAdmin(TopicAdmin):
             checked(await self._ask_each(leaving, self._at_coordinator_of(group), request, True))
 
     def handle_leave_group_response(self, response: Any) -> Any:
-        """{member's instance id, or id: None or the BrokerError}, or the BrokerError for all."""
+        """Return {instance id or member id: None or BrokerError}, or a top-level BrokerError."""
         if response.error_code:
             return error_of(response, response.request.group_id)
         if response.decoded_version < _BY_INSTANCE:
@@ -218,7 +218,7 @@ class GroupAdmin(TopicAdmin):
         return by_topic({tp: offset for tp, (offset, _) in (await self._committed(group, tps)).items()})
 
     async def _committed(self, group: str, tps: Optional[List[TP]] = None) -> Dict[TP, Tuple[int, str]]:
-        """{(topic, partition): (offset, the text that is kept along with it)}"""
+        """Return {(topic, partition): (offset, commit metadata)}."""
         asked = None
         if tps is not None:
             asked = [
@@ -226,7 +226,7 @@ class GroupAdmin(TopicAdmin):
                 for topic, numbers in by_topic(dict.fromkeys(tps)).items()
             ]
 
-        # (Several groups take Kafka 3.0.)
+        # Several groups in one request require Kafka 3.0.
         request = OffsetFetchRequest(
             groups=[OffsetFetchRequestGroup(group_id=settings.text("group", group), topics=asked)]
         )
@@ -234,7 +234,7 @@ class GroupAdmin(TopicAdmin):
         return found
 
     def handle_offset_fetch_response(self, response: Any) -> Dict[str, Any]:
-        """{group: {(topic, partition): (offset, metadata)} or the BrokerError}."""
+        """Return {group: {(topic, partition): (offset, metadata)} or BrokerError}."""
         (asked,) = response.request.groups
         group = response.group(asked.group_id)
         code = group.error_code or next(
@@ -252,7 +252,7 @@ class GroupAdmin(TopicAdmin):
         }
 
     async def _check_unused(self, group: str) -> None:
-        """UsageError as long as the group has members, or may have some that can't be seen."""
+        """Raise UsageError if the group has members, or may have ZooKeeper members that this client cannot see."""
         found = (await self._describe([group]))[group]
         if isinstance(found, KielError):
             if getattr(found, "code", None) != NOT_FOUND:
@@ -273,7 +273,7 @@ class GroupAdmin(TopicAdmin):
 
 
 def _classic(told: Any, broker_id: int) -> Any:
-    """The Group, or the BrokerError: a group that there isn't is Dead."""
+    """Return the Group or a BrokerError. Kafka reports an unknown group as Dead."""
     if told.error_code or told.group_state == DEAD:
         return errors.exception(told.error_code or NOT_FOUND, about=told.group_id, text=told.error_message)
     members = [
@@ -286,12 +286,12 @@ def _classic(told: Any, broker_id: int) -> Any:
 
 
 def _assigned(group: Any, member: Any) -> Dict[str, List[int]]:
-    """{topic: [numbers]} that a member was given; nothing where that is something else, as with Kafka Connect."""
+    """Return a member's assignment as {topic: [partitions]}, or {} for other protocols, such as Kafka Connect."""
     if group.protocol_type != CONSUMERS or not member.member_assignment:
         return {}
     try:
         told = ConsumerProtocolAssignment.from_bytes(member.member_assignment)
     except ProtocolError:
-        # An assignor of somebody's own may write what it likes.
+        # A custom assignor may use its own format.
         return {}
     return {part.topic: sorted(part.partitions) for part in told.assigned_partitions}

@@ -1,4 +1,4 @@
-"""What an Admin does with the offsets that groups have committed."""
+"""Admin operations for committed offsets."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ class GroupLag(NamedTuple):
 
 
 class OffsetAdmin(GroupAdmin):
-    """Shows and moves the offsets that groups have committed.
+    """Lists, resets and deletes committed offsets.
 
-    ``BEGINNING`` and ``END`` are those of a partition.
+    ``BEGINNING`` and ``END`` stand for a partition's log start and end offsets.
     """
 
     BEGINNING, END = EARLIEST, LATEST
@@ -119,7 +119,7 @@ class OffsetAdmin(GroupAdmin):
         return await self._within({tp: committed[tp][0] + by for tp in tps if tp in committed})
 
     async def _within(self, offsets: Dict[TP, int], ends: Optional[Dict[TP, int]] = None) -> Dict[TP, int]:
-        """The same, each within its partition."""
+        """Clamp each offset to its partition's log start and end offsets."""
         found = await self._find_offsets(dict.fromkeys(offsets, EARLIEST))
         if ends is None:
             ends = {tp: each.offset for tp, each in (await self._find_offsets(dict.fromkeys(offsets, LATEST))).items()}
@@ -147,11 +147,11 @@ class OffsetAdmin(GroupAdmin):
                 ],
             )
 
-        # (To commit the same again does no harm.)
+        # The commit is idempotent, so it is safe to retry.
         checked(await self._ask_each(offsets, self._at_coordinator_of(group), request))
 
     def handle_offset_commit_response(self, response: Any) -> Dict[TP, Any]:
-        """{(topic, partition): None or the BrokerError}."""
+        """Return {(topic, partition): None or BrokerError}."""
         return {
             (topic.name, each.partition_index): _error(each, response.request.group_id, topic.name)
             for topic in response.named_topics()
@@ -180,7 +180,7 @@ class OffsetAdmin(GroupAdmin):
         checked(await self._ask_each(tps, self._at_coordinator_of(group), request, True))
 
     def handle_offset_delete_response(self, response: Any) -> Any:
-        """{(topic, partition): None or the BrokerError}, or the BrokerError for all."""
+        """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
         group = response.request.group_id
         if response.error_code:
             return error_of(response, "group %s" % group)

@@ -1,4 +1,4 @@
-"""Whom an Admin asks, and what it does when another broker has to be asked, or none answers."""
+"""Routes admin requests to the responsible brokers, and retries when a role moves or a broker fails."""
 
 from __future__ import annotations
 
@@ -22,18 +22,17 @@ from kiel.exc import (
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 
-# A broker that has just started, or is behind, may not know of a topic. What others haven't heard of either after so
-# long isn't there.
+# A stale or newly started broker may not know a topic. Try other brokers for this long before reporting it as unknown.
 UNKNOWN_SECONDS = 1.0
 
-# What turns are taken about (kiel.cluster)
+# The key of the admin client's BrokerRotation.
 QUESTION = "admin"
 
 # The first version of FindCoordinator that asks about several groups at once
 BATCHED = 4
 
 TIMED_OUT = errors.named("REQUEST_TIMED_OUT").code
-# What an election ends with as long as a broker is down
+# Election errors that persist while a broker is down.
 NO_CANDIDATES = {
     errors.named(name).code for name in ("PREFERRED_LEADER_NOT_AVAILABLE", "ELIGIBLE_LEADERS_NOT_AVAILABLE")
 }
@@ -41,12 +40,12 @@ NO_CANDIDATES = {
 # Kafka quotes a config value that it rejects, and the value may be a misplaced password.
 _REJECTED_VALUE = re.compile(r"(Invalid value) .*( for configuration)", re.DOTALL)
 
-# {thing: id of the broker to ask about it, or the KielError that says why there is none}
+# {resource: id of the responsible broker, or the KielError from looking it up}
 Places = Dict[Any, Union[int, KielError]]
 
 
 class Routing(OffsetLookup):
-    """Sends requests about many things, each to the broker that answers for it."""
+    """Sends the request for each resource to the broker that is responsible for it."""
 
     async def _ask_each(
         self,
@@ -55,10 +54,10 @@ class Routing(OffsetLookup):
         request: Callable[[List[Any]], Any],
         is_change: bool = False,
     ) -> Dict[Any, Any]:
-        """{thing: its result, or the KielError}, tried until `api_timeout_ms` have passed.
+        """Return {resource: result or KielError}, retrying until `api_timeout_ms`.
 
-        `request` makes one for some of the things, whose handler gives {thing: result or BrokerError}. What may have
-        changed something isn't sent again: there the result is an UncertainError.
+        `request` builds the request for a list of resources, and its handler returns {resource: result or BrokerError}.
+        A change that may have been applied is not retried: its result is an UncertainError.
         """
         self.check_usable()
         found: Dict[Any, Any] = {}
@@ -96,12 +95,12 @@ class Routing(OffsetLookup):
     async def _ask(
         self, about: Any, places: Callable[..., Awaitable[Places]], request: Any, is_change: bool = False
     ) -> Any:
-        """The result of one request about one thing; its error is raised."""
+        """Return the result of a request for one resource, or raise its error."""
         (found,) = checked(await self._ask_each([about], places, lambda _: request, is_change)).values()
         return found
 
     def _late(self, error: KielError) -> KielError:
-        """What is told of something that was tried for long enough."""
+        """Return the error to report when retries are exhausted."""
         if isinstance(error, UnknownTopicError):
             return error
         return DeadlineError(
@@ -109,11 +108,11 @@ class Routing(OffsetLookup):
         )
 
     async def _ask_once(self, broker_id: int, things: List[Any], request: Any, is_change: bool) -> Dict[Any, Any]:
-        """{thing: result or KielError} of one request."""
-        # A broker may need all of the time that it is given.
+        """Send one request and return {resource: result or KielError}."""
+        # The broker may use the request's entire timeout_ms before it responds.
         timeout_ms = self.request_timeout_ms * (2 if getattr(request, "timeout_ms", 0) else 1)
         try:
-            # (As long as that fails nothing was asked for.)
+            # Connect first: after a failure here, the request was certainly not sent.
             await futures.shielded(self.cluster.connection(broker_id))
             results = await self.send({broker_id: request}, timeout_ms)
         except KielError as error:
@@ -129,7 +128,7 @@ class Routing(OffsetLookup):
         return found
 
     async def _ask_all(self, request: Callable[[], Any]) -> Dict[int, Any]:
-        """{broker_id: result} of all brokers: when one has left, the others may have taken over what it had."""
+        """Return {broker id: result} for all brokers. Start over if one leaves, as others may take over its state."""
         while True:
             await futures.shielded(self.cluster.refresh())
             asked = set(self.cluster.brokers)
@@ -139,13 +138,13 @@ class Routing(OffsetLookup):
 
     @property
     def _broker_ms(self) -> int:
-        """How long a broker may take for what it is asked for."""
+        """The broker-side timeout for a request."""
         return int(self.request_timeout_ms)
 
-    # -- places
+    # -- routing functions
 
     async def _at_controller(self, things: List[Any]) -> Places:
-        """While none is known any broker is asked: it hands it on, or says that it can't."""
+        """Route to the controller. If it is unknown, use any broker, which forwards or rejects the request."""
         if self.cluster.controller_id not in self.cluster.brokers:
             await self.cluster.heal()
         if self.cluster.controller_id in self.cluster.brokers:
@@ -153,7 +152,7 @@ class Routing(OffsetLookup):
         return await self._at_any(things)
 
     async def _at_any(self, things: List[Any]) -> Places:
-        """Another one each time."""
+        """Route to the next broker in the rotation."""
         candidates = self.cluster.in_turn(QUESTION)
         if not candidates:
             await self.cluster.heal()
@@ -162,7 +161,7 @@ class Routing(OffsetLookup):
         return dict.fromkeys(things, candidates[0])
 
     async def _at_brokers(self, broker_ids: List[int]) -> Places:
-        """Each is asked about itself."""
+        """Route each broker id to that broker."""
         if not set(broker_ids).issubset(self.cluster.brokers):
             await self.cluster.heal()
         known = self.cluster.brokers
@@ -178,7 +177,7 @@ class Routing(OffsetLookup):
             versions = (await futures.shielded(self.cluster.connection(where))).versions[GroupCoordinatorRequest.key]
         except KielError as error:
             return dict.fromkeys(groups, error)
-        # (Several in one request take Kafka 3.0.)
+        # Several groups in one request require Kafka 3.0.
         portions = [groups] if versions[1] >= BATCHED else [[group] for group in groups]
         asked = [GroupCoordinatorRequest(coordinator_keys=keys, key_type=GROUP) for keys in portions]
         found: Places = {}
@@ -190,7 +189,7 @@ class Routing(OffsetLookup):
         return found
 
     def _at_coordinator_of(self, group: str) -> Callable[[List[Any]], Awaitable[Places]]:
-        """For what is all about one group."""
+        """Return a function that routes every resource to the coordinator of `group`."""
 
         async def places(things: List[Any]) -> Places:
             return dict.fromkeys(things, (await self._at_coordinators([group]))[group])
@@ -198,7 +197,7 @@ class Routing(OffsetLookup):
         return places
 
     async def _at_leaders(self, tps: List[Any]) -> Places:
-        """Those of (topic, partition)s."""
+        """Route each (topic, partition) to its leader."""
         missing: Dict[str, KielError] = {}
         await self._learn_of({topic for topic, _ in tps})
         for topic in {topic for topic, _ in tps}:
@@ -218,7 +217,7 @@ class Routing(OffsetLookup):
         return leader
 
     def handle_group_coordinator_response(self, response: Any) -> Places:
-        """{group: its coordinator's id, or the BrokerError}."""
+        """Return {group: its coordinator's id, or BrokerError}."""
         told = [response.coordinator(group) for group in response.request.coordinator_keys]
         return {
             each.key: errors.exception(each.error_code, about="group %s" % each.key)
@@ -229,7 +228,7 @@ class Routing(OffsetLookup):
 
 
 def checked(results: Dict[Any, Any]) -> Dict[Any, Any]:
-    """`results`, {thing: result or KielError}, if none is an error; else that is raised, or an AdminError."""
+    """Return `results` if none is a KielError. Otherwise raise it, or an AdminError if there are several results."""
     failed = [error for error in results.values() if isinstance(error, KielError)]
     if failed:
         raise failed[0] if len(results) == 1 else AdminError(results)
@@ -237,7 +236,7 @@ def checked(results: Dict[Any, Any]) -> Dict[Any, Any]:
 
 
 def error_of(told: Any, about: Any) -> Optional[BrokerError]:
-    """The BrokerError that an answer, or a part of one, tells; None if all went well."""
+    """Return the BrokerError in a response or one of its structs, or None on success."""
     if not told.error_code:
         return None
     text = getattr(told, "error_message", None)
@@ -248,7 +247,7 @@ def error_of(told: Any, about: Any) -> Optional[BrokerError]:
 
 
 def by_topic(results: Dict[Any, Any]) -> Dict[str, Dict[int, Any]]:
-    """{topic: {partition: result}} of {(topic, partition): result}, in order."""
+    """Convert {(topic, partition): result} to a sorted {topic: {partition: result}}."""
     found: Dict[str, Dict[int, Any]] = {}
     for (topic, partition), result in sorted(results.items(), key=lambda item: item[0]):
         found.setdefault(topic, {})[partition] = result
@@ -256,7 +255,7 @@ def by_topic(results: Dict[Any, Any]) -> Dict[str, Dict[int, Any]]:
 
 
 def _may_pass(result: Any, waited: float, is_change: bool) -> bool:
-    """Whether the same may go through later."""
+    """Whether `result` is a retriable error."""
     if isinstance(result, UnknownTopicError):
         return result.retriable and not is_change and waited < UNKNOWN_SECONDS
     if isinstance(result, BrokerError):
@@ -265,7 +264,7 @@ def _may_pass(result: Any, waited: float, is_change: bool) -> bool:
 
 
 def _may_be_done(result: Any) -> bool:
-    """Whether a change may have been made though this came of it."""
+    """Whether a change may have been applied despite this error."""
     return isinstance(result, BrokerConnectionError) or getattr(result, "code", None) == TIMED_OUT
 
 

@@ -1,4 +1,4 @@
-"""What an Admin does with topics."""
+"""Admin operations for topics."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
 from kiel.protocol.primitives import NO_UUID
 
-# The cluster's own number of partitions or replicas
+# Selects the cluster's default partition count or replication factor.
 DEFAULT = -1
 
 UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 
-# To "delete" up to the last record that all replicas have
+# The DeleteRecords offset that deletes everything before the high watermark.
 HIGH_WATERMARK = -1
 
 
@@ -52,7 +52,7 @@ class Topic(NamedTuple):
 
 
 class TopicAdmin(Routing):
-    """Makes, changes, deletes and describes topics."""
+    """Creates, alters, deletes and describes topics."""
 
     async def create_topics(
         self,
@@ -98,7 +98,7 @@ class TopicAdmin(Routing):
         checked(await self._ask_each(names, self._at_controller, request, not validate_only))
 
     def handle_create_topics_response(self, response: Any) -> Dict[str, Any]:
-        """{topic: None or the BrokerError}."""
+        """Return {topic: None or BrokerError}."""
         return _outcomes(response.topics)
 
     async def delete_topics(self, topics: Union[str, Iterable[str]]) -> None:
@@ -112,7 +112,7 @@ class TopicAdmin(Routing):
         checked(await self._ask_each(texts("topics", topics), self._at_controller, request, True))
 
     def handle_delete_topics_response(self, response: Any) -> Dict[str, Any]:
-        """{topic: None or the BrokerError}."""
+        """Return {topic: None or BrokerError}."""
         return _outcomes(response.responses)
 
     async def list_topics(self, internal: bool = False) -> List[str]:
@@ -130,14 +130,14 @@ class TopicAdmin(Routing):
         return checked(await self._ask_each(texts("topics", topics), self._at_any, metadata_request))
 
     def handle_metadata_response(self, response: Any) -> Dict[Any, Any]:
-        """{topic: Topic or the BrokerError}; {None: {topic: Topic}} where all were asked for."""
+        """Return {topic: Topic or BrokerError}, or {None: {topic: Topic}} for a request for all topics."""
         if response.request.topics is None:
-            # (One that is just being deleted isn't there any more. Others are, whatever else is wrong with them.)
+            # Omit topics that are being deleted. A topic with any other error still exists.
             return {None: {each.name: _topic(each) for each in response.topics if each.error_code != UNKNOWN}}
         return {each.name: error_of(each, each.name) or _topic(each) for each in response.topics}
 
     async def _chosen(self, topics: Any) -> List[Tuple[str, int]]:
-        """(topic, partition) of each that is meant: `topics` is a name or several, or {topic: [partitions]}."""
+        """Expand one topic name, several names or {topic: [partitions]} to [(topic, partition)]."""
         names = texts("topics", topics)
         described = await self.describe_topics(names)
         tps = []
@@ -179,7 +179,7 @@ class TopicAdmin(Routing):
         checked(await self._ask_each(texts("totals", totals), self._at_controller, request, not validate_only))
 
     def handle_create_partitions_response(self, response: Any) -> Dict[str, Any]:
-        """{topic: None or the BrokerError}."""
+        """Return {topic: None or BrokerError}."""
         return _outcomes(response.results)
 
     async def delete_records(self, offsets: Mapping[str, Mapping[int, Optional[int]]]) -> Dict[str, Dict[int, int]]:
@@ -210,7 +210,7 @@ class TopicAdmin(Routing):
         return by_topic(checked(await self._ask_each(wanted, self._at_leaders, request, True)))
 
     def handle_delete_records_response(self, response: Any) -> Dict[Tuple[str, int], Any]:
-        """{(topic, partition): its first offset, or the BrokerError}."""
+        """Return {(topic, partition): log start offset or BrokerError}."""
         return {
             (topic.name, each.partition_index): error_of(each, "%s[%d]" % (topic.name, each.partition_index))
             or each.low_watermark
@@ -220,7 +220,7 @@ class TopicAdmin(Routing):
 
 
 def texts(what: str, given: Any) -> List[str]:
-    """The names in `given`, which is one or several; ConfigurationError if there are none."""
+    """Return one name or several as a list. Raise ConfigurationError if it is empty."""
     names = [given] if isinstance(given, str) else list(given)
     if not names:
         raise ConfigurationError("%s must not be empty" % what)
@@ -228,7 +228,7 @@ def texts(what: str, given: Any) -> List[str]:
 
 
 def config_text(value: Any) -> Optional[str]:
-    """A setting as Kafka has it: true and false, lists with commas, all else as it is; None is the default."""
+    """Format a config value for Kafka: lower-case booleans and comma-separated lists. None selects the default."""
     if value is None or isinstance(value, str):
         return value
     if isinstance(value, bool):
@@ -239,7 +239,7 @@ def config_text(value: Any) -> Optional[str]:
 
 
 def metadata_request(names: Optional[List[str]]) -> MetadataRequest:
-    """What asks for topics (None: all), and makes none."""
+    """Build a Metadata request for `names` (None for all topics) with auto-creation disabled."""
     topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
     return MetadataRequest(topics=topics, allow_auto_topic_creation=False)
 

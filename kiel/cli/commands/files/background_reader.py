@@ -1,4 +1,4 @@
-"""Reading a file while the loop goes on: a pipe may be silent for hours, and a disk be slow."""
+"""Reads a file in a thread, so that an idle pipe or a slow disk does not block the event loop."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from kiel.cli.commands.files.format_detection import ENDINGS, Reader
 from kiel.cli.commands.files.line_formats import Records
 from kiel.exc import UsageError
 
-# What one read takes at most; a pipe gives what it has.
+# The maximum size of a read. A pipe may return less.
 READ_BYTES = 256 * 1024
 
-# So much is read ahead of what is sent.
+# The number of chunks to read ahead of the sender.
 AHEAD = 2
 
 STDIN = "standard input"
 
 
 def source(path: Optional[str]) -> BinaryIO:
-    """The file, or standard input where there is none; UsageError if it can't be read."""
+    """Open `path`, or standard input for None or "-". Raise UsageError on failure."""
     try:
         if path not in (None, "-"):
             return open(str(path), "rb", buffering=0)
-        # (Its own buffer would be locked by a read that nothing ends.)
+        # Bypass sys.stdin: a blocked read would hold its buffer's lock indefinitely.
         return open(0, "rb", buffering=0, closefd=False)
     except (OSError, ValueError) as error:
         what = getattr(error, "strerror", None) or error
@@ -41,9 +41,9 @@ def _describe(path: str) -> str:
 
 
 class BackgroundReader:
-    """An asynchronous iterator of the Records that a Reader makes of a file, each as soon as its bytes are there.
+    """An asynchronous iterator over the Records that a Reader parses from a file, as the bytes arrive.
 
-    ``position`` is how many bytes were read of ``size``, which is 0 where nobody knows.
+    ``position`` is the number of bytes read. ``size`` is the file size, or 0 if unknown.
     """
 
     def __init__(self, file: BinaryIO, reader: Reader) -> None:
@@ -53,11 +53,11 @@ class BackgroundReader:
         self._room = threading.Semaphore(AHEAD)
         self._is_over = False
         self.position, self.size = 0, os.fstat(file.fileno()).st_size
-        # An executor's threads would be waited for at the end, and this one may be held for good by a silent pipe.
+        # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
         threading.Thread(target=self._run, daemon=True).start()
 
     def stop(self) -> None:
-        """Give nothing more; who waits for it hears that it is over."""
+        """End the iteration and wake a waiting caller."""
         self._is_over = True
         self._room.release()
         self._made.put_nowait(None)
@@ -79,7 +79,7 @@ class BackgroundReader:
             self._read()
         except OSError as error:
             self._hand_over(UsageError("cannot read %s: %s" % (output.plain(str(self._file.name)), error.strerror)))
-        except Exception as error:  # whatever it is, it is raised where the records are waited for
+        except Exception as error:  # re-raised in __anext__
             self._hand_over(error)
 
     def _read(self) -> None:
@@ -87,7 +87,7 @@ class BackgroundReader:
         while not (is_last or self._is_over):
             data = self._file.read(READ_BYTES)
             if data is None:
-                # Whoever shares it may have had its reads not wait.
+                # Another process that shares the descriptor may have made it non-blocking.
                 select.select([self._file], [], [])
                 continue
             self.position += len(data)
@@ -102,5 +102,5 @@ class BackgroundReader:
         try:
             self._loop.call_soon_threadsafe(self._made.put_nowait, made)
         except RuntimeError:
-            # The loop has ended: nobody waits for it any more.
+            # The event loop is closed, so nothing awaits the result.
             self._is_over = True

@@ -1,7 +1,6 @@
-"""CSV as records: a row is a JSON object, with the names of the header.
+"""Converts each CSV row to a JSON object whose keys are the column names.
 
-Where the header is, and what stands between cells, is found out from the first rows. Where that isn't clear nothing is
-guessed: an error says what to name.
+The header and the delimiter are detected from the first rows. If either is ambiguous, an error names the option to set.
 """
 
 from __future__ import annotations
@@ -16,33 +15,33 @@ from typing import Iterator, List, NamedTuple, Optional, Tuple
 from kiel.cli.commands.files.line_formats import NOTHING, Pair, Records, Refused, records_of, shown, to_bytes
 from kiel.exc import UsageError
 
-# What spreadsheets put between cells
+# The delimiters that spreadsheets use.
 DELIMITERS = ",;\t|"
 
-# So many lines are looked at to find the header.
+# The number of lines sampled to detect the header.
 SAMPLE = 200
 
-# A cell that is larger has a quote that nobody closed.
+# A larger cell is assumed to have an unclosed quote.
 LONGEST_CELL = 1024 * 1024
 
-# What numbers and dates are made of, and no name
+# A cell with only these characters is a number or a date, not a column name.
 _OF_NUMBERS = "0123456789 +-.,:/%"
 _HINT = re.compile(r'"?sep=(.)"?\n')
 
-# A text as JSON, without the checks for what else it might be
+# Encodes a string as JSON without the type checks of json.dumps.
 _to_json = json.encoder.encode_basestring
 
 
 class _NotYet(Exception):
-    """The next line isn't here yet."""
+    """The next line has not been read yet."""
 
 
-# (index of its first line, index behind its last one, cells, why these lines are none or None)
+# (index of the first line, index after the last line, cells, parse error or None)
 RowParts = Tuple[int, int, List[str], Optional[str]]
 
 
 class Row(NamedTuple):
-    """One of the first rows."""
+    """A row in the sample used for header detection."""
 
     begin: int
     end: int
@@ -57,7 +56,7 @@ class Row(NamedTuple):
 class _Header(NamedTuple):
     delimiter: str
     row: Row
-    # Whether there are rows after it, and whether at least half of them have as many cells
+    # Whether rows follow the header, and whether at least half of them match its column count.
     is_followed: bool
     is_fitting: bool
 
@@ -69,9 +68,9 @@ def _with_end(lines: List[str], begin: int, is_last: bool) -> Iterator[str]:
 
 
 def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
-    """The rows of some lines, but for one at the end that isn't whole yet.
+    """Yield the rows in `lines`, except for an incomplete final row.
 
-    Where a quote isn't closed, or closed too early, its first line alone is none: it goes on with the next.
+    A quoting error rejects only the row's first line. Parsing resumes at the next line.
     """
     begin = 0
     csv.field_size_limit(LONGEST_CELL)
@@ -95,12 +94,12 @@ def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = Fals
 
 
 class Table:
-    """Reads rows; `key` is the name of the column with the keys, and `header` the number of the header's line."""
+    """Parses CSV rows. `key` names the key column, and `header` is the header's line number."""
 
     def __init__(self, delimiter: Optional[str], key: Optional[str], header: Optional[int], encoding: str) -> None:
         self._delimiter, self._key, self._header, self._encoding = delimiter, key, header, encoding
         self.kind = "CSV"
-        # Lines that are no whole rows yet, and the number of the first
+        # The buffered lines that do not form a complete row yet, and the line number of the first.
         self._lines: List[str] = []
         self._first = 1
         self._is_begun = self._is_spaced = False
@@ -108,10 +107,10 @@ class Table:
         self._template = ""
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
-        """The records of whole lines; `first` is the number of the first one."""
+        """Parse complete lines into records. `first` is the number of the first line."""
         if not self._lines:
             self._first = first
-        # (A StringIO parts lines at \\n alone.)
+        # Unlike str.splitlines, StringIO splits only at \n.
         self._lines += io.StringIO(text)
         if not self._is_begun:
             self._is_begun = self._begin(is_last)
@@ -140,10 +139,10 @@ class Table:
         value = to_bytes(self._template % tuple(map(_to_json, cells)), self._encoding)
         return None if self._key is None else cells[self._key_at].encode("utf-8"), value
 
-    # -- the header
+    # -- header detection
 
     def _begin(self, is_last: bool) -> bool:
-        """Find the header, and drop what is above it; False if that takes more lines."""
+        """Find the header and discard the lines above it. Return False if more input is needed."""
         if self._header is not None:
             above = max(self._header - self._first, 0)
             if len(self._lines) <= above:
@@ -153,12 +152,12 @@ class Table:
             self._drop(above)
         hint = next((_HINT.fullmatch(line) for line in self._lines if line.strip()), None)
         if hint is not None:
-            # Excel writes and reads such a line.
+            # Excel uses a "sep=" line to declare the delimiter.
             self._delimiter = self._delimiter or hint.group(1)
             self._drop(next(number for number, line in enumerate(self._lines, 1) if line.strip()))
         found = self._find(self._lines[:SAMPLE], is_last and len(self._lines) <= SAMPLE)
         if found is None and len(self._lines) > SAMPLE:
-            # One of the first rows is as long as that.
+            # One of the first rows extends beyond the sample.
             found = self._find(self._lines, is_last)
         if found is not None:
             self._take(found)
@@ -169,14 +168,14 @@ class Table:
         self._first += number
 
     def _find(self, sample: List[str], is_all: bool) -> Optional[_Header]:
-        """The header, or None if there are too few rows to tell."""
+        """Return the header, or None if there are too few rows to detect it."""
         tables = {
             each: [row for row in itertools.starmap(Row, rows(sample, is_all, each, True)) if row.filled or row.error]
             for each in self._delimiter or DELIMITERS
         }
         headers = [header for header in itertools.starmap(_header, tables.items()) if header is not None]
         if not (is_all or any(header.is_followed for header in headers)):
-            # A single column has two rows by then.
+            # Wait for two rows before assuming a single column.
             if headers or min(map(len, tables.values())) < 2:
                 return None
         pool = [header for header in headers if header.is_fitting] or headers
@@ -195,13 +194,13 @@ class Table:
         return _Header(delimiter, table[0], True, True) if table else None
 
     def _check_place(self, header: _Header, table: List[Row], sample: List[str]) -> None:
-        """UsageError where it isn't clear which line is the header."""
+        """Raise UsageError if the header line is ambiguous."""
         if self._header is not None and header.row is table[0]:
             return
         row = header.row
         above, is_numbers = table[: table.index(row)], [not cell.strip(_OF_NUMBERS) for cell in row.cells]
         if above:
-            # A title stands alone in a row of the same table, or apart from it.
+            # A title is either the only value in a full-width row, or separated from the table by a blank line.
             is_apart = len(above[-1].cells) == len(row.cells) or above[-1].end < row.begin
             is_clear = is_apart and not any(is_numbers)
         else:
@@ -238,12 +237,12 @@ class Table:
 
 
 def _trimmed(cells: List[str]) -> List[str]:
-    """Without what is empty at the end."""
+    """Return `cells` without trailing blank cells."""
     return cells[: max((index for index, cell in enumerate(cells, 1) if cell.strip()), default=0)]
 
 
 def _header(delimiter: str, table: List[Row]) -> Optional[_Header]:
-    """The first row that this delimiter parts, if any."""
+    """Return the first row that `delimiter` splits into several values as a header candidate, or None."""
     place = next((index for index, row in enumerate(table) if row.filled > 1), None)
     if place is None:
         return None

@@ -1,4 +1,4 @@
-"""From the bytes of a file to records: what there is to know of it, and who reads it then."""
+"""Detects the format of an input file and selects its parser."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from kiel.exc import ConfigurationError, UsageError
 
 PLAIN, JSON, CSV = FORMATS = "lines", "json", "csv"
 
-# What the end of a file's name says
+# Formats by file extension.
 ENDINGS = {".csv": CSV, ".tsv": CSV, ".tab": CSV, ".json": JSON, ".jsonl": JSON, ".ndjson": JSON}
 
 
-# Its end may not be there yet.
+# The line ending may not have been read yet.
 _FIRST_LINE = re.compile(r"\S[^\r\n]*([\r\n]?)")
 
 _NO_LINES = {
@@ -30,7 +30,7 @@ _NO_LINES = {
 
 
 class Settings(NamedTuple):
-    """What is known of a file before it is read; None for what it says itself."""
+    """The input options. None means unset, or detected from the input."""
 
     format: Optional[str] = None
     key: Optional[str] = None
@@ -40,7 +40,7 @@ class Settings(NamedTuple):
 
 
 def check(settings: Settings) -> None:
-    """ConfigurationError for what can't go together."""
+    """Raise ConfigurationError for invalid or conflicting options."""
     text_decoding.check_encoding(settings.encoding)
     _check_format(settings, settings.format)
 
@@ -64,9 +64,9 @@ def _check_format(settings: Settings, form: Optional[str]) -> None:
 
 
 class Reader:
-    """Makes records of a file's bytes as they come.
+    """Parses a file's bytes into records incrementally.
 
-    :param name: what errors call the file; its ending may say how it is to be read
+    :param name: the file name for error messages; its extension may select the format
     """
 
     def __init__(self, name: str, settings: Settings) -> None:
@@ -78,11 +78,11 @@ class Reader:
 
     @property
     def kind(self) -> str:
-        """How the file was read, in words."""
+        """A description of the format, for the summary."""
         return "" if self._format is None else self._format.kind
 
     def read(self, data: bytes, is_last: bool) -> Records:
-        """The records that are whole now. UsageError if the file can't be read, or not without another setting."""
+        """Return the records that `data` completes. Raise UsageError if these settings cannot parse the file."""
         try:
             text = self._decoder.decode(data, is_last)
             if self._format is None:
@@ -96,10 +96,10 @@ class Reader:
             raise UsageError("%s: %s" % (output.plain(self._name), error))
 
     def _choose(self, text: str, is_last: bool) -> bool:
-        """Have a parser; False if there is no line yet that says which."""
+        """Select the parser. Return False if the first line is still incomplete."""
         found = _FIRST_LINE.search(text)
         if not is_last and (found is None or found.group(1) in ("", "\r") and found.end() == len(text)):
-            # (After a \r there may be a \n.)
+            # A trailing \r may be the start of \r\n.
             if len(text) > text_decoding.LONGEST_LINE:
                 raise UsageError("line 1 is longer than %d MiB" % (text_decoding.LONGEST_LINE >> 20))
             return False
@@ -112,7 +112,7 @@ class Reader:
             self._format = JsonLines(key, encoding)
         else:
             self._format = PlainLines(self._settings.delimiter, encoding)
-        # A plain line may have a lone \r in it; where there is no \n at all it ends lines, as it did on old Macs.
+        # A plain line may contain a lone \r. If there is no \n at all, \r ends lines, as on classic Mac OS.
         self._lines = text_decoding.LineSplitter(form != PLAIN or "\n" not in text and encoding != BINARY)
         return True
 

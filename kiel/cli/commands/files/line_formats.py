@@ -1,4 +1,4 @@
-"""What lines of a file are as records: plain ones, and those that are JSON."""
+"""Parses plain lines and JSON Lines into records."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from kiel.clients.json_values import from_json
 
 T = TypeVar("T")
 
-# So much of a value is shown with what is wrong with it.
+# The maximum number of input characters quoted in an error.
 SHOWN = 60
 
 
 class Records(NamedTuple):
-    """What was made of some lines.
+    """The records parsed from a chunk of lines.
 
-    ``keys`` is None where there are none, and ``lines`` has the number of each record's line. ``refused`` is
-    [(number, cause)] of lines that are no record.
+    ``keys`` is None for input without keys. ``lines`` holds each record's line number. ``refused`` is [(line number,
+    reason)] for invalid lines.
     """
 
     values: Sequence[bytes]
@@ -34,16 +34,16 @@ Pair = Tuple[Optional[bytes], bytes]
 
 
 class Refused(Exception):
-    """A line is no record; the text says why."""
+    """A line is not a valid record. The message gives the reason."""
 
 
 def shown(text: str) -> str:
-    """A part of a file as it can be shown on a terminal."""
+    """Truncate and quote input for safe display on a terminal."""
     return repr(text if len(text) <= SHOWN else text[:SHOWN] + "...")
 
 
 def to_bytes(text: str, encoding: str) -> bytes:
-    """The text as UTF-8; `encoding` is what it was read as."""
+    """Encode `text` as UTF-8. `encoding` names the input encoding for the error message."""
     try:
         return text.encode("utf-8")
     except UnicodeEncodeError as error:
@@ -51,7 +51,7 @@ def to_bytes(text: str, encoding: str) -> bytes:
 
 
 def records_of(items: Iterable[Tuple[int, T]], make: Callable[[T], Optional[Pair]], has_keys: bool) -> Records:
-    """What `make` gives for each (number of a line, item); None if that is nothing."""
+    """Build Records by applying `make` to the item in each (line number, item). A None result is skipped."""
     values: List[bytes] = []
     keys: List[Optional[bytes]] = []
     lines: List[int] = []
@@ -70,7 +70,7 @@ def records_of(items: Iterable[Tuple[int, T]], make: Callable[[T], Optional[Pair
 
 
 class PlainLines:
-    """Each line is a value; with a `delimiter`, what stands before the first one is the key."""
+    """Parses each line as a value. The text before the first `delimiter`, if one is set, is the key."""
 
     def __init__(self, delimiter: Optional[str], encoding: str) -> None:
         self._delimiter, self._encoding = delimiter, encoding
@@ -79,12 +79,12 @@ class PlainLines:
         self.kind = "plain lines"
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
-        """The records of whole lines; `first` is the number of the first one."""
+        """Parse complete lines into records. `first` is the number of the first line."""
         if self._delimiter is None:
             try:
                 values = text.encode("latin-1" if self._encoding == BINARY else "utf-8").split(b"\n")
             except UnicodeEncodeError:
-                # Some can't be read: below is said which.
+                # The slow path below identifies the undecodable lines.
                 pass
             else:
                 values.pop()
@@ -115,14 +115,14 @@ class PlainLines:
 
 
 class JsonLines:
-    """Each line is a JSON document, which is sent as it stands there; `key` names the field that has the key."""
+    """Validates each line as JSON, without reformatting it. `key` names the key field."""
 
     def __init__(self, key: Optional[str], encoding: str) -> None:
         self._key, self._encoding = key, encoding
         self.kind = "JSON lines"
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
-        """The records of whole lines; `first` is the number of the first one."""
+        """Parse complete lines into records. `first` is the number of the first line."""
         return records_of(enumerate(text.split("\n"), first), self._make, self._key is not None)
 
     def _make(self, line: str) -> Optional[Pair]:
@@ -133,7 +133,7 @@ class JsonLines:
         try:
             document = from_json(value)
             if "NaN" in line or "Infinity" in line:
-                # Python takes them, and nobody else does.
+                # Python accepts these constants, but they are not valid JSON.
                 json.loads(line, parse_constant=_refuse_constant)
         except (ValueError, RecursionError) as error:
             raise Refused("invalid JSON: %s: %s" % (error, shown(line)))
@@ -144,7 +144,7 @@ class JsonLines:
             raise Refused("missing the --key field: %s" % shown(line))
         found = document[self._key]
         if isinstance(found, float):
-            # The digits as they stand there.
+            # Preserve the original digits.
             found = _DIGITS.decode(line)[self._key]
         if found is None:
             return None
@@ -164,7 +164,7 @@ def _refuse_constant(name: str) -> None:
 
 
 def nature(line: str) -> str:
-    """What JSON a first line is: an "object", a "list", the beginning of one that goes on ("begun"), or none ("")."""
+    """Classify a first line as a JSON "object", a "list", an incomplete document ("begun"), or neither ("")."""
     line = line.strip()
     if line[:1] not in ("{", "["):
         return ""

@@ -1,4 +1,4 @@
-"""What ``kiel produce`` says: which lines were refused, how far it is, and in the end how many records were sent."""
+"""The output of ``kiel produce``: rejected lines, progress and the final summary."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from kiel.cli.commands import output
 from kiel.cli.commands.files.background_reader import BackgroundReader
 from kiel.cli.commands.files.record_sender import RecordSender
 
-# So many refused lines are in the JSON document; stderr has all of them.
+# The maximum number of rejected lines in the JSON summary. stderr lists all of them.
 MOST_LISTED = 10000
 
 
 class Report:
-    """Refused lines and progress go to stderr, the end to stdout."""
+    """Writes rejected lines and progress to stderr, and the summary to stdout."""
 
     def __init__(self, topic: str, is_json: bool) -> None:
         self._topic, self._is_json = topic, is_json
@@ -25,20 +25,20 @@ class Report:
         self.refused = 0
 
     def say(self, text: str) -> None:
-        """A line on stderr, in place of the progress."""
+        """Write a line to stderr, replacing the progress line."""
         self._progress.clear()
         sys.stderr.write(output.plain(text) + "\n")
         sys.stderr.flush()
 
     def refuse(self, line: int, cause: str) -> None:
-        """A line was refused."""
+        """Report a rejected line."""
         self.say("line %d: %s" % (line, cause))
         self.refused += 1
         if self._is_json and len(self._listed) < MOST_LISTED:
             self._listed.append({"line": line, "error": cause})
 
     def show_progress(self, delivery: RecordSender, reading: BackgroundReader) -> None:
-        """Say how far it is from now on, if somebody looks."""
+        """Start periodic progress updates if stderr is a terminal."""
         if not sys.stderr.isatty():
             return
         text = "records sent: %s" % format(delivery.sent, ",")
@@ -49,7 +49,7 @@ class Report:
         self._timer = loop.call_later(output.PROGRESS_SECONDS, self.show_progress, delivery, reading)
 
     def end(self, delivery: RecordSender, kind: str, error: Optional[Exception], is_stopped: bool = False) -> None:
-        """Say what was sent; `kind` is how the file was read."""
+        """Print the summary. `kind` describes the input format."""
         if self._timer is not None:
             self._timer.cancel()
             self._progress.clear()

@@ -1,4 +1,4 @@
-"""Records on their way: handed to a producer in order, as many as there is room for, and counted when they end."""
+"""Passes records to a producer in order, applies backpressure and counts the outcomes."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from kiel import Producer
 from kiel.cli.commands.files.line_formats import Records
 from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
 
-# So many pieces are on their way at a time; a piece is what one read gave, or a part of it.
+# The maximum number of chunks in flight. A chunk holds some or all of the records from one read.
 MOST_PIECES = 16
 PIECE_RECORDS = 500
 
-# Where many small records come, one Future stands for all of them. A broker that refuses one that is larger than this
-# says so for each; smaller ones are refused together, if at all, as by a topic that wants keys.
+# Many small records share one Future. Records above this size get their own, so that a rejection identifies the line.
+# Smaller ones are rejected together if at all, for example by a topic that requires keys.
 SMALL_BYTES = 4096
 
-# What a broker has against a record and not against others
+# Broker errors that are specific to one record.
 _OWN_FAULTS = "INVALID_RECORD", "INVALID_TIMESTAMP"
 
 
 class RecordSender:
-    """Has a producer send records to a topic.
+    """Sends records to a topic through a producer.
 
-    Of those that were ``taken`` some are acknowledged (``sent``), and some ``refused``. ``last_line`` is that of the
-    last record taken. Where it can't go on, ``failure`` is (the first line whose record may be missing, what happened).
+    ``taken`` counts submitted records, ``sent`` acknowledged ones and ``refused`` rejected ones. ``last_line`` is the
+    last submitted line. After a fatal error, ``failure`` is (first line that may be missing, error).
 
-    :param refuse: called with the number of a line and why its record was refused
-    :param fail: called when there is a ``failure``
+    :param refuse: called with the line number and the reason for a rejected record
+    :param fail: called when ``failure`` is set
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class RecordSender:
         self.failure: Optional[Tuple[int, Exception]] = None
 
     async def send(self, records: Records) -> None:
-        """Hand over records, once there is room for them."""
+        """Submit records, waiting while too many chunks are in flight."""
         values, keys, lines, _ = records
         if not (self._is_exact or self._headers or len(values) < PIECE_RECORDS or max(map(len, values)) > SMALL_BYTES):
             await self._room.acquire()
@@ -66,7 +66,7 @@ class RecordSender:
         self, values: Sequence[bytes], keys: Optional[Sequence[Optional[bytes]]], lines: Sequence[int]
     ) -> None:
         next_key = None if keys is None else functools.partial(_next, iter(keys))
-        # What comes next may only be handed over when these are.
+        # To preserve order, wait until the producer has read this chunk before submitting the next.
         read = asyncio.get_running_loop().create_future()
         all_of_them = itertools.chain(values, _tell(read))
         sent = self._producer.produce_many(self._topic, all_of_them, key=next_key, partition=self._partition)
@@ -92,11 +92,11 @@ class RecordSender:
         take(lines, ended)
 
     async def finish(self) -> None:
-        """Wait until all that was handed over is acknowledged, or has failed."""
+        """Wait until every submitted record is acknowledged or has failed."""
         while self._flying:
             await asyncio.wait(self._flying)
 
-    # -- what becomes of them
+    # -- delivery results
 
     def _each_ended(self, lines: Sequence[int], ended: Any) -> None:
         results: List[Any] = ended.result()
@@ -127,7 +127,7 @@ class RecordSender:
             for line in lines:
                 self._refuse(line, cause)
             return
-        # From now on it is known which.
+        # Send records individually from now on, to identify the rejected lines.
         self._is_exact = True
         self._refuse(
             lines[0], "between this line and line %d, %d records were rejected: %s" % (lines[-1], error.failed, cause)
@@ -140,12 +140,12 @@ class RecordSender:
 
 
 def _next(keys: Iterator[Optional[bytes]], value: bytes) -> Optional[bytes]:
-    """The key of the next value: it is asked for once for each, in their order."""
+    """Return the next key. The producer calls this once per value, in order."""
     return next(keys)
 
 
 def _tell(read: Any) -> Iterator[Any]:
-    """Nothing, but `read` ends when it is asked for."""
+    """An empty generator that resolves the Future `read` when it is iterated."""
     if not read.done():
         read.set_result(None)
     nothing: List[Any] = []
@@ -153,6 +153,6 @@ def _tell(read: Any) -> Iterator[Any]:
 
 
 def _is_own_fault(error: ProduceError) -> bool:
-    """Whether another record might have gone through in its place."""
+    """Whether the error is specific to the record, so that other records may succeed."""
     cause = error.cause
     return isinstance(cause, RecordTooLargeError) or (isinstance(cause, BrokerError) and cause.name in _OWN_FAULTS)

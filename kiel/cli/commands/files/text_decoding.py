@@ -1,4 +1,4 @@
-"""The bytes of a file as whole lines of text, whatever encoding and line ends it was saved with."""
+"""Decodes a file into complete lines, for any encoding and line ending."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from typing import Any, List, Optional
 
 from kiel.exc import ConfigurationError, UsageError
 
-# The encoding of plain lines that are sent byte for byte
+# The pseudo-encoding that sends plain lines byte for byte.
 BINARY = "binary"
 
-# Without a line end in so many characters it is no text; no record may be as large.
+# Input with a longer line is not treated as text. No record can be that large.
 LONGEST_LINE = 32 * 1024 * 1024
 
 _MARKED = "utf-8-sig", "utf-16", "utf-32"
@@ -24,7 +24,7 @@ _NOT_TEXT = {
 
 
 def _surrogate(error: Any) -> Any:
-    """Stand in for a byte that can't be read. No text has such a character, so that line can't be written as UTF-8."""
+    """Replace an undecodable byte with a lone surrogate, so that encoding its line as UTF-8 fails."""
     return chr(0xDC00 + error.object[error.start]), error.end
 
 
@@ -32,13 +32,13 @@ codecs.register_error("kiel.surrogate", _surrogate)
 
 
 def unreadable(error: UnicodeEncodeError, encoding: str) -> str:
-    """What a line's .encode() has found: a surrogate from above."""
+    """Describe the undecodable byte whose surrogate caused `error`."""
     place = "byte 0x%02x after %r" % (ord(error.object[error.start]) & 0xFF, error.object[: error.start][-20:])
     return "%s is not valid %s; set --encoding, such as cp1252" % (place, encoding)
 
 
 def check_encoding(name: Optional[str]) -> None:
-    """ConfigurationError unless Python can read text in it."""
+    """Raise ConfigurationError unless `name` is a supported text encoding."""
     try:
         "".encode(name if name and name != BINARY else "utf-8")
     except (LookupError, UnicodeError):
@@ -48,7 +48,7 @@ def check_encoding(name: Optional[str]) -> None:
 
 
 class Decoder:
-    """Makes text of bytes; ``encoding`` is known once there is some."""
+    """Decodes bytes incrementally. ``encoding`` is known once it has returned text."""
 
     def __init__(self, encoding: Optional[str]) -> None:
         self.encoding = encoding or ""
@@ -69,7 +69,7 @@ class Decoder:
 
     def _decoder_for(self, data: bytes) -> Any:
         if self.encoding == BINARY:
-            # (It has a character for each byte.)
+            # Latin-1 maps every byte to one character.
             return codecs.getincrementaldecoder("latin-1")()
         for begin, text in _NOT_TEXT.items():
             if data.startswith(begin):
@@ -84,14 +84,14 @@ class Decoder:
 
 
 def _is_plain(data: bytes) -> bool:
-    """Whether a few bytes can be nothing but a line of UTF-8, which must not wait for more."""
+    """Whether a short input can only be a complete UTF-8 line, which must not wait for more bytes."""
     return data.endswith(b"\n") and b"\0" not in data and data[0] < 0xEF
 
 
 class LineSplitter:
-    """Cuts text where lines end, and keeps back what isn't a whole line yet.
+    """Splits text at line endings and buffers an incomplete final line.
 
-    Lines end in ``\\n`` or ``\\r\\n``, and in a lone ``\\r`` if `has_old_ends`. ``next`` is the number of the next one.
+    Lines end in ``\\n`` or ``\\r\\n``, or in a lone ``\\r`` if `has_old_ends`. ``next`` is the next line number.
     """
 
     def __init__(self, has_old_ends: bool) -> None:
@@ -101,12 +101,12 @@ class LineSplitter:
         self.next = 1
 
     def take(self, text: str, is_last: bool) -> str:
-        """All that are whole now, each with ``\\n`` at its end."""
+        """Return all complete lines, each ending in ``\\n``."""
         if self._ends is not None:
             text = self._ends.decode(text, is_last)
         end = text.rfind("\n") + 1
         if is_last and (text[end:] or not end and self._size):
-            # The last line has no end.
+            # The last line is unterminated.
             text += "\n"
             end = len(text)
         if not end:

@@ -1,4 +1,4 @@
-"""Sends dead letters once more to the group that couldn't handle them: what ``kiel replay`` does."""
+"""Implements ``kiel replay``: redelivers dead-letter records to the consumer group that failed to process them."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from kiel.clients import processing
 from kiel.exc import UsageError
 from kiel.processing import dead_letters, retry_topics
 
-# So many are on their way at a time.
+# The maximum number of records in flight.
 AT_A_TIME = 500
 
 
 class Replay:
-    """What the options ask for, checked before anything is connected."""
+    """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, client_settings: Dict[str, Any]) -> None:
         self._topic, self._numbers, self._is_dry, self._is_json = (
@@ -49,7 +49,7 @@ class Replay:
             await consumer.connect()
             numbers = await offset_bounds.partitions_of(consumer, self._topic, self._numbers)
             await self._topics.connect()
-            # From here on warnings say more than the error that ends the command.
+            # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
             before = await self._find_sent()
             dead, _, _ = await begin(consumer, self._topic, numbers, self._begin, self._until, False, self._settings)
@@ -62,7 +62,7 @@ class Replay:
         self._show()
 
     async def _find_sent(self) -> Set[Optional[bytes]]:
-        """Which dead letters were sent before: the topic that they went to tells."""
+        """Read the retry topic to identify the dead-letter records that were already replayed."""
         found: Set[Optional[bytes]] = set()
         target = self._target
         if target not in await self._topics.list():

@@ -1,4 +1,4 @@
-"""Which records ``kiel consume`` shows: what ``--filter`` and ``--where`` take."""
+"""The ``--filter`` and ``--where`` record filters."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ def add_to(parser: argparse.ArgumentParser) -> None:
 
 
 def of(chosen: Any) -> List[Filter]:
-    """The filters that the options name."""
+    """Build the filters from the parsed options."""
     return [_contains(text) for text in chosen.filter] + [_where(text) for text in chosen.where]
 
 
 def _contains(text: str) -> Filter:
-    # (Arguments that aren't UTF-8 come with surrogates.)
+    # Python decodes arguments that are not valid UTF-8 with surrogate escapes.
     wanted = text.encode("utf-8", "surrogateescape")
     return lambda record: wanted in (record.value or b"") or wanted in (record.key or b"")
 
@@ -42,14 +42,14 @@ def _contains(text: str) -> Filter:
 def _where(text: str) -> Filter:
     ((field, value),) = running.pairs([text], "--where must be FIELD=VALUE, such as status=paid")
     names = field.split(".")
-    # true, 7 and null are those of JSON, and the texts, too.
+    # true, 7 and null match both the JSON value and the string.
     wanted = [value, _parsed(value)]
 
     def holds(record: Record) -> bool:
         found = _parsed(record.value)
         for name in names:
             found = found.get(name, _NOTHING) if isinstance(found, dict) else _NOTHING
-        # (To Python True is 1.)
+        # In Python, True == 1.
         return found is not _NOTHING and any(
             found == each and isinstance(found, bool) == isinstance(each, bool) for each in wanted
         )
@@ -58,7 +58,7 @@ def _where(text: str) -> Filter:
 
 
 def _parsed(text: Any) -> Any:
-    """What a JSON document says; _NOTHING if it is none."""
+    """Parse JSON, or return _NOTHING if it is invalid."""
     try:
         return json.loads(text)
     except (TypeError, ValueError, RecursionError):

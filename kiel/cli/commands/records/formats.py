@@ -1,6 +1,6 @@
-"""How ``kiel consume`` shows records: what ``--format`` takes.
+"""The ``--format`` output formats of ``kiel consume``.
 
-A value goes to a file or a pipe as it is, byte for byte. On a terminal nothing that is in a record moves the cursor.
+Values are written unchanged to a file or pipe. On a terminal, control characters are escaped.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Rows = Callable[[Sequence[Record]], bytes]
 
 VALUE, JSON = "value", "json"
 
-# What stands for a null key or value where there is no other way to tell it, as with Kafka's own tools
+# Represents a null key or value in formats that have no null, as in Kafka's own tools.
 NULL = b"null"
 
 _PARTS = re.compile(r"(\{\{|\}\})|\{(\w*)\}|\\(x[0-9a-fA-F]{2}|.)|([{}])", re.DOTALL)
@@ -35,25 +35,25 @@ def _safe(data: Optional[bytes]) -> bytes:
 
 
 def shown_on(is_terminal: bool) -> Shown:
-    """What makes of a key, a value or the like what is printed."""
+    """Return the function that renders a key, value or header for output."""
     return _safe if is_terminal else _as_it_is
 
 
 def lines(values: Sequence[Optional[bytes]], show: Shown) -> bytes:
-    """Values, each with a line end after it."""
+    """Render the values, one per line."""
     if not values:
         return b""
     if show is _as_it_is:
         try:
             return b"\n".join([*values, b""])  # type: ignore[list-item]
         except TypeError:
-            # Some are null.
+            # The batch contains tombstones.
             pass
     return b"".join([show(value) + b"\n" for value in values])
 
 
 def rows(form: str, show: Shown) -> Rows:
-    """What prints records in a form, as ``--format`` names it. ConfigurationError if it can't be right."""
+    """Return the record formatter for a ``--format`` value. Raise ConfigurationError if the value is invalid."""
     if form == VALUE:
         return lambda records: lines([record.value for record in records], show)
     if form == JSON:
@@ -63,12 +63,12 @@ def rows(form: str, show: Shown) -> Rows:
 
 # -- JSON
 
-# (json.dumps takes several times as long for a text.)
+# For strings, this is several times faster than json.dumps.
 _quoted = json.JSONEncoder().encode
 
 
 def _json(record: Record) -> str:
-    """A line. What isn't ASCII is escaped, so that nothing in it steers a terminal."""
+    """Render a record as one JSON line. Non-ASCII characters are escaped, so it is safe for a terminal."""
     headers = ""
     if record.headers:
         pairs = [(_quoted(name), _data("value", each)) for name, each in record.headers]
@@ -80,7 +80,7 @@ def _json(record: Record) -> str:
 
 
 def _data(name: str, data: Optional[bytes]) -> str:
-    """A key, or a value, as a member of an object: its text, or in Base64 what is none."""
+    """Render a key or value as a JSON member: a string if it is valid UTF-8, otherwise Base64."""
     if data is None:
         return '"%s": null' % name
     try:

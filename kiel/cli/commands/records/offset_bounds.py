@@ -1,4 +1,4 @@
-"""Where reading a topic begins and ends: what ``--from`` and ``--until`` take."""
+"""Parses ``--from`` and ``--until``, and resolves them to offsets."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _EACH = re.compile(r"[0-9]+=[0-9]+(,[0-9]+=[0-9]+)*")
 
 FORMS = "beginning, end, a time (2024-05-01T12:00), an age (2h), or an offset"
 
-# For so long a topic is looked for that the first broker doesn't know.
+# How long to retry for a topic that the first broker does not know.
 TOPIC_MS = 3000
 
 
 class OffsetBound(NamedTuple):
-    """A place in each partition of a topic: a ``time`` (or BEGINNING, or END), or ``offsets``.
+    """A position in each partition of a topic: a ``time`` (or BEGINNING or END), or ``offsets``.
 
-    These are {partition: offset}, or one for all; below 0 it counts back from the end.
+    ``offsets`` is {partition: offset}, or one offset for all partitions. A negative one counts back from the end.
     """
 
     time: Union[datetime.datetime, int] = BEGINNING
@@ -35,7 +35,7 @@ class OffsetBound(NamedTuple):
 
 
 def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
-    """The options that say what is read of a topic; `begin` and `until` say what holds without them."""
+    """Add the options that select the range to read. `begin` and `until` name the defaults in the help text."""
     parser.add_argument(
         "--from",
         dest="begin",
@@ -43,7 +43,7 @@ def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
         help="start at beginning, end, an age (30s, 15m, 2h, 7d), a time (2024-05-01T12:00, local unless it has a time"
         " zone), an offset, or -N for the last N offsets of each partition (default: %s)" % begin,
     )
-    # (As kafka-console-consumer.sh has it.)
+    # For compatibility with kafka-console-consumer.sh.
     parser.add_argument(
         "--from-beginning", dest="begin", action="store_const", const="beginning", help=argparse.SUPPRESS
     )
@@ -58,7 +58,7 @@ def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
 
 
 def parse(option: str, text: str) -> OffsetBound:
-    """The OffsetBound that an option names; ConfigurationError if it names none."""
+    """Parse an option's value, or raise ConfigurationError."""
     if text in ("beginning", "end"):
         return OffsetBound(BEGINNING if text == "beginning" else END)
     if _WHOLE.fullmatch(text):
@@ -78,12 +78,12 @@ def _time(text: str) -> datetime.datetime:
     if duration is not None:
         number, unit = duration.groups()
         return datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(**{_UNITS[unit]: float(number)})
-    # (Python 3.8 doesn't know the Z. One without a zone gets the machine's.)
+    # Python 3.8 cannot parse the Z suffix. A time without a zone is local time.
     return datetime.datetime.fromisoformat(re.sub("[zZ]$", "+00:00", text)).astimezone(datetime.timezone.utc)
 
 
 def parse_until(text: str) -> OffsetBound:
-    """The OffsetBound of ``--until``; what is yet to come has no offset to end at."""
+    """Parse ``--until``. A future time is rejected, because it has no offset yet."""
     place = parse("--until", text)
     if isinstance(place.time, datetime.datetime) and place.time > datetime.datetime.now(datetime.timezone.utc):
         raise ConfigurationError("--until %s is in the future; omit it and stop the command at that time" % text)
@@ -91,7 +91,7 @@ def parse_until(text: str) -> OffsetBound:
 
 
 async def partitions_of(client: Any, topic: str, chosen: Collection[int] = ()) -> List[int]:
-    """The partitions of a topic that are `chosen`, all by default. UsageError if there are no such ones."""
+    """Return the `chosen` partitions, or all by default. Raise UsageError for an unknown topic or partition."""
     try:
         there = sorted(await client.cluster.topic(topic, TOPIC_MS))
     except UnknownTopicError as error:
@@ -107,20 +107,20 @@ async def partitions_of(client: Any, topic: str, chosen: Collection[int] = ()) -
 
 
 class BoundResolver(OffsetLookup):
-    """Finds the offsets that a OffsetBound has; with `read_committed` what ends is what transactions have committed."""
+    """Resolves an OffsetBound to offsets. With `read_committed`, the end is the last stable offset."""
 
     def __init__(self, read_committed: bool, **client_settings: Any) -> None:
         super().__init__(**client_settings)
         self.read_committed = read_committed
 
     async def begin(self, topic: str, numbers: List[int], place: OffsetBound) -> Dict[int, int]:
-        """{partition: offset} to read from; where there is no such offset it is the nearest."""
+        """Return {partition: start offset}, clamped to the log start and end offsets."""
         wanted = await self.find(topic, numbers, place)
         first, ends = await self._at(topic, numbers, BEGINNING), await self._at(topic, numbers, END)
         return {number: min(max(offset, first[number]), ends[number]) for number, offset in wanted.items()}
 
     async def find(self, topic: str, numbers: List[int], place: OffsetBound) -> Dict[int, int]:
-        """{partition: offset}; one that is named may be yet to come, or be gone."""
+        """Return {partition: offset}. An explicit offset may be outside the log."""
         ends = await self._at(topic, numbers, END)
         if place.offsets is None:
             if not isinstance(place.time, datetime.datetime):

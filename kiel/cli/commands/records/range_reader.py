@@ -1,4 +1,4 @@
-"""What a command reads of a topic, batch by batch, from where its consumer is to where it has to end."""
+"""Reads a topic in batches, from the consumer's position to the end offsets."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Any, Dict, List, Mapping, Optional, Sequence, Tuple
 from kiel import Record
 from kiel.cli.commands.records import offset_bounds
 
-# A consumer that reads up to an end asks so often whether it is there: what is last may never come as a record.
+# How often a bounded read checks its position, because the last offset may never be delivered as a record.
 LOOK_MS = 100
 
-# Up to this close to an end it is looked at each record's offset.
+# Within this distance of an end offset, each record's offset is checked.
 NEAR = 1000
 
 
@@ -18,9 +18,9 @@ async def begin(
     consumer: Any, topic: str, numbers: List[int], place: offset_bounds.OffsetBound, until: offset_bounds.OffsetBound, is_committed: bool,
     client_settings: Dict[str, Any],
 ) -> Tuple[RangeReader, Dict[int, int], int]:  # fmt: skip
-    """What a SingleConsumer is to read of some partitions, with the consumer at its beginning.
+    """Seek a SingleConsumer to the start of a range.
 
-    Gives {partition: the offset where that is}, too, and how many offsets there are.
+    Return (reader, {partition: start offset}, number of offsets in the range).
     """
     async with offset_bounds.BoundResolver(is_committed, **client_settings) as surveyor:
         ends = await surveyor.find(topic, numbers, until)
@@ -32,12 +32,12 @@ async def begin(
 
 
 class RangeReader:
-    """Records that a consumer (of any kind, with raw values) reads of a topic.
+    """Reads a range of a topic through any consumer that returns raw values.
 
-    ``records`` or ``values`` takes a batch, and ``handled`` says that it was dealt with. In a group that much is
-    committed, and nothing else.
+    ``records`` or ``values`` returns a batch, and ``handled`` acknowledges it. A consumer group commits only
+    acknowledged records.
 
-    :param ends: {partition: the offset that isn't read any more}, or None for what has no end
+    :param ends: {partition: exclusive end offset}, or None to read indefinitely
     """
 
     def __init__(self, consumer: Any, topic: str, ends: Optional[Mapping[int, int]] = None) -> None:
@@ -46,7 +46,7 @@ class RangeReader:
 
     @property
     def is_over(self) -> bool:
-        """Whether all partitions are read to their ends: by offsets, since what is there need not be a record."""
+        """Whether all partitions have reached their end. This uses positions, as not every offset holds a record."""
         if self._ends is None:
             return False
         numbers, positions = self._consumer.allocation.get(self._topic, ()), self._positions()
@@ -57,14 +57,14 @@ class RangeReader:
         return positions
 
     def _end(self, number: int) -> int:
-        """(A partition that has come since then has nothing that was there.)"""
+        """Return the end offset. A partition that was added later has no records in the range."""
         return 0 if self._ends is None else self._ends.get(number, 0)
 
     async def values(self, most: Optional[int] = None) -> Optional[List[Optional[bytes]]]:
-        """The next values alone, which takes half the time; None where it takes ``records`` to see where they end."""
+        """Return only the next values, in half the time, or None if ``records`` is needed to check the offsets."""
         if self._ends is not None:
             left = [self._end(number) - offset for number, offset in self._positions().items()]
-            # No partition can have more records than offsets. (If some offsets have none it is seen below.)
+            # A partition never has more records than offsets. Overshooting because of offset gaps is detected below.
             room = min((each for each in left if each > 0), default=0)
             if room < NEAR:
                 return None
@@ -76,7 +76,7 @@ class RangeReader:
         return values
 
     async def records(self, most: Optional[int] = None) -> List[Record]:
-        """The next records, `most` of them at most; none when nothing came for a while."""
+        """Return up to `most` records, or an empty list if none arrive in time."""
         records: List[Record] = await self._consumer.consume_records(self._topic, max_records=most)
         if self._passed():
             self._beyond = [each for each in records if each.offset >= self._end(each.partition)]
@@ -84,13 +84,13 @@ class RangeReader:
         return records
 
     def _passed(self) -> bool:
-        """Whether any partition is read further than to its end."""
+        """Whether any partition's position is past its end offset."""
         if self._ends is None:
             return False
         return any(offset > self._end(number) for number, offset in self._positions().items())
 
     def handled(self, unhandled: Sequence[Record] = ()) -> None:
-        """The last batch was dealt with, up to some records that are to come again."""
+        """Acknowledge the last batch, rewinding to any records that are `unhandled` or past the end."""
         again: Dict[int, int] = {}
         for record in [*self._beyond, *unhandled]:
             again[record.partition] = min(again.get(record.partition, record.offset), record.offset)

@@ -1,4 +1,4 @@
-"""Writing to stdout while the loop goes on: a file may be slow, and who reads a pipe may take any time."""
+"""Writes to stdout in a thread, so that a slow file or pipe does not block the event loop."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from typing import Any, Tuple
 
 from kiel.exc import KielError
 
-# What was begun is waited for so long when the command is to end. Who reads a pipe may have stopped.
+# How long shutdown waits for a write in progress. The pipe's reader may have stalled.
 LAST_SECONDS = 1.0
 
 
 class Printer:
-    """Writes to a file descriptor in a thread of its own, one piece after the other.
+    """Writes chunks to a file descriptor in order, in a dedicated thread.
 
-    ``is_done`` says whether all that it was given is written.
+    ``is_done`` is True when all submitted data has been written.
     """
 
     def __init__(self, target: int) -> None:
         self._target, self.is_done = target, True
         self._waiting: queue.SimpleQueue[Tuple[bytes, Any]] = queue.SimpleQueue()
-        # An executor's threads would be waited for at the end, and this one may be held for good by who doesn't read.
+        # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
         threading.Thread(target=self._run, daemon=True).start()
 
     async def write(self, data: bytes) -> None:
-        """Write all of it; BrokenPipeError when nobody reads any more, KielError where nothing can be written.
+        """Write all of `data`. Raise BrokenPipeError if the pipe is closed, and KielError for other I/O errors.
 
-        If this is cancelled, what takes no longer than a second is written all the same.
+        After cancellation, the write still has LAST_SECONDS to finish.
         """
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[None] = loop.create_future()
@@ -64,11 +64,11 @@ class Printer:
             try:
                 tell(error)
             except RuntimeError:
-                # The loop has ended: nobody waits for this any more.
+                # The event loop is closed, so nothing awaits the result.
                 return
 
     def check(self) -> None:
-        """BrokenPipeError if nobody reads any more: where nothing is written, nothing else would tell."""
+        """Raise BrokenPipeError if the pipe is closed, which would otherwise go unnoticed until the next write."""
         poll = select.poll()
         poll.register(self._target, 0)
         if any(event & select.POLLERR for _, event in poll.poll(0)):
