@@ -507,7 +507,8 @@ class Cluster(object):
             if opened.state == "broken":
                 raise opened.cause
         except KielError as error:
-            raise self._reach.failed(broker, error, self._source, self._unreachable or self.stopped)
+            address = broker.host, broker.port
+            raise self._reach.failed(broker.id, address, error, self._source, self._unreachable or self.stopped)
         self._check_running(opened)
         self._reach.works(broker.host, broker.port)
         if (broker_id, lane) in self._connections:

@@ -8,7 +8,6 @@ from kiel.exc import AuthenticationError, BrokerConnectionError, NoBrokersError,
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Counter, Dict, List, Optional, Set, Tuple  # noqa: F401
 
-    from kiel.cluster.cluster import Broker  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
 
 log = logging.getLogger(__name__)
@@ -48,21 +47,21 @@ class Reachability(object):
             self._told.remove(broker_id)
             log.info("broker %d is reachable again", broker_id)
 
-    def failed(self, broker, error, source, is_told):
-        # type: (Broker, KielError, str, bool) -> KielError
-        """Record a connection failure and return the error to raise. `source` advertised the broker's address.
+    def failed(self, broker_id, address, error, source, is_told):
+        # type: (int, Tuple[str, int], KielError, str, bool) -> KielError
+        """Record a connection failure and return the error to raise. `source` advertised the (host, port) `address`.
 
         A broker that stays unreachable is logged once, unless `is_told` says that a cluster-wide outage was logged.
         """
-        self._retry_at[broker.id] = clock.now() + self._delay(self._failures[broker.id])
-        self._failures[broker.id] += 1
-        is_new = (broker.host, broker.port) not in self._reached
+        self._retry_at[broker_id] = clock.now() + self._delay(self._failures[broker_id])
+        self._failures[broker_id] += 1
+        is_new = address not in self._reached
         if is_new and getattr(error, "stage", None) in ("resolve", "connect", "tls"):
-            error = _with_hint(broker, error, source)
-        away = clock.now() - self._away_since.setdefault(broker.id, clock.now())
-        if away >= (NEVER_THERE_SECONDS if is_new else AWAY_SECONDS) and broker.id not in self._told and not is_told:
-            self._told.add(broker.id)
-            log.warning("broker %d unreachable for %d s; its partitions are stalled: %s", broker.id, away, error)
+            error = _with_hint(broker_id, error, source)
+        away = clock.now() - self._away_since.setdefault(broker_id, clock.now())
+        if away >= (NEVER_THERE_SECONDS if is_new else AWAY_SECONDS) and broker_id not in self._told and not is_told:
+            self._told.add(broker_id)
+            log.warning("broker %d unreachable for %d s; its partitions are stalled: %s", broker_id, away, error)
         return error
 
     def keep(self, broker_ids):
@@ -74,11 +73,11 @@ class Reachability(object):
         self._told.intersection_update(broker_ids)
 
 
-def _with_hint(broker, error, source):
-    # type: (Broker, Any, str) -> BrokerConnectionError
+def _with_hint(broker_id, error, source):
+    # type: (int, Any, str) -> BrokerConnectionError
     """Return a copy of `error` that names the source of an address that has never worked."""
     reason = "%s; broker %d's address came from %s; its advertised.listeners must be reachable from here" % (
-        error.reason, broker.id, source,
+        error.reason, broker_id, source,
     )
     return BrokerConnectionError(error.address, error.stage, reason, error.permanent)
 

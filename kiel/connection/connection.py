@@ -356,7 +356,7 @@ class Connection(object):
         except ProtocolError as error:
             if self.state == "ready":
                 log.warning("broker at %s: %s; the connection is closed", self.address, error)
-            self._fail(disconnect_errors.foreign(self, self._conversation.spoken) or error)
+            self._fail(disconnect_errors.wrong_protocol(self.address, self.state, self._conversation.spoken) or error)
         except Exception as error:
             log.exception("broker at %s: a response could not be read; the connection is closed", self.address)
             self._fail(BrokerConnectionError(self.address, "read", "a response could not be read: %r" % error))
@@ -387,7 +387,11 @@ class Connection(object):
         """The socket has ended with a StreamClosedError."""
         if self.state != "broken":
             self._fail(
-                disconnect_errors.hung_up(self, error, self._stage, self._conversation.awaits_token, self._is_served)
+                disconnect_errors.closed_by_broker(
+                    error, self.address, self.host, self.state, self._stage,
+                    awaits_token=self._conversation.awaits_token,
+                    may_need_sasl=self.settings.sasl is None and not self._is_served,
+                )
             )
 
     def _overdue(self, waiting):

@@ -8,15 +8,12 @@ from kiel.protocol.conversation import HTTP, TLS
 if False:  # Python 2.7 has no typing module.
     from typing import Optional  # noqa: F401
 
-    from kiel.connection.connection import Connection  # noqa: F401
 
-
-def foreign(connection, spoken):
-    # type: (Connection, Optional[str]) -> Optional[BrokerConnectionError]
-    """Return the error for a peer that answers the handshake with TLS or HTTP, or None for other protocols."""
-    if connection.state != "handshaking":
+def wrong_protocol(address, state, spoken):
+    # type: (str, str, Optional[str]) -> Optional[BrokerConnectionError]
+    """Return the error for a peer that answers the handshake with TLS or HTTP, otherwise None."""
+    if state != "handshaking":
         return None
-    address = connection.address
     if spoken == TLS:
         return BrokerConnectionError(address, "tls", "the listener uses TLS; set ssl_options", permanent=True)
     if spoken == HTTP:
@@ -24,18 +21,22 @@ def foreign(connection, spoken):
     return None
 
 
-def hung_up(connection, error, stage, awaits_token, is_served):
-    # type: (Connection, Exception, str, bool, bool) -> BrokerConnectionError
-    """Return the error for a stream that closed with `error`."""
+def closed_by_broker(error, address, host, state, stage, awaits_token, may_need_sasl):
+    # type: (Exception, str, str, str, str, bool, bool) -> BrokerConnectionError
+    """Return the error for a connection in `state` whose stream closed with `error`.
+
+    :param awaits_token: whether the last data sent was a SASL token
+    :param may_need_sasl: whether SASL is not configured and the broker has answered nothing since the handshake
+    """
     reason = getattr(error, "real_error", None)
     if awaits_token:
-        return AuthenticationError(connection.address, handshake.REFUSED_SILENTLY)
-    if connection.state == "handshaking" and isinstance(reason, ssl.SSLError):
+        return AuthenticationError(address, handshake.REFUSED_SILENTLY)
+    if state == "handshaking" and isinstance(reason, ssl.SSLError):
         # With TLS 1.3, the client learns only now that the broker rejected its certificate.
-        told, permanent = tls.explain(reason, connection.host, is_secured=True)
+        told, permanent = tls.explain(reason, host, is_secured=True)
         if permanent:
-            return BrokerConnectionError(connection.address, "tls", told, permanent)
+            return BrokerConnectionError(address, "tls", told, permanent)
     told = "the broker closed the connection%s" % (": %s" % reason if reason else "")
-    if connection.state == "ready" and connection.settings.sasl is None and not is_served:
+    if state == "ready" and may_need_sasl:
         told += "; if the listener requires SASL, set sasl"
-    return BrokerConnectionError(connection.address, stage, told)
+    return BrokerConnectionError(address, stage, told)

@@ -9,7 +9,7 @@ from kiel.protocol.records import implementation
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List, Type  # noqa: F401
 
-    from kiel.protocol.schema import Field, Struct  # noqa: F401
+    from kiel.protocol.structs import Field, Struct  # noqa: F401
 
 compiled = None  # type: Any
 if implementation == "compiled":

@@ -10,7 +10,7 @@ from kiel.protocol.primitives import Array, Fixed
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterator, List, Optional, Tuple, Type  # noqa: F401
 
-    from kiel.protocol.schema import Field, Struct  # noqa: F401
+    from kiel.protocol.structs import Field, Struct  # noqa: F401
 
     Reader = Callable[[bytes, int, int], Iterator[Any]]
     Writer = Callable[[List[bytes], Any], Iterator[None]]

@@ -22,125 +22,14 @@ import six
 from kiel.exc import ProtocolError
 from kiel.protocol.codec_selection import compile_plan
 from kiel.protocol.incremental import compile_steps
-from kiel.protocol.primitives import Array, Bytes, Nullable, Records
+from kiel.protocol.structs import Field, Struct
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Optional, Tuple  # noqa: F401
 
-_UNSET = object()
+__all__ = ["Field", "Message", "Request", "Response", "Struct"]
+
 _plans, _plans_in_steps = {}, {}
-
-
-class Field(object):
-    """One field of a struct.
-
-    It is there in the versions `since` to `until` (None: no end). `default` is the value where none is
-    given, or where the version has no such field (without one: 0, empty, or None for what is Nullable).
-    From `nullable_since` on it may be None. With a `tag` it is a tagged field, from `tagged_since` on (by
-    default `since`). `ignorable`: it is left out, whatever its value, by a version that can't carry it.
-    `lenient`: a null that may not be there is read as the default (librdkafka's mock cluster has such in
-    answers that are errors). `sensitive`: the value may be a secret, so repr() hides it.
-    """
-
-    def __init__(
-        self, name, kind, since=0, until=None, default=_UNSET, ignorable=False, nullable_since=None, tag=None,
-        tagged_since=None, lenient=False, sensitive=False
-    ):
-        self.name, self.since, self.until, self.ignorable = name, since, until, ignorable
-        self.kind = kind.of if isinstance(kind, Nullable) else kind
-        self.lenient, self.sensitive = lenient, sensitive
-        self.nullable_since = since if isinstance(kind, Nullable) else nullable_since
-        self.tag, self.tagged_since = tag, since if tagged_since is None else tagged_since
-        if default is not _UNSET:
-            self.default = default
-        elif isinstance(kind, Nullable):
-            self.default = None
-        elif isinstance(self.kind, Array):
-            self.default = ()
-        else:
-            self.default = getattr(self.kind, "default", _UNSET)
-        is_struct = self.default is _UNSET
-        self.mutable = is_struct or (isinstance(self.kind, Array) and self.default is not None)
-        self._make = _maker(self.kind) if is_struct else (lambda: list(self.default)) if self.mutable else None
-
-    def fresh(self):
-        """The default; one of its own each time where it can be changed."""
-        return self._make() if self.mutable else self.default
-
-    def exists_at(self, version):
-        return self.since <= version and (self.until is None or version <= self.until)
-
-    def tagged_at(self, version):
-        return self.tag is not None and self.exists_at(version) and version >= self.tagged_since
-
-    def in_body(self, version):
-        """Whether the version has it as an ordinary field, not a tagged one."""
-        return self.exists_at(version) and not self.tagged_at(version)
-
-    def nullable_at(self, version):
-        return self.nullable_since is not None and version >= self.nullable_since
-
-    def __repr__(self):
-        return "Field(%r, %r)" % (self.name, self.kind)
-
-
-def _maker(cls):
-    """What makes structs of a class with nothing but defaults: by copying one, where no value in it can be changed.
-
-    Each partition in the answer to a fetch has three of them.
-    """
-    if any(field.mutable for field in cls.parts):
-        return cls
-    values, new = vars(cls()), cls.__new__
-
-    def make():
-        made = new(cls)
-        made.__dict__ = values.copy()
-        return made
-
-    return make
-
-
-class Struct(object):
-    """Values with the names that `parts` declares; what isn't given has the field's default."""
-
-    parts = ()  # type: Tuple[Field, ...]
-    __hash__ = None  # type: ignore[assignment]
-
-    def __init__(self, **values):
-        for field in self.parts:
-            setattr(self, field.name, values.pop(field.name) if field.name in values else field.fresh())
-        if values:
-            raise TypeError("%s has no field %s" % (type(self).__name__, ", ".join(sorted(values))))
-
-    def __eq__(self, other):
-        if type(self) is not type(other):
-            return NotImplemented
-        if vars(self) == vars(other):
-            # Nearly always: fields that are written are compared with their defaults. (What isn't a field may differ.)
-            return True
-        return all(getattr(self, field.name) == getattr(other, field.name) for field in self.parts)
-
-    def __ne__(self, other):
-        return not self == other
-
-    def __repr__(self):
-        return "%s(%s)" % (type(self).__name__, ", ".join(self._shown()))
-
-    def _shown(self):
-        """What differs from the defaults; of bytes, which may be secret, and long lists just how much."""
-        for field in self.parts:
-            value = getattr(self, field.name)
-            if value == field.fresh():
-                continue
-            if field.sensitive:
-                yield "%s=<hidden>" % field.name
-            elif value is not None and field.kind in (Bytes, Records):
-                yield "%s=<%d bytes>" % (field.name, len(value))
-            elif value is not None and isinstance(field.kind, Array) and len(value) > 3:
-                yield "%s=<%d>" % (field.name, len(value))
-            else:
-                yield "%s=%r" % (field.name, value)
 
 
 class Message(Struct):

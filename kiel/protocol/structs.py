@@ -1,0 +1,145 @@
+"""Fields and structs: the declarations that the codecs compile, and that `schema` builds messages from."""
+from kiel.protocol.primitives import Array, Bytes, Nullable, Records
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Iterator, Optional, Tuple  # noqa: F401
+
+_UNSET = object()
+
+
+class Field(object):
+    """One field of a struct.
+
+    :param since: the first version with the field
+    :param until: the last version with the field, or None for no limit
+    :param default: the value if none is given or the version lacks the field; otherwise 0, empty, or None if Nullable
+    :param ignorable: versions that lack the field omit it, whatever its value
+    :param nullable_since: the first version in which the value may be None
+    :param tag: makes this a tagged field, from version `tagged_since` (`since` by default)
+    :param lenient: decode an illegal null as the default; librdkafka's mock cluster sends these in error responses
+    :param sensitive: the value may be a secret, so repr() hides it
+    """
+
+    def __init__(
+        self,
+        name,  # type: str
+        kind,  # type: Any
+        since=0,  # type: int
+        until=None,  # type: Optional[int]
+        default=_UNSET,  # type: Any
+        ignorable=False,  # type: bool
+        nullable_since=None,  # type: Optional[int]
+        tag=None,  # type: Optional[int]
+        tagged_since=None,  # type: Optional[int]
+        lenient=False,  # type: bool
+        sensitive=False,  # type: bool
+    ):
+        # type: (...) -> None
+        self.name, self.since, self.until, self.ignorable = name, since, until, ignorable
+        self.kind = kind.of if isinstance(kind, Nullable) else kind
+        self.lenient, self.sensitive = lenient, sensitive
+        self.nullable_since = since if isinstance(kind, Nullable) else nullable_since
+        self.tag, self.tagged_since = tag, since if tagged_since is None else tagged_since
+        if default is not _UNSET:
+            self.default = default
+        elif isinstance(kind, Nullable):
+            self.default = None
+        elif isinstance(self.kind, Array):
+            self.default = ()
+        else:
+            self.default = getattr(self.kind, "default", _UNSET)
+        is_struct = self.default is _UNSET
+        self.mutable = is_struct or (isinstance(self.kind, Array) and self.default is not None)
+        self._make = _maker(self.kind) if is_struct else (lambda: list(self.default)) if self.mutable else None
+
+    def fresh(self):
+        # type: () -> Any
+        """Return the default value, as a new object if it is mutable."""
+        return self.default if self._make is None else self._make()
+
+    def exists_at(self, version):
+        # type: (int) -> bool
+        return self.since <= version and (self.until is None or version <= self.until)
+
+    def tagged_at(self, version):
+        # type: (int) -> bool
+        return self.tag is not None and self.exists_at(version) and version >= self.tagged_since
+
+    def in_body(self, version):
+        # type: (int) -> bool
+        """Whether the version has it as an ordinary field, not a tagged one."""
+        return self.exists_at(version) and not self.tagged_at(version)
+
+    def nullable_at(self, version):
+        # type: (int) -> bool
+        return self.nullable_since is not None and version >= self.nullable_since
+
+    def __repr__(self):
+        # type: () -> str
+        return "Field(%r, %r)" % (self.name, self.kind)
+
+
+def _maker(cls):
+    # type: (Any) -> Callable[[], Any]
+    """Return a factory for default instances of `cls`. It copies a prototype if all the values are immutable.
+
+    Speed matters: every partition in a Fetch response has three such structs.
+    """
+    if any(field.mutable for field in cls.parts):
+        return cls
+    values, new = vars(cls()), cls.__new__
+
+    def make():
+        # type: () -> Any
+        made = new(cls)
+        made.__dict__ = values.copy()
+        return made
+
+    return make
+
+
+class Struct(object):
+    """Holds the fields that `parts` declares. Omitted fields get their defaults."""
+
+    parts = ()  # type: Tuple[Field, ...]
+    __hash__ = None  # type: ignore[assignment]
+
+    def __init__(self, **values):
+        # type: (**Any) -> None
+        for field in self.parts:
+            setattr(self, field.name, values.pop(field.name) if field.name in values else field.fresh())
+        if values:
+            raise TypeError("%s has no field %s" % (type(self).__name__, ", ".join(sorted(values))))
+
+    def __eq__(self, other):
+        # type: (object) -> bool
+        if type(self) is not type(other):
+            return NotImplemented
+        if vars(self) == vars(other):
+            # Fast path for encoding, which compares fields with their defaults. Non-field attributes may differ.
+            return True
+        return all(getattr(self, field.name) == getattr(other, field.name) for field in self.parts)
+
+    def __ne__(self, other):
+        # type: (object) -> bool
+        return not self == other
+
+    def __repr__(self):
+        # type: () -> str
+        return "%s(%s)" % (type(self).__name__, ", ".join(self._shown()))
+
+    def _shown(self):
+        # type: () -> Iterator[str]
+        """Yield the non-default fields. Long lists and bytes, which may be secret, show only their length."""
+        for field in self.parts:
+            value = getattr(self, field.name)
+            if value == field.fresh():
+                continue
+            if field.sensitive:
+                yield "%s=<hidden>" % field.name
+            elif value is not None and field.kind in (Bytes, Records):
+                yield "%s=<%d bytes>" % (field.name, len(value))
+            elif value is not None and isinstance(field.kind, Array) and len(value) > 3:
+                yield "%s=<%d>" % (field.name, len(value))
+            else:
+                yield "%s=%r" % (field.name, value)
