@@ -34,9 +34,9 @@ class Dispatch(object):
             future_set_exc_info(self.ended, self.exc_info)
         elif client.heal_cluster:
             client.heal_cluster = False
-            healing = client.cluster.heal()
+            refresh = client.cluster.heal()
             if self._lane is None:
-                healing.add_done_callback(lambda _: futures.resolve(self.ended, self.results))
+                refresh.add_done_callback(lambda _: futures.resolve(self.ended, self.results))
             else:
                 futures.resolve(self.ended, self.results)
         else:
@@ -49,12 +49,12 @@ class PendingResponse(object):
     It also records the request latency.
     """
 
-    __slots__ = ("_sending", "_broker_id", "_request", "_handler", "_is_done", "_began")
+    __slots__ = ("_dispatch", "_broker_id", "_request", "_handler", "_is_done", "_started_at")
 
-    def __init__(self, sending, broker_id, request, handler):
+    def __init__(self, dispatch, broker_id, request, handler):
         # type: (Dispatch, int, Any, Callable[[Any], Any]) -> None
-        self._sending, self._broker_id, self._request, self._handler = sending, broker_id, request, handler
-        self._is_done, self._began = False, clock.now()
+        self._dispatch, self._broker_id, self._request, self._handler = dispatch, broker_id, request, handler
+        self._is_done, self._started_at = False, clock.now()
 
     def done(self):
         # type: () -> bool
@@ -62,7 +62,7 @@ class PendingResponse(object):
 
     def set_result(self, response):
         # type: (Any) -> None
-        self._note(None)
+        self._record_latency(None)
         result = None
         if response is not None:
             response.broker_id = self._broker_id
@@ -71,12 +71,12 @@ class PendingResponse(object):
             except StopIteration:
                 # A Future cannot hold a StopIteration.
                 error = RuntimeError("handle_%s_response raised StopIteration" % response.api)
-                self._sending.exc_info = futures.exc_info(error)
+                self._dispatch.exc_info = futures.exc_info(error)
             except Exception:  # application handlers may raise anything
-                self._sending.exc_info = sys.exc_info()
+                self._dispatch.exc_info = sys.exc_info()
         if result is not None and callbacks.is_awaitable(result):
             self._is_done = True
-            self._sending.client._tasks.spawn(self._await_handler(callbacks.as_future(result)))
+            self._dispatch.client._tasks.spawn(self._await_handler(callbacks.as_future(result)))
         else:
             self._end(result)
 
@@ -84,7 +84,7 @@ class PendingResponse(object):
     def _await_handler(self, handling):
         # type: (Any) -> Any
         """End with the result of an asynchronous handler. One that hangs does not block close()."""
-        client, name, result = self._sending.client, "handle_%s_response" % self._request.api, None
+        client, name, result = self._dispatch.client, "handle_%s_response" % self._request.api, None
         while not (handling.done() or client.cluster.stopped):
             pause = client._tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)
             handling.add_done_callback(functools.partial(futures.resolve, pause))
@@ -93,44 +93,44 @@ class PendingResponse(object):
             handling.cancel()
             result = ClosedError("this %s was closed before %s finished" % (type(client).__name__, name))
         elif handling.cancelled():
-            self._sending.exc_info = futures.exc_info(UsageError("%s was cancelled before it finished" % name))
+            self._dispatch.exc_info = futures.exc_info(UsageError("%s was cancelled before it finished" % name))
         elif handling.exception() is not None:
-            self._sending.exc_info = futures.exc_info(handling.exception())
+            self._dispatch.exc_info = futures.exc_info(handling.exception())
         else:
             result = handling.result()
         self._end(result)
 
     def set_exception(self, error):
         # type: (BaseException) -> None
-        self._note(error)
+        self._record_latency(error)
         if isinstance(error, (BrokerConnectionError, ProtocolError)):
-            self._sending.client.heal_cluster = True
+            self._dispatch.client.heal_cluster = True
         elif not isinstance(error, KielError):
-            self._sending.exc_info = futures.exc_info(error)
+            self._dispatch.exc_info = futures.exc_info(error)
         self._end(error)
 
-    def _note(self, error):
+    def _record_latency(self, error):
         # type: (Optional[BaseException]) -> None
-        client = self._sending.client
+        client = self._dispatch.client
         if client.closing and getattr(error, "stage", None) == "closed":
             # The client abandoned the request, so this is not a broker failure.
             return
         which = self._broker_id, self._request.api
-        client._durations.add(REQUEST, which, clock.now() - self._began, error)
+        client._durations.add(REQUEST, which, clock.now() - self._started_at, error)
 
     def _end(self, result):
         # type: (Any) -> None
         self._is_done = True
-        self._sending.results[self._broker_id] = result
-        self._sending.waits_for -= 1
-        if not self._sending.waits_for:
-            self._sending.end()
+        self._dispatch.results[self._broker_id] = result
+        self._dispatch.waits_for -= 1
+        if not self._dispatch.waits_for:
+            self._dispatch.end()
 
 
-def send_when_open(request, timeout_ms, answer, opening):
+def send_when_open(request, timeout_ms, pending, opening):
     # type: (Any, Optional[float], PendingResponse, Any) -> None
     """Send a request on the connection that the completed Future `opening` holds."""
     if opening.exception() is not None:
-        answer.set_exception(opening.exception())
+        pending.set_exception(opening.exception())
     else:
-        opening.result().send(request, timeout_ms, answer)
+        opening.result().send(request, timeout_ms, pending)

@@ -15,7 +15,7 @@ CLOSE_SECONDS = 3.0
 _connected = weakref.WeakSet()  # type: MutableSet[Any]
 
 
-class _Goodbye(object):
+class _ShutdownHook(object):
     """Poses as an asynchronous generator, so that ``asyncio.run`` awaits ``aclose()`` before it closes the loop.
 
     This is an unclosed client's only chance to send anything. Tornado's loops have no such hook.
@@ -43,9 +43,9 @@ def watch(client):
     hooks = sys.get_asyncgen_hooks() if hasattr(sys, "get_asyncgen_hooks") else None
     if hooks is None or hooks.firstiter is None:
         return None
-    goodbye = _Goodbye(client)
-    hooks.firstiter(goodbye)  # type: ignore[arg-type]
-    return goodbye
+    hook = _ShutdownHook(client)
+    hooks.firstiter(hook)  # type: ignore[arg-type]
+    return hook
 
 
 def forget(client):
@@ -61,7 +61,7 @@ def warn(client):
 
 
 @atexit.register
-def _tell():
+def _report_unclosed():
     # type: () -> None
     for client in list(_connected):
         # A forked child holds copies of its parent's clients.

@@ -7,10 +7,10 @@ if False:  # Python 2.7 has no typing module.
     from typing import Deque, Hashable, List, Optional, Tuple  # noqa: F401
 
 # A request that is repeated within this time goes to another broker.
-LATELY_SECONDS = 10.0
+RECENT_SECONDS = 10.0
 
 # The number of recent brokers to skip. More are rarely stale at once, and each alternative may need a new connection.
-PASSED_OVER = 2
+SKIPPED_BROKERS = 2
 
 
 class BrokerRotation(object):
@@ -18,15 +18,15 @@ class BrokerRotation(object):
 
     def __init__(self):
         # type: () -> None
-        self._about = None  # type: Optional[int]
-        self._asked = collections.deque(maxlen=PASSED_OVER)  # type: Deque[Tuple[int, float]]
+        self._subject_hash = None  # type: Optional[int]
+        self._asked = collections.deque(maxlen=SKIPPED_BROKERS)  # type: Deque[Tuple[int, float]]
 
-    def begin(self, about):
+    def begin(self, subject):
         # type: (Hashable) -> None
         """Set the subject of the next request. A new subject resets the rotation."""
         # Keep only the hash: the subject may be thousands of topic names.
-        if hash(about) != self._about:
-            self._about = hash(about)
+        if hash(subject) != self._subject_hash:
+            self._subject_hash = hash(subject)
             self._asked.clear()
 
     def note(self, broker_id):
@@ -37,7 +37,7 @@ class BrokerRotation(object):
     def lately(self):
         # type: () -> List[int]
         """Return the ids of the recently queried brokers, oldest first."""
-        since = clock.now() - LATELY_SECONDS
+        since = clock.now() - RECENT_SECONDS
         return [broker_id for broker_id, when in self._asked if when >= since]
 
     def order(self, ready, others):

@@ -428,7 +428,7 @@ class Cluster(object):
         for broker in self.brokers.values():
             same = (broker.host, broker.port) == (chosen.host, chosen.port)
             if same and chosen.state == "ready" and (broker.id, None) not in self._connections:
-                self._reach.works(broker.host, broker.port)
+                self._reach.mark_reached(broker.host, broker.port)
                 self._keep(broker.id, None, chosen)
                 return
         chosen.close()
@@ -510,7 +510,7 @@ class Cluster(object):
             address = broker.host, broker.port
             raise self._reach.failed(broker.id, address, error, self._source, self._unreachable or self.stopped)
         self._check_running(opened)
-        self._reach.works(broker.host, broker.port)
+        self._reach.mark_reached(broker.host, broker.port)
         if (broker_id, lane) in self._connections:
             # In the meantime a bootstrap connection has turned out to be that broker's.
             opened.close()
@@ -520,7 +520,7 @@ class Cluster(object):
 
     def _keep(self, broker_id, lane, opened):
         self._connections[broker_id, lane] = opened
-        self._reach.is_back(broker_id)
+        self._reach.connected(broker_id)
         opened.on_fail.append(lambda broken: self._lost(broker_id, lane, broken))
 
     def _lost(self, broker_id, lane, broken):

@@ -13,9 +13,9 @@ if False:  # Python 2.7 has no typing module.
 log = logging.getLogger(__name__)
 
 # Warn when a broker is unreachable for this long. Its partitions are stalled, and nothing else reports that.
-AWAY_SECONDS = 30.0
+UNREACHABLE_SECONDS = 30.0
 # Warn sooner if it was never reachable: the likely cause is a wrong advertised listener or a firewall.
-NEVER_THERE_SECONDS = 3.0
+NEVER_REACHED_SECONDS = 3.0
 
 
 class Reachability(object):
@@ -26,51 +26,52 @@ class Reachability(object):
         self._delay = delay
         self._reached = set()  # type: Set[Tuple[str, int]]  # the addresses that have worked
         self._failures = collections.Counter()  # type: Counter[int]
-        self._retry_at, self._away_since = {}, {}  # type: Dict[int, float], Dict[int, float]
-        self._told = set()  # type: Set[int]
+        self._retry_at, self._down_since = {}, {}  # type: Dict[int, float], Dict[int, float]
+        self._logged = set()  # type: Set[int]
 
     def pause(self, broker_id):
         # type: (int) -> float
         """Return the broker's remaining reconnect backoff in seconds, or at most 0 if there is none."""
         return self._retry_at.get(broker_id, 0) - clock.now()
 
-    def works(self, host, port):
+    def mark_reached(self, host, port):
         # type: (str, int) -> None
         self._reached.add((host, port))
 
-    def is_back(self, broker_id):
+    def connected(self, broker_id):
         # type: (int) -> None
         """Record a successful connection to the broker."""
         self._failures.pop(broker_id, None)
-        self._away_since.pop(broker_id, None)
-        if broker_id in self._told:
-            self._told.remove(broker_id)
+        self._down_since.pop(broker_id, None)
+        if broker_id in self._logged:
+            self._logged.remove(broker_id)
             log.info("broker %d is reachable again", broker_id)
 
-    def failed(self, broker_id, address, error, source, is_told):
+    def failed(self, broker_id, address, error, source, quiet):
         # type: (int, Tuple[str, int], KielError, str, bool) -> KielError
         """Record a connection failure and return the error to raise. `source` advertised the (host, port) `address`.
 
-        A broker that stays unreachable is logged once, unless `is_told` says that a cluster-wide outage was logged.
+        A broker that stays unreachable is logged once, unless `quiet` says that a cluster-wide outage was logged.
         """
         self._retry_at[broker_id] = clock.now() + self._delay(self._failures[broker_id])
         self._failures[broker_id] += 1
         is_new = address not in self._reached
         if is_new and getattr(error, "stage", None) in ("resolve", "connect", "tls"):
             error = _with_hint(broker_id, error, source)
-        away = clock.now() - self._away_since.setdefault(broker_id, clock.now())
-        if away >= (NEVER_THERE_SECONDS if is_new else AWAY_SECONDS) and broker_id not in self._told and not is_told:
-            self._told.add(broker_id)
-            log.warning("broker %d unreachable for %d s; its partitions are stalled: %s", broker_id, away, error)
+        down = clock.now() - self._down_since.setdefault(broker_id, clock.now())
+        warn_after = NEVER_REACHED_SECONDS if is_new else UNREACHABLE_SECONDS
+        if down >= warn_after and broker_id not in self._logged and not quiet:
+            self._logged.add(broker_id)
+            log.warning("broker %d unreachable for %d s; its partitions are stalled: %s", broker_id, down, error)
         return error
 
     def keep(self, broker_ids):
         # type: (Collection[int]) -> None
         """Discard the state of all other brokers."""
-        for each in (self._failures, self._retry_at, self._away_since):
+        for each in (self._failures, self._retry_at, self._down_since):
             for broker_id in [known for known in each if known not in broker_ids]:
                 del each[broker_id]
-        self._told.intersection_update(broker_ids)
+        self._logged.intersection_update(broker_ids)
 
 
 def _with_hint(broker_id, error, source):
@@ -87,15 +88,15 @@ def no_brokers(failures):
     """Return (NoBrokersError, error to raise), given [(broker label, error)] for all brokers tried."""
     causes = [error for _, error in failures]
     lasting = [error for error in causes if error.permanent]
-    reasons = "; ".join(_reason(who, error) for who, error in failures)
+    reasons = "; ".join(_reason(label, error) for label, error in failures)
     error = NoBrokersError("no broker could be reached: %s" % reasons, (lasting or causes)[0])
     # One authentication failure is conclusive, even if the other brokers are unreachable.
-    speaks_for_all = any(isinstance(each, AuthenticationError) for each in lasting)
-    return error, lasting[0] if speaks_for_all or len(lasting) == len(causes) else error
+    is_conclusive = any(isinstance(each, AuthenticationError) for each in lasting)
+    return error, lasting[0] if is_conclusive or len(lasting) == len(causes) else error
 
 
-def _reason(who, error):
+def _reason(label, error):
     # type: (Optional[str], KielError) -> str
-    """Describe one broker's failure. The label `who` may be None if the error already names the broker."""
-    named = who is None or isinstance(error, BrokerConnectionError)
-    return text_of(error) if named else "%s: %s" % (who, text_of(error))
+    """Describe one broker's failure. The label `label` may be None if the error already names the broker."""
+    named = label is None or isinstance(error, BrokerConnectionError)
+    return text_of(error) if named else "%s: %s" % (label, text_of(error))

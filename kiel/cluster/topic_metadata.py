@@ -73,26 +73,26 @@ class TopicMetadataCache(object):
         """Merge a MetadataResponseTopic of `version` from broker `source`. `is_alone` means it is the only broker."""
         name = topic.name
         if topic.error_code:
-            self._refuse(name, errors.exception(topic.error_code, about="topic %s" % name, api=API))
+            self._record_error(name, errors.exception(topic.error_code, about="topic %s" % name, api=API))
             return
         has_id, before = topic.topic_id != NO_UUID, self.ids.get(name, NO_UUID)
         is_same = has_id and topic.topic_id == before
         is_other = has_id and before not in (NO_UUID, topic.topic_id)
         if is_other and topic.topic_id in self._replaced.get(name, ()):
-            if not self._is_seconded(name, topic.topic_id, source, is_alone):
+            if not self._is_confirmed(name, topic.topic_id, source, is_alone):
                 return
-        told = dict(getattr(topic, "told", None) or finish(_read_partitions(topic, version)))
+        reported = dict(getattr(topic, "reported", None) or finish(_read_partitions(topic, version)))
         latest = {} if is_other else self._latest.get(name, {})
-        older = [number for number, each in told.items() if number in latest and _is_older(each, latest[number])]
-        goes_back = bool(older) or (is_same and any(number not in told for number in latest))
-        if goes_back and self._is_seconded(name, "what was", source, is_alone, LONGEST_LAG if is_same else 0):
+        older = [number for number, each in reported.items() if number in latest and _is_older(each, latest[number])]
+        regresses = bool(older) or (is_same and any(number not in reported for number in latest))
+        if regresses and self._is_confirmed(name, "what was", source, is_alone, LONGEST_LAG if is_same else 0):
             latest, older = {}, []
-        elif not goes_back:
+        elif not regresses:
             self._claims.pop(name, None)
-        told.update((number, latest[number]) for number in older)
+        reported.update((number, latest[number]) for number in older)
         if is_same:
             # A topic never loses partitions, unless it is restored from a backup.
-            told.update((number, each) for number, each in latest.items() if number not in told)
+            reported.update((number, each) for number, each in latest.items() if number not in reported)
         if is_other:
             self._replaced.setdefault(name, set()).add(before)
             self._replaced[name].discard(topic.topic_id)
@@ -101,20 +101,20 @@ class TopicMetadataCache(object):
             self.ids[name], self.names[topic.topic_id] = topic.topic_id, name
         self.current_ids[name] = topic.topic_id
         self.errors.pop(name, None)
-        self.known[name] = self._latest[name] = told
+        self.known[name] = self._latest[name] = reported
 
     def miss(self, name):
         # type: (str) -> None
         """Record that a response listing all topics omitted this one."""
         code = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
-        self._refuse(name, errors.exception(code, about="topic %s" % name, api=API))
+        self._record_error(name, errors.exception(code, about="topic %s" % name, api=API))
 
     def are_complete(self, name):
         # type: (str) -> bool
         """Whether the cached partition list is complete. This requires a topic id, which exposes stale brokers."""
         return self.current_ids.get(name, NO_UUID) != NO_UUID
 
-    def _refuse(self, name, error):
+    def _record_error(self, name, error):
         # type: (str, BrokerError) -> None
         self.errors[name] = error
         if isinstance(error, UnknownTopicError) or not error.retriable:
@@ -123,7 +123,7 @@ class TopicMetadataCache(object):
                 # Without an id, a topic that reappears may be a different one.
                 self._latest.pop(name, None)
 
-    def _is_seconded(self, name, claim, source, is_alone, seconds=0):
+    def _is_confirmed(self, name, claim, source, is_alone, seconds=0):
         # type: (str, Claim, str, bool, float) -> bool
         """Record a claim. Return whether two brokers agree and it has lasted `seconds`, or `source` is the only one."""
         now = clock.now()
@@ -141,10 +141,10 @@ class TopicMetadataCache(object):
         # type: (Dict[Tuple[str, int], Any], Container[int]) -> bool
         """Apply the newer of {(topic, partition): struct with leader_id and leader_epoch}; return whether any was."""
         followed = False
-        for (name, partition), told in leaders.items():
+        for (name, partition), hint in leaders.items():
             known = self.known.get(name, {}).get(partition)
-            if known is not None and told.leader_epoch > known.leader_epoch and told.leader_id in brokers:
-                self.known[name][partition] = known._replace(leader=told.leader_id, leader_epoch=told.leader_epoch)
+            if known is not None and hint.leader_epoch > known.leader_epoch and hint.leader_id in brokers:
+                self.known[name][partition] = known._replace(leader=hint.leader_id, leader_epoch=hint.leader_epoch)
                 followed = True
         return followed
 
@@ -159,32 +159,32 @@ def read_partitions(response, is_followed):
     """Prepare a MetadataResponse for `take`, in short steps: a topic may have thousands of partitions."""
     for topic in response.topics:
         if is_followed(topic):
-            for told in _read_partitions(topic, response.decoded_version):
+            for reported in _read_partitions(topic, response.decoded_version):
                 yield
-            topic.told = told
+            topic.reported = reported
 
 
 def _read_partitions(topic, version):
     # type: (Any, int) -> Iterator[Optional[Dict[int, Partition]]]
-    told = {}
+    reported = {}
     for number, each in enumerate(topic.partitions, 1):
-        told[each.partition_index] = _partition(each, version >= RELIABLE_EPOCHS)
+        reported[each.partition_index] = _partition(each, version >= RELIABLE_EPOCHS)
         if number % PARTITIONS_A_STEP == 0:
             yield None
-    yield told
+    yield reported
 
 
-def _partition(told, has_epochs):
+def _partition(reported, has_epochs):
     # type: (Any, bool) -> Partition
     return Partition(
-        told.leader_id if told.leader_id >= 0 else None,
-        told.leader_epoch if has_epochs else -1,
-        tuple(told.replica_nodes),
-        tuple(told.isr_nodes),
+        reported.leader_id if reported.leader_id >= 0 else None,
+        reported.leader_epoch if has_epochs else -1,
+        tuple(reported.replica_nodes),
+        tuple(reported.isr_nodes),
     )
 
 
-def _is_older(told, known):
+def _is_older(reported, known):
     # type: (Partition, Partition) -> bool
-    """Whether `told` has an earlier leader epoch than `known`. A missing epoch is never older."""
-    return 0 <= told.leader_epoch < known.leader_epoch
+    """Whether `reported` has an earlier leader epoch than `known`. A missing epoch is never older."""
+    return 0 <= reported.leader_epoch < known.leader_epoch

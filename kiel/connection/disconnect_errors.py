@@ -33,10 +33,10 @@ def closed_by_broker(error, address, host, state, stage, awaits_token, may_need_
         return AuthenticationError(address, handshake.REFUSED_SILENTLY)
     if state == "handshaking" and isinstance(reason, ssl.SSLError):
         # With TLS 1.3, the client learns only now that the broker rejected its certificate.
-        told, permanent = tls.explain(reason, host, is_secured=True)
+        message, permanent = tls.explain(reason, host, is_secured=True)
         if permanent:
-            return BrokerConnectionError(address, "tls", told, permanent)
-    told = "the broker closed the connection%s" % (": %s" % reason if reason else "")
+            return BrokerConnectionError(address, "tls", message, permanent)
+    message = "the broker closed the connection%s" % (": %s" % reason if reason else "")
     if state == "ready" and may_need_sasl:
-        told += "; if the listener requires SASL, set sasl"
-    return BrokerConnectionError(address, stage, told)
+        message += "; if the listener requires SASL, set sasl"
+    return BrokerConnectionError(address, stage, message)

@@ -17,7 +17,7 @@ class IdleTimeout(object):
     def begin(self):
         # type: () -> None
         self.use()
-        self._timer = clock.call_at(self._loop, self._since + self._seconds, self._look)
+        self._timer = clock.call_at(self._loop, self._since + self._seconds, self._check_idle)
 
     def use(self):
         # type: () -> None
@@ -30,7 +30,7 @@ class IdleTimeout(object):
             self._loop.remove_timeout(self._timer)
             self._timer = None
 
-    def _look(self):
+    def _check_idle(self):
         # type: () -> None
         self._timer = None
         if not self._is_idle():
@@ -38,4 +38,4 @@ class IdleTimeout(object):
         if clock.now() >= self._since + self._seconds:
             self._close()
         else:
-            self._timer = clock.call_at(self._loop, self._since + self._seconds, self._look)
+            self._timer = clock.call_at(self._loop, self._since + self._seconds, self._check_idle)

@@ -29,24 +29,24 @@ class PendingRequests(object):
         self.held_until = self.unread_until = 0.0
         self.is_reading = False
         self._on_overdue, self._on_held_up = on_overdue, on_held_up
-        self._alarm = clock.Alarm(loop, self._look)
+        self._alarm = clock.Alarm(loop, self._check_deadlines)
 
     def __len__(self):
         # type: () -> int
         return len(self.sent) + len(self.held)
 
-    def add(self, correlation_id, waiting):
+    def add(self, correlation_id, pending):
         # type: (int, PendingRequest) -> None
-        self.sent[correlation_id] = waiting
-        self._alarm.set_by(waiting.deadline)
+        self.sent[correlation_id] = pending
+        self._alarm.set_by(pending.deadline)
         # A broker reads a connection's next request only after it has answered the previous one.
-        held = clock.now() + getattr(waiting.request, "max_wait_ms", 0) / 1000.0
+        held = clock.now() + getattr(pending.request, "max_wait_ms", 0) / 1000.0
         self.unread_until = max(self.unread_until, held)
 
-    def hold(self, waiting):
+    def hold(self, pending):
         # type: (PendingRequest) -> None
-        self.held.append(waiting)
-        self._alarm.set_by(waiting.deadline)
+        self.held.append(pending)
+        self._alarm.set_by(pending.deadline)
 
     def throttle(self, seconds):
         # type: (float) -> None
@@ -62,12 +62,12 @@ class PendingRequests(object):
         # type: () -> List[PendingRequest]
         """Stop the timer, then remove and return all requests."""
         self._alarm.stop()
-        waiting = list(self.sent.values()) + list(self.held)
+        pending = list(self.sent.values()) + list(self.held)
         self.sent.clear()
         self.held.clear()
-        return waiting
+        return pending
 
-    def _look(self):
+    def _check_deadlines(self):
         # type: () -> None
         now = clock.now()
         if self.is_reading:

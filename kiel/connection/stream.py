@@ -30,10 +30,10 @@ class BrokerStream(iostream.IOStream):
         self._on_close = None  # type: Optional[Callable[[Exception], None]]
         self._write_error = None  # type: Optional[Exception]
 
-    def start_reading(self, incoming, on_data, on_close):
+    def start_reading(self, buffer, on_data, on_close):
         # type: (ReadBuffer, Callable[[bytes], None], Callable[[Exception], None]) -> None
-        """Call `on_data` with the bytes that `incoming` reads, and `on_close` once with a StreamClosedError."""
-        self._incoming, self._on_data, self._on_close = incoming, on_data, on_close
+        """Call `on_data` with the bytes that `buffer` reads, and `on_close` once with a StreamClosedError."""
+        self._receive_buffer, self._on_data, self._on_close = buffer, on_data, on_close
         # This read stays pending until the stream closes. It keeps IOStream polling, also while a write is blocked.
         self.read_bytes(1).add_done_callback(lambda ended: self._report_close(ended.exception()))
         self.resume_reading()
@@ -72,14 +72,14 @@ class BrokerStream(iostream.IOStream):
         if self._is_paused or self.closed():
             return
         try:
-            count = super(BrokerStream, self).read_from_fd(self._incoming.get_buffer())
+            count = super(BrokerStream, self).read_from_fd(self._receive_buffer.get_buffer())
         except EnvironmentError as error:
             if not _would_block(error):
                 self._close_with(error)
                 return
             count = None
         if count:
-            data = self._incoming.buffer_updated(count)
+            data = self._receive_buffer.buffer_updated(count)
             if data is not None:
                 self._on_data(data)
             self._schedule_receive()

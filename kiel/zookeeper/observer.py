@@ -16,7 +16,7 @@ if False:  # Python 2.7 has no typing module.
 SESSION_SECONDS = 10.0
 
 # How often to check for a refused connection while connecting.
-LOOK_AGAIN_SECONDS = 0.1
+POLL_SECONDS = 0.1
 
 
 def _all(requests):
@@ -36,7 +36,7 @@ class Observer(object):
         # type: (Any, Optional[Dict[str, Any]], float) -> None
         self._hosts, chroot = check_hosts(zk_hosts)
         self._root, self._seconds = chroot + "/kiel/groups", timeout_ms / 1000.0
-        self._news, self._is_connected, self._is_started = futures.Bell(), False, False
+        self._state_change, self._is_connected, self._is_started = futures.Bell(), False, False
         self._is_stopped = False
         try:
             self._bridge = Bridge(self._hosts, SESSION_SECONDS, dict(zk_options or {}), self._state_changed)
@@ -46,7 +46,7 @@ class Observer(object):
     def _state_changed(self, state, *_):
         # type: (Any, *Any) -> None
         self._is_connected = state == KazooState.CONNECTED
-        self._news.ring()
+        self._state_change.ring()
 
     @futures.public_coroutine
     def groups(self):
@@ -79,7 +79,7 @@ class Observer(object):
         # type: (str) -> Any
         """Return the owner named in a partition's znode, or "" if the znode was deleted."""
         try:
-            data, _ = yield self._ask("get", path)
+            data, _ = yield self._request("get", path)
         except NoNodeError:
             raise gen.Return(u"")
         raise gen.Return(data.decode("utf-8"))
@@ -88,13 +88,13 @@ class Observer(object):
     def _children(self, path):
         # type: (str) -> Any
         try:
-            names = yield self._ask("get_children", path)
+            names = yield self._request("get_children", path)
         except NoNodeError:
             names = []
         raise gen.Return(names)
 
     @gen.coroutine
-    def _ask(self, method, path):
+    def _request(self, method, path):
         # type: (str, str) -> Any
         self._check_running()
         if not self._is_connected:
@@ -124,7 +124,7 @@ class Observer(object):
                 why = "no response within %d ms" % (1000 * self._seconds)
             if why is not None:
                 raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, why))
-            yield self._news.wait(LOOK_AGAIN_SECONDS)
+            yield self._state_change.wait(POLL_SECONDS)
             self._check_running()
 
     def _check_running(self):
@@ -142,5 +142,5 @@ class Observer(object):
         # type: () -> Any
         """Close the session, and return a Future that resolves when it is closed."""
         self._is_stopped = True
-        self._news.ring()
+        self._state_change.ring()
         return self._bridge.stop() if self._is_started else futures.resolved(None)

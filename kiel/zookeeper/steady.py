@@ -28,18 +28,18 @@ def steady_allocator(members, partitions):
     points, owners = [point for point, _ in ring], [member for _, member in ring]
     least, more = divmod(len(partitions), len(members))
     counts = dict.fromkeys(members, 0)
-    shares = {member: {} for member in members}  # type: Dict[Text, Dict[Text, List[int]]]
-    for place, partition in sorted(_scatter([(partition, partition) for partition in partitions])):
+    assignments = {member: {} for member in members}  # type: Dict[Text, Dict[Text, List[int]]]
+    for position, partition in sorted(_scatter([(partition, partition) for partition in partitions])):
         while True:
-            owner = owners[bisect.bisect(points, place) % len(points)]
+            owner = owners[bisect.bisect(points, position) % len(points)]
             if counts[owner] < least or (more and counts[owner] == least):
                 break
-            place = (place + 1) * SCATTERING & MASK
+            position = (position + 1) * SCATTERING & MASK
         more -= counts[owner] == least
         counts[owner] += 1
         topic, number = split(partition)
-        shares[owner].setdefault(topic, []).append(number)
-    return shares
+        assignments[owner].setdefault(topic, []).append(number)
+    return assignments
 
 
 def _scatter(named):

@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 MOST_BYTES, FRAME_BYTES = 0xFFFFF, 100
 
 # Warn above this fraction of the limit.
-NEARLY = 0.75
+WARNING_FRACTION = 0.75
 
 # The delay before retrying an oversized write. Each attempt drops the connection.
 AGAIN_SECONDS = 60.0
@@ -28,7 +28,7 @@ class Writer(object):
     def __init__(self, link, path, what):
         # type: (Any, str, str) -> None
         self._link, self._path, self._what = link, path, what
-        self._refused_size, self._again_at = None, 0.0  # type: Optional[int], float
+        self._refused_size, self._retry_at = None, 0.0  # type: Optional[int], float
         self._has_warned = False
 
     @gen.coroutine
@@ -36,9 +36,9 @@ class Writer(object):
         # type: (str, bytes, Any, Any) -> Any
         """Return the result of kazoo's `method` ("create" or "set"). Raise ZooKeeperError for oversized data."""
         size = len(data) + len(self._path) + FRAME_BYTES
-        if self._refused_size is not None and size >= self._refused_size and clock.now() < self._again_at:
+        if self._refused_size is not None and size >= self._refused_size and clock.now() < self._retry_at:
             raise self._too_large(size)
-        if size > NEARLY * MOST_BYTES and not self._has_warned:
+        if size > WARNING_FRACTION * MOST_BYTES and not self._has_warned:
             self._has_warned = True
             log.warning("%s; %s", self._too_large(size), "attempting the write anyway")
         try:
@@ -46,7 +46,7 @@ class Writer(object):
         except (ConnectionClosedError, ConnectionLoss):
             if size <= MOST_BYTES:
                 raise
-            self._refused_size, self._again_at = size, clock.now() + AGAIN_SECONDS
+            self._refused_size, self._retry_at = size, clock.now() + AGAIN_SECONDS
             raise self._too_large(size)
         raise gen.Return(result)
 

@@ -1,6 +1,6 @@
 """What is more than ZooKeeper takes: it hangs up, and nothing says why but kiel."""
 from kiel.exc import ZooKeeperError
-from kiel.zookeeper.znode_limits import MOST_BYTES, NEARLY
+from kiel.zookeeper.znode_limits import MOST_BYTES, WARNING_FRACTION
 from tests.support.loop import on_loop
 from tests.support.waiting import failure, until
 from tests.zookeeper.test_allocator import SOON, joined, stop
@@ -30,7 +30,7 @@ def test_too_many_partitions_are_an_error_that_names_the_limit_and_all_else_goes
 @on_loop(60)
 def test_a_list_that_is_nearly_too_long_is_told_of_in_time(zookeeper, group, logbook):
     member = yield joined(zookeeper.address, group)
-    yield member.allocator.add_partitions({LONG: range(int(TOO_MANY * NEARLY * 0.8))})
+    yield member.allocator.add_partitions({LONG: range(int(TOO_MANY * WARNING_FRACTION * 0.8))})
     assert not logbook.lines()
     yield member.allocator.add_partitions({LONG: range(int(TOO_MANY * 0.9))})
     yield until(lambda: len(member.allocator.partitions) > TOO_MANY * 0.8, SOON)

@@ -50,7 +50,7 @@ async def _describe(chosen: Any, admin: Admin) -> None:
         )
 
 
-def _place(text: str) -> Tuple[str, int]:
+def _parse_partition(text: str) -> Tuple[str, int]:
     topic, colon, number = text.rpartition(":")
     if not (topic and colon and re.fullmatch("[0-9]+", number)):
         raise ConfigurationError("invalid partition; use TOPIC:N, such as events:0")
@@ -61,7 +61,7 @@ async def _elect(chosen: Any, admin: Admin) -> None:
     wanted: Dict[str, Any] = {}
     for each in chosen.partitions:
         if ":" in each:
-            topic, number = _place(each)
+            topic, number = _parse_partition(each)
             wanted.setdefault(topic, set()).add(number)
         else:
             wanted.setdefault(each, set()).update((await admin.describe_topics(each))[each].partitions)
@@ -81,7 +81,7 @@ async def _reassign(chosen: Any, admin: Admin) -> None:
     moves: Dict[str, Dict[int, Any]] = {}
     for each in chosen.moves:
         where, equals, ids = each.partition("=")
-        topic, number = _place(where)
+        topic, number = _parse_partition(where)
         brokers = [part for part in ids.split(",") if part]
         if not equals or not all(re.fullmatch("[0-9]+", part.strip()) for part in brokers):
             raise ConfigurationError("invalid replicas for %s; use TOPIC:N=ID,ID, such as events:0=1,2" % where)
@@ -101,5 +101,5 @@ async def _reassignments(chosen: Any, admin: Admin) -> None:
     running.present(chosen, found, ("TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"), rows)
 
 
-def _percent(share: Optional[float]) -> Optional[str]:
-    return None if share is None else "%.0f %%" % (100 * share)
+def _percent(fraction: Optional[float]) -> Optional[str]:
+    return None if fraction is None else "%.0f %%" % (100 * fraction)

@@ -56,11 +56,11 @@ def run(chosen: Any) -> int:
     settings.check_topic(chosen.topic)
     if chosen.count is not None:
         settings.whole("--count", chosen.count, 1)
-    printout = Printout(chosen, options.client_settings(chosen))
-    return running.run(lambda: signals.until_stopped(printout.run()), says_warnings=False)
+    command = ConsumeCommand(chosen, options.client_settings(chosen))
+    return running.run(lambda: signals.until_stopped(command.run()), says_warnings=False)
 
 
-class Printout:
+class ConsumeCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, client_settings: Dict[str, Any]) -> None:
@@ -111,32 +111,32 @@ class Printout:
             await self._consumer.connect()
             # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
-            await self._print(await self._found())
+            await self._print(await self._open_range())
         finally:
             await self._consumer.close(timeout_ms=self._timeout_ms)
 
-    async def _found(self) -> RangeReader:
+    async def _open_range(self) -> RangeReader:
         """Seek to the start of the range and return its reader."""
         topic, ends, begin = self._topic, None, None
         numbers = await offset_bounds.partitions_of(self._consumer, topic, self._numbers)
         if self._until is not None or self._begin.offsets is not None:
-            async with offset_bounds.BoundResolver(self._is_committed, **self._settings) as surveyor:
+            async with offset_bounds.BoundResolver(self._is_committed, **self._settings) as resolver:
                 if self._until is not None:
-                    ends = await surveyor.find(topic, numbers, self._until)
+                    ends = await resolver.find(topic, numbers, self._until)
                 if self._begin.offsets is not None:
-                    begin = await surveyor.begin(topic, numbers, self._begin)
+                    begin = await resolver.begin(topic, numbers, self._begin)
         if isinstance(self._consumer, SingleConsumer):
             await self._consumer.determine_offsets(topic, self._begin.time)
             for number, offset in (begin or {}).items():
                 self._consumer.seek(topic, number, offset)
         return RangeReader(self._consumer, topic, ends)
 
-    async def _print(self, stretch: RangeReader) -> None:
+    async def _print(self, reader: RangeReader) -> None:
         printer = Printer(sys.stdout.fileno())
-        while not (stretch.is_over or self._left == 0):
-            data = await self._values(stretch) if self._takes_values else None
+        while not (reader.is_over or self._left == 0):
+            data = await self._values(reader) if self._takes_values else None
             if data is None:
-                data = await self._records(stretch)
+                data = await self._records(reader)
             try:
                 if data:
                     await printer.write(data)
@@ -145,21 +145,21 @@ class Printout:
             finally:
                 # A write that Ctrl-C interrupted may still have completed.
                 if printer.is_done:
-                    stretch.handled(self._unhandled)
+                    reader.handled(self._unhandled)
 
-    async def _values(self, stretch: RangeReader) -> Optional[bytes]:
-        values = await stretch.values(self._left)
+    async def _values(self, reader: RangeReader) -> Optional[bytes]:
+        values = await reader.values(self._left)
         if values is None:
             return None
         if self._left is not None:
             self._left -= len(values)
         return formats.lines(values, self._show)
 
-    async def _records(self, stretch: RangeReader) -> bytes:
-        records = await stretch.records(None if self._filters else self._left)
+    async def _records(self, reader: RangeReader) -> bytes:
+        records = await reader.records(None if self._filters else self._left)
         chosen = list(range(len(records)))
-        for holds in self._filters:
-            chosen = [index for index in chosen if holds(records[index])]
+        for matches in self._filters:
+            chosen = [index for index in chosen if matches(records[index])]
         if self._left is not None:
             if len(chosen) >= self._left:
                 self._unhandled = records[chosen[self._left - 1] + 1 :]

@@ -61,11 +61,11 @@ def run(chosen: Any) -> int:
     if chosen.source == chosen.target and not is_elsewhere:
         raise _onto_itself(chosen.source)
     here = options.client_settings(chosen)
-    copy = Copy(chosen, here, _there(chosen) if is_elsewhere else here)
+    copy = Copy(chosen, here, _target_settings(chosen) if is_elsewhere else here)
     return running.run(lambda: signals.until_stopped(copy.run()), says_warnings=False)
 
 
-def _there(chosen: Any) -> Dict[str, Any]:
+def _target_settings(chosen: Any) -> Dict[str, Any]:
     """Return the client settings for the target cluster."""
     named = argparse.Namespace(**dict.fromkeys(options.NAMES))
     named.cluster, named.brokers = chosen.to_cluster, chosen.to_brokers
@@ -81,7 +81,7 @@ class Copy:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, here: Dict[str, Any], there: Dict[str, Any]) -> None:
-        self._source, self._target, self._here = chosen.source, chosen.target, here
+        self._source, self._target, self._source_settings = chosen.source, chosen.target, here
         self._numbers, self._keeps_partitions = chosen.partition or (), not chosen.any_partition
         self._begin = offset_bounds.parse("--from", chosen.begin or "beginning")
         self._until = offset_bounds.parse_until(chosen.until or "end")
@@ -113,7 +113,7 @@ class Copy:
             await self._producer.connect()
             # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
-            await self._copy(await self._found())
+            await self._copy(await self._open_range())
         finally:
             for client in (self._consumer, self._producer):
                 try:
@@ -130,12 +130,12 @@ class Copy:
         else:
             output.show("%s: %d records copied to %s" % (self._source, self._count, self._target))
 
-    async def _found(self) -> Tuple[RangeReader, int]:
+    async def _open_range(self) -> Tuple[RangeReader, int]:
         """Seek to the start of the range, and return (reader, number of offsets in the range)."""
         numbers = await offset_bounds.partitions_of(self._consumer, self._source, self._numbers)
         await self._check_target(numbers)
         found, self._copied, total = await begin(
-            self._consumer, self._source, numbers, self._begin, self._until, self._is_committed, self._here
+            self._consumer, self._source, numbers, self._begin, self._until, self._is_committed, self._source_settings
         )
         return found, total
 
@@ -157,24 +157,24 @@ class Copy:
     # -- copying
 
     async def _copy(self, found: Tuple[RangeReader, int]) -> None:
-        stretch, total = found
-        progress, said_at = output.ProgressLine(), clock.now()
+        reader, total = found
+        progress, reported_at = output.ProgressLine(), clock.now()
         sent: Deque[_Sent] = collections.deque()
         try:
-            while not stretch.is_over:
-                records = await stretch.records(AT_A_TIME)
+            while not reader.is_over:
+                records = await reader.records(AT_A_TIME)
                 sent.append(self._send(records))
-                stretch.handled()
+                reader.handled()
                 if len(sent) == BATCHES:
                     await self._await_first(sent)
-                    if clock.now() >= said_at + output.PROGRESS_SECONDS:
-                        said_at = clock.now()
+                    if clock.now() >= reported_at + output.PROGRESS_SECONDS:
+                        reported_at = clock.now()
                         progress.show("%d of about %d records" % (self._count, total))
             while sent:
                 await self._await_first(sent)
         except (KielError, asyncio.CancelledError) as error:
             progress.clear()
-            state = self._state(await self._settle(sent))
+            state = self._resume_hint(await self._settle(sent))
             if isinstance(error, KielError):
                 raise KielError("%s\n%s" % (error, state)) from error
             sys.stderr.write("kiel copy: stopped\n%s\n" % state)
@@ -204,10 +204,10 @@ class Copy:
                 # Without the shield, Ctrl-C would cancel the Future and lose the record's outcome.
                 await asyncio.shield(future)
             future.result()
-        self._note(records)
+        self._mark_copied(records)
         sent.popleft()
 
-    def _note(self, records: Sequence[Record]) -> None:
+    def _mark_copied(self, records: Sequence[Record]) -> None:
         self._copied.update({each.partition: each.offset + 1 for each in records})
         self._count += len(records)
 
@@ -224,10 +224,10 @@ class Copy:
                 if not future.done() or future.exception() is not None:
                     failed.add(record.partition)
                 elif record.partition not in failed:
-                    self._note([record])
+                    self._mark_copied([record])
         return bool(failed)
 
-    def _state(self, has_gaps: bool) -> str:
+    def _resume_hint(self, has_gaps: bool) -> str:
         """Describe the progress and how to resume."""
         offsets = ",".join("%d=%d" % item for item in sorted(self._copied.items()))
         text = "%d records were copied. To resume, repeat the command with --from %s" % (self._count, offsets)

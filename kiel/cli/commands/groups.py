@@ -125,11 +125,11 @@ async def _reset(chosen: Any, admin: Admin) -> None:
 
 def _start(text: str) -> Any:
     """Convert ``--to`` to the `to` argument of Admin.reset_offsets."""
-    place = offset_bounds.parse("--to", text)
-    if place.offsets is None:
-        return place.time
-    if isinstance(place.offsets, int) and place.offsets >= 0:
-        return place.offsets
+    bound = offset_bounds.parse("--to", text)
+    if bound.offsets is None:
+        return bound.time
+    if isinstance(bound.offsets, int) and bound.offsets >= 0:
+        return bound.offsets
     raise ConfigurationError("--to must be %s, not %r" % (offset_bounds.FORMS, text))
 
 

@@ -10,7 +10,7 @@ import unicodedata
 from typing import Any, Iterable, List, Sequence
 
 # Characters that can move the cursor, or change colours or the text direction.
-_STEERS = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ud800-\udfff]")
+_CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ud800-\udfff]")
 
 # Columns are not truncated below this width.
 LEAST_WIDTH = 8
@@ -21,7 +21,7 @@ PROGRESS_SECONDS = 0.5
 
 def plain(text: str) -> str:
     """Return `text` with terminal control characters escaped, as in \\x1b."""
-    return _STEERS.sub(lambda found: found.group().encode("unicode_escape").decode("ascii"), text)
+    return _CONTROL_CHARACTERS.sub(lambda found: found.group().encode("unicode_escape").decode("ascii"), text)
 
 
 def show(text: str) -> None:
@@ -86,9 +86,9 @@ def _cell(value: Any) -> str:
     return plain(str(value))
 
 
-def _fit(widths: List[int], room: int) -> None:
+def _fit(widths: List[int], available: int) -> None:
     """Shrink the widest columns until the total width fits."""
-    while sum(widths) > room and max(widths) > LEAST_WIDTH:
+    while sum(widths) > available and max(widths) > LEAST_WIDTH:
         widths[widths.index(max(widths))] -= 1
 
 

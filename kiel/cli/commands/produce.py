@@ -95,8 +95,8 @@ def run(chosen: Any) -> int:
         chosen.format, chosen.field, _unescaped(chosen.delimiter), chosen.header_line, chosen.encoding
     )
     format_detection.check(known)
-    producing = Producing(chosen, format_detection.Reader(chosen.file or STDIN, known), source(chosen.file))
-    return running.run(lambda: signals.until_stopped(producing.run()), says_warnings=False)
+    command = ProduceCommand(chosen, format_detection.Reader(chosen.file or STDIN, known), source(chosen.file))
+    return running.run(lambda: signals.until_stopped(command.run()), says_warnings=False)
 
 
 def _unescaped(text: Any) -> Any:
@@ -109,7 +109,7 @@ def _unescaped(text: Any) -> Any:
         raise ConfigurationError("--delimiter contains an incomplete escape sequence")
 
 
-class Producing:
+class ProduceCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, reader: format_detection.Reader, file: BinaryIO) -> None:
@@ -136,49 +136,49 @@ class Producing:
 
     async def _send(self, topic: str, number: Optional[int]) -> int:
         report = Report(topic, self._chosen.json)
-        reading = BackgroundReader(self._file, self._reader)
-        delivery = RecordSender(self._producer, topic, number, self._headers, report.refuse, reading.stop)
+        chunks = BackgroundReader(self._file, self._reader)
+        sender = RecordSender(self._producer, topic, number, self._headers, report.refuse, chunks.stop)
         if self._file.isatty():
             report.say("Type one record per line. Press Ctrl-D to finish.")
         else:
-            report.show_progress(delivery, reading)
+            report.show_progress(sender, chunks)
         try:
-            error = await _feed(reading, delivery, report)
+            error = await _feed(chunks, sender, report)
         except asyncio.CancelledError:
-            reading.stop()
+            chunks.stop()
             try:
-                await self._close_in_time(delivery)
+                await self._close_in_time(sender)
             finally:
-                report.end(delivery, self._reader.kind, None, is_stopped=True)
+                report.end(sender, self._reader.kind, None, is_stopped=True)
             raise
-        if delivery.failure is not None:
-            line, failure = delivery.failure
+        if sender.failure is not None:
+            line, failure = sender.failure
             text = "failed to send line %d; later lines may also be missing: %s"
             error = KielError(text % (line, text_of(failure)))
-        report.end(delivery, self._reader.kind, error)
+        report.end(sender, self._reader.kind, error)
         if error is not None:
             raise error
         return 1 if report.refused else 0
 
-    async def _close_in_time(self, delivery: RecordSender) -> None:
+    async def _close_in_time(self, sender: RecordSender) -> None:
         """Close the producer, waiting up to the timeout for outstanding acknowledgements."""
         try:
             await self._producer.close(self._chosen.timeout_ms)
         except DeadlineError:
             # The summary reports the number of unacknowledged records.
             pass
-        await delivery.finish()
+        await sender.finish()
 
 
-async def _feed(reading: BackgroundReader, delivery: RecordSender, report: Report) -> Optional[KielError]:
+async def _feed(chunks: BackgroundReader, sender: RecordSender, report: Report) -> Optional[KielError]:
     """Send all input and wait for the outcomes. Return the error that stopped reading, or None."""
     error = None
     try:
-        async for records in reading:
+        async for records in chunks:
             for line, cause in records.refused:
                 report.refuse(line, cause)
-            await delivery.send(records)
+            await sender.send(records)
     except KielError as raised:
         error = raised
-    await delivery.finish()
+    await sender.finish()
     return error

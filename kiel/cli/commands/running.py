@@ -133,13 +133,14 @@ def settings_named(given: List[str]) -> Dict[str, str]:
     return dict(pairs(given, "a config must be NAME=VALUE, such as retention.ms=60000"))
 
 
-def pairs(given: List[str], told: str) -> List[Tuple[str, str]]:
-    """Parse "NAME=VALUE" items into [(name, value)]. An invalid item raises ConfigurationError with `told`."""
+def pairs(given: List[str], message: str) -> List[Tuple[str, str]]:
+    """Parse "NAME=VALUE" items into [(name, value)]. An invalid item raises ConfigurationError with `message`."""
     found = [each.partition("=") for each in given]
     for number, (name, equals, _) in enumerate(found, 1):
         if not (name and equals):
             # Configs and headers can hold credentials, so the error gives the position instead of the text.
-            raise ConfigurationError(told + ("; check item %d of %d" % (number, len(given)) if len(given) > 1 else ""))
+            hint = "; check item %d of %d" % (number, len(given)) if len(given) > 1 else ""
+            raise ConfigurationError(message + hint)
     return [(name, value) for name, _, value in found]
 
 

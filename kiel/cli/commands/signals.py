@@ -10,12 +10,12 @@ from typing import Any, Coroutine, List
 async def until_stopped(work: Coroutine[Any, Any, Any]) -> Any:
     """Return the result of `work`. A signal cancels it and returns 128 + its number. A second signal does not wait."""
     loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
-    told: List[int] = []
+    received: List[int] = []
     # A script's background jobs ignore SIGINT. Keep ignored signals ignored.
     watched = [each for each in (signal.SIGINT, signal.SIGTERM) if signal.getsignal(each) is not signal.SIG_IGN]
 
     def stop(number: int) -> None:
-        told.append(number)
+        received.append(number)
         unwatch()
         task.cancel()
 
@@ -28,8 +28,8 @@ async def until_stopped(work: Coroutine[Any, Any, Any]) -> Any:
     try:
         return await task
     except asyncio.CancelledError:
-        if not told:
+        if not received:
             raise
-        return 128 + told[0]
+        return 128 + received[0]
     finally:
         unwatch()

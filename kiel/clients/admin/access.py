@@ -144,15 +144,15 @@ class AccessAdmin(Routing):
 
     def handle_describe_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
         """Return {"users": {user: {mechanism: iterations}}, or BrokerError}."""
-        told = [each for each in response.results if each.error_code != NOT_FOUND]
-        failed = next((each for each in [response] + told if each.error_code), None)
+        reported = [each for each in response.results if each.error_code != NOT_FOUND]
+        failed = next((each for each in [response] + reported if each.error_code), None)
         if failed:
             return {"users": error_of(failed, getattr(failed, "user", "users"))}
         names = {number: name for name, number in MECHANISMS.items()}
         return {
             "users": {
                 each.user: {names[info.mechanism]: info.iterations for info in each.credential_infos}
-                for each in sorted(told, key=lambda each: each.user)
+                for each in sorted(reported, key=lambda each: each.user)
             }
         }
 

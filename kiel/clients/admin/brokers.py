@@ -72,18 +72,18 @@ class BrokerAdmin(TopicAdmin):
     async def describe_cluster(self) -> ClusterDescription:
         """Return a :class:`ClusterDescription`."""
         await futures.shielded(self.cluster.refresh())
-        told = self.cluster
-        brokers = {each.id: Broker(each.host, each.port, each.rack) for each in told.brokers.values()}
+        reported = self.cluster
+        brokers = {each.id: Broker(each.host, each.port, each.rack) for each in reported.brokers.values()}
         request = ApiVersionsRequest(client_software_name="kiel", client_software_version=__version__)
         features = await self._ask("features", self._at_any, request)
-        controller = told.controller_id
-        if told.spoken_by_all(DescribeQuorumRequest.key) is not None:
+        controller = reported.controller_id
+        if reported.spoken_by_all(DescribeQuorumRequest.key) is not None:
             # With KRaft, the metadata names an arbitrary broker as the controller.
             asked = [AskedTopic(topic_name=METADATA_TOPIC, partitions=[AskedPartition()])]
             controller = await self._ask("quorum", self._at_any, DescribeQuorumRequest(topics=asked))
         is_known = controller is not None and controller >= 0
         return ClusterDescription(
-            told.cluster_id, controller if is_known else None, dict(sorted(brokers.items())), features
+            reported.cluster_id, controller if is_known else None, dict(sorted(brokers.items())), features
         )
 
     def handle_api_versions_response(self, response: Any) -> Dict[str, Any]:
@@ -212,9 +212,9 @@ class BrokerAdmin(TopicAdmin):
         asked = [
             DescribableLogDirTopic(topic=name, partitions=list(topic.partitions)) for name, topic in described.items()
         ]
-        told = await self._ask_all(lambda: DescribeLogDirsRequest(topics=asked))
+        reported = await self._ask_all(lambda: DescribeLogDirsRequest(topics=asked))
         sizes: Dict[TP, Dict[int, int]] = {}
-        for broker_id, held in sorted(told.items()):
+        for broker_id, held in sorted(reported.items()):
             for tp, size in held.items():
                 sizes.setdefault(tp, {})[broker_id] = size
         return by_topic(sizes)

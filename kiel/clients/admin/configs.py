@@ -6,7 +6,7 @@ import re
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.routing import Places, Routing, checked, error_of
+from kiel.clients.admin.routing import Routes, Routing, checked, error_of
 from kiel.clients.admin.topics import config_text, texts
 from kiel.exc import ConfigurationError
 from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
@@ -65,7 +65,7 @@ class ConfigAdmin(Routing):
                 ]
             )
 
-        return checked(await self._ask_each(_names(names), self._places_of(kind, _names(names)), request))
+        return checked(await self._ask_each(_names(names), self._router_for(kind, _names(names)), request))
 
     def handle_describe_configs_response(self, response: Any) -> Dict[str, Any]:
         """Return {name: {setting: Config} or BrokerError}."""
@@ -108,7 +108,7 @@ class ConfigAdmin(Routing):
 
         checked(
             await self._ask_each(
-                texts("changes", wanted), self._places_of(kind, wanted, True), request, not validate_only
+                texts("changes", wanted), self._router_for(kind, wanted, True), request, not validate_only
             )
         )
 
@@ -116,13 +116,13 @@ class ConfigAdmin(Routing):
         """Return {name: None or BrokerError}."""
         return {each.resource_name: error_of(each, each.resource_name) for each in response.responses}
 
-    def _places_of(self, kind: str, names: Iterable[str], is_change: bool = False) -> Any:
+    def _router_for(self, kind: str, names: Iterable[str], is_change: bool = False) -> Any:
         """Return the routing function for `kind`. Requests for a broker's own configs must go to that broker."""
         if kind.startswith("broker") and not all(re.fullmatch("[0-9]*", name) for name in names):
             raise ConfigurationError('specify a broker by its numeric id, or "" for the cluster-wide defaults')
         others = self._at_controller if is_change else self._at_any
 
-        async def places(names: List[str]) -> Places:
+        async def route(names: List[str]) -> Routes:
             if not kind.startswith("broker"):
                 return await others(names)
             ids = {name: int(name) for name in names if name}
@@ -130,7 +130,7 @@ class ConfigAdmin(Routing):
             # The name "" selects the cluster-wide defaults.
             return dict(await others(names), **{name: found[number] for name, number in ids.items()})
 
-        return places
+        return route
 
 
 def _kind(kind: str) -> int:
@@ -142,9 +142,9 @@ def _names(given: Any) -> List[str]:
     return texts("names", [str(name) for name in several])
 
 
-def _config(told: Any, resource_type: int) -> Config:
-    source = SOURCES.get(told.config_source)
+def _config(entry: Any, resource_type: int) -> Config:
+    source = SOURCES.get(entry.config_source)
     if source is None:
         # Before Kafka 1.1, brokers report only is_default.
-        source = "default" if told.is_default else {2: "topic", 4: "server.properties"}.get(resource_type, "unknown")
-    return Config(told.value, source, told.is_sensitive, told.read_only)
+        source = "default" if entry.is_default else {2: "topic", 4: "server.properties"}.get(resource_type, "unknown")
+    return Config(entry.value, source, entry.is_sensitive, entry.read_only)

@@ -32,7 +32,7 @@ _BY_INSTANCE = 3
 CONSUMERS = "consumer"
 
 # The prefix of the commit metadata that kiel's consumers write.
-BY_A_CONSUMER = "committed by "
+COMMIT_METADATA_PREFIX = "committed by "
 
 # The maximum number of member hosts in an error message.
 MOST_NAMED = 5
@@ -83,8 +83,8 @@ class GroupAdmin(TopicAdmin):
 
     async def list_groups(self) -> Dict[str, GroupListing]:
         """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set."""
-        told = await self._ask_all(ListGroupsRequest)
-        found = {name: each for listed in told.values() for name, each in listed.items()}
+        reported = await self._ask_all(ListGroupsRequest)
+        found = {name: each for listed in reported.values() for name, each in listed.items()}
         if self._observer is not None:
             for name in await self._observer.groups():
                 members = await self._observer.members(name)
@@ -110,11 +110,11 @@ class GroupAdmin(TopicAdmin):
         found = await self._ask_each(names, self._at_coordinators, lambda these: DescribeGroupsRequest(groups=these))
         others = [name for name, each in found.items() if getattr(each, "code", None) == NOT_FOUND]
         if others and self.cluster.spoken_by_all(ConsumerGroupDescribeRequest.key) is not None:
-            told = await self._ask_each(
+            reported = await self._ask_each(
                 others, self._at_coordinators, lambda these: ConsumerGroupDescribeRequest(group_ids=these)
             )
             # Kafka 3.7 to 3.9 advertises the API even when it is disabled.
-            found.update((name, each) for name, each in told.items() if getattr(each, "code", None) != SWITCHED_OFF)
+            found.update((name, each) for name, each in reported.items() if getattr(each, "code", None) != SWITCHED_OFF)
         if self._observer is not None:
             for name in names:
                 members = await self._observer.members(name)
@@ -214,7 +214,7 @@ class GroupAdmin(TopicAdmin):
 
         `topics` is one name, several names or {topic: [partitions]}. The default is all topics.
         """
-        tps = None if topics is None else await self._chosen(topics)
+        tps = None if topics is None else await self._select_partitions(topics)
         return by_topic({tp: offset for tp, (offset, _) in (await self._committed(group, tps)).items()})
 
     async def _committed(self, group: str, tps: Optional[List[TP]] = None) -> Dict[TP, Tuple[int, str]]:
@@ -263,8 +263,8 @@ class GroupAdmin(TopicAdmin):
             text = "group %s has %d active member(s) on %s; stop them first"
             raise UsageError(text % (group, len(found.members), ", ".join(hosts[:MOST_NAMED])))
         if not found.protocol_type and self._observer is None:
-            told = (await self._committed(group)).values()
-            if any(metadata.startswith(BY_A_CONSUMER) for _, metadata in told):
+            reported = (await self._committed(group)).values()
+            if any(metadata.startswith(COMMIT_METADATA_PREFIX) for _, metadata in reported):
                 text = (
                     "cannot check whether GroupedConsumer group %s is active, because its members register in "
                     "ZooKeeper; set zk_hosts (--zookeeper)"
@@ -272,17 +272,17 @@ class GroupAdmin(TopicAdmin):
                 raise UsageError(text % group)
 
 
-def _classic(told: Any, broker_id: int) -> Any:
+def _classic(info: Any, broker_id: int) -> Any:
     """Return the Group or a BrokerError. Kafka reports an unknown group as Dead."""
-    if told.error_code or told.group_state == DEAD:
-        return errors.exception(told.error_code or NOT_FOUND, about=told.group_id, text=told.error_message)
+    if info.error_code or info.group_state == DEAD:
+        return errors.exception(info.error_code or NOT_FOUND, about=info.group_id, text=info.error_message)
     members = [
         GroupMember(
-            member.member_id, member.client_id, member.client_host, member.group_instance_id, _assigned(told, member)
+            member.member_id, member.client_id, member.client_host, member.group_instance_id, _assigned(info, member)
         )
-        for member in told.members
+        for member in info.members
     ]
-    return Group(told.group_id, told.group_state, "classic", told.protocol_type, told.protocol_data, broker_id, members)
+    return Group(info.group_id, info.group_state, "classic", info.protocol_type, info.protocol_data, broker_id, members)
 
 
 def _assigned(group: Any, member: Any) -> Dict[str, List[int]]:
@@ -290,8 +290,8 @@ def _assigned(group: Any, member: Any) -> Dict[str, List[int]]:
     if group.protocol_type != CONSUMERS or not member.member_assignment:
         return {}
     try:
-        told = ConsumerProtocolAssignment.from_bytes(member.member_assignment)
+        reported = ConsumerProtocolAssignment.from_bytes(member.member_assignment)
     except ProtocolError:
         # A custom assignor may use its own format.
         return {}
-    return {part.topic: sorted(part.partitions) for part in told.assigned_partitions}
+    return {part.topic: sorted(part.partitions) for part in reported.assigned_partitions}

@@ -65,7 +65,7 @@ class OffsetAdmin(GroupAdmin):
 
     async def list_offsets(self, topics: Union[str, Iterable[str]]) -> Dict[str, Dict[int, Tuple[int, int]]]:
         """Return {topic: {partition: (log start offset, end offset)}}. The end offset follows the last record."""
-        tps = await self._chosen(topics)
+        tps = await self._select_partitions(topics)
         first = await self._find_offsets(dict.fromkeys(tps, EARLIEST))
         ends = await self._find_offsets(dict.fromkeys(tps, LATEST))
         return by_topic({tp: (first[tp].offset, ends[tp].offset) for tp in tps})
@@ -90,16 +90,16 @@ class OffsetAdmin(GroupAdmin):
         if (to is None) == (by is None):
             raise ConfigurationError("resetting the offsets of group %s requires exactly one of to= and by=" % group)
         await self._check_unused(group)
-        tps = await self._chosen(topics)
+        tps = await self._select_partitions(topics)
         if by is not None:
             offsets = await self._shifted(group, tps, by, are_named=isinstance(topics, Mapping))
         else:
-            offsets = await self._found(tps, to)
+            offsets = await self._resolve_offsets(tps, to)
         if not dry_run:
             await self._commit(group, offsets)
         return by_topic(offsets)
 
-    async def _found(self, tps: List[TP], to: Any) -> Dict[TP, int]:
+    async def _resolve_offsets(self, tps: List[TP], to: Any) -> Dict[TP, int]:
         ends = {tp: each.offset for tp, each in (await self._find_offsets(dict.fromkeys(tps, LATEST))).items()}
         if to == LATEST:
             return ends
@@ -107,7 +107,7 @@ class OffsetAdmin(GroupAdmin):
             time = to if to == EARLIEST else ago(to) if isinstance(to, datetime.timedelta) else milliseconds(to)
             found = await self._find_offsets(dict.fromkeys(tps, time))
             return {tp: each.offset if each.offset >= 0 else ends[tp] for tp, each in found.items()}
-        return await self._within(dict.fromkeys(tps, settings.offset("to", to)), ends)
+        return await self._clamp(dict.fromkeys(tps, settings.offset("to", to)), ends)
 
     async def _shifted(self, group: str, tps: List[TP], by: Any, are_named: bool) -> Dict[TP, int]:
         settings.whole("by", by, -settings.MOST_OFFSET)
@@ -116,9 +116,9 @@ class OffsetAdmin(GroupAdmin):
         if missing and (are_named or len(missing) == len(tps)):
             names = ", ".join("%s[%d]" % tp for tp in missing)
             raise UsageError("group %s has no committed offset to shift for %s; use to= (--to)" % (group, names))
-        return await self._within({tp: committed[tp][0] + by for tp in tps if tp in committed})
+        return await self._clamp({tp: committed[tp][0] + by for tp in tps if tp in committed})
 
-    async def _within(self, offsets: Dict[TP, int], ends: Optional[Dict[TP, int]] = None) -> Dict[TP, int]:
+    async def _clamp(self, offsets: Dict[TP, int], ends: Optional[Dict[TP, int]] = None) -> Dict[TP, int]:
         """Clamp each offset to its partition's log start and end offsets."""
         found = await self._find_offsets(dict.fromkeys(offsets, EARLIEST))
         if ends is None:
@@ -191,5 +191,5 @@ class OffsetAdmin(GroupAdmin):
         }
 
 
-def _error(told: Any, group: str, topic: str) -> Optional[Exception]:
-    return error_of(told, "group %s, %s[%d]" % (group, topic, told.partition_index))
+def _error(reported: Any, group: str, topic: str) -> Optional[Exception]:
+    return error_of(reported, "group %s, %s[%d]" % (group, topic, reported.partition_index))

@@ -26,7 +26,7 @@ from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 UNKNOWN_SECONDS = 1.0
 
 # The key of the admin client's BrokerRotation.
-QUESTION = "admin"
+ROTATION_KEY = "admin"
 
 # The first version of FindCoordinator that asks about several groups at once
 BATCHED = 4
@@ -41,7 +41,7 @@ NO_CANDIDATES = {
 _REJECTED_VALUE = re.compile(r"(Invalid value) .*( for configuration)", re.DOTALL)
 
 # {resource: id of the responsible broker, or the KielError from looking it up}
-Places = Dict[Any, Union[int, KielError]]
+Routes = Dict[Any, Union[int, KielError]]
 
 
 class Routing(OffsetLookup):
@@ -49,8 +49,8 @@ class Routing(OffsetLookup):
 
     async def _ask_each(
         self,
-        things: Iterable[Any],
-        places: Callable[[List[Any]], Awaitable[Places]],
+        resources: Iterable[Any],
+        route: Callable[[List[Any]], Awaitable[Routes]],
         request: Callable[[List[Any]], Any],
         is_change: bool = False,
     ) -> Dict[Any, Any]:
@@ -61,18 +61,18 @@ class Routing(OffsetLookup):
         """
         self.check_usable()
         found: Dict[Any, Any] = {}
-        left, attempt = list(dict.fromkeys(things)), 0
+        left, attempt = list(dict.fromkeys(resources)), 0
         began = clock.now()
         while left:
-            placed = await places(left)
+            routes = await route(left)
             asked = collections.defaultdict(list)
             results: Dict[Any, Any] = {}
-            for thing in left:
-                where = placed[thing]
+            for resource in left:
+                where = routes[resource]
                 if isinstance(where, KielError):
-                    results[thing] = where
+                    results[resource] = where
                 else:
-                    asked[where].append(thing)
+                    asked[where].append(resource)
             answers = [
                 self._ask_once(broker_id, these, request(these), is_change) for broker_id, these in asked.items()
             ]
@@ -80,26 +80,26 @@ class Routing(OffsetLookup):
                 results.update(answer)
             pause, waited = self._tasks.backoff(attempt), clock.now() - began
             attempt += 1
-            again = [thing for thing in left if _may_pass(results[thing], waited, is_change)]
+            again = [resource for resource in left if _is_retriable(results[resource], waited, is_change)]
             if waited + pause > self.api_timeout_ms / 1000.0 or self.closing:
-                results.update((thing, self._late(results[thing])) for thing in again)
+                results.update((resource, self._timeout_error(results[resource])) for resource in again)
                 again = []
-            found.update((thing, results[thing]) for thing in left if thing not in again)
+            found.update((resource, results[resource]) for resource in left if resource not in again)
             left = again
             if left:
-                if any(_calls_for_metadata(results[thing]) for thing in left):
+                if any(_needs_metadata_refresh(results[resource]) for resource in left):
                     await self.cluster.heal()
                 await self._tasks.sleep_unless_closing(pause)
         return found
 
     async def _ask(
-        self, about: Any, places: Callable[..., Awaitable[Places]], request: Any, is_change: bool = False
+        self, about: Any, route: Callable[..., Awaitable[Routes]], request: Any, is_change: bool = False
     ) -> Any:
         """Return the result of a request for one resource, or raise its error."""
-        (found,) = checked(await self._ask_each([about], places, lambda _: request, is_change)).values()
+        (found,) = checked(await self._ask_each([about], route, lambda _: request, is_change)).values()
         return found
 
-    def _late(self, error: KielError) -> KielError:
+    def _timeout_error(self, error: KielError) -> KielError:
         """Return the error to report when retries are exhausted."""
         if isinstance(error, UnknownTopicError):
             return error
@@ -107,7 +107,7 @@ class Routing(OffsetLookup):
             "admin request did not complete within %d ms (api_timeout_ms): %s" % (self.api_timeout_ms, error), error
         )
 
-    async def _ask_once(self, broker_id: int, things: List[Any], request: Any, is_change: bool) -> Dict[Any, Any]:
+    async def _ask_once(self, broker_id: int, resources: List[Any], request: Any, is_change: bool) -> Dict[Any, Any]:
         """Send one request and return {resource: result or KielError}."""
         # The broker may use the request's entire timeout_ms before it responds.
         timeout_ms = self.request_timeout_ms * (2 if getattr(request, "timeout_ms", 0) else 1)
@@ -116,15 +116,15 @@ class Routing(OffsetLookup):
             await futures.shielded(self.cluster.connection(broker_id))
             results = await self.send({broker_id: request}, timeout_ms)
         except KielError as error:
-            return dict.fromkeys(things, error)
+            return dict.fromkeys(resources, error)
         result = results[broker_id]
         if isinstance(result, KielError):
-            found = dict.fromkeys(things, result)
+            found = dict.fromkeys(resources, result)
         else:
             missing = KielError("the response from broker %d has no result for this resource" % broker_id)
-            found = {thing: result.get(thing, missing) for thing in things}
+            found = {resource: result.get(resource, missing) for resource in resources}
         if is_change:
-            found = {thing: UncertainError(each) if _may_be_done(each) else each for thing, each in found.items()}
+            found = {key: UncertainError(each) if _may_be_applied(each) else each for key, each in found.items()}
         return found
 
     async def _ask_all(self, request: Callable[[], Any]) -> Dict[int, Any]:
@@ -143,24 +143,24 @@ class Routing(OffsetLookup):
 
     # -- routing functions
 
-    async def _at_controller(self, things: List[Any]) -> Places:
+    async def _at_controller(self, resources: List[Any]) -> Routes:
         """Route to the controller. If it is unknown, use any broker, which forwards or rejects the request."""
         if self.cluster.controller_id not in self.cluster.brokers:
             await self.cluster.heal()
         if self.cluster.controller_id in self.cluster.brokers:
-            return dict.fromkeys(things, self.cluster.controller_id)
-        return await self._at_any(things)
+            return dict.fromkeys(resources, self.cluster.controller_id)
+        return await self._at_any(resources)
 
-    async def _at_any(self, things: List[Any]) -> Places:
+    async def _at_any(self, resources: List[Any]) -> Routes:
         """Route to the next broker in the rotation."""
-        candidates = self.cluster.in_turn(QUESTION)
+        candidates = self.cluster.in_turn(ROTATION_KEY)
         if not candidates:
             await self.cluster.heal()
-            return dict.fromkeys(things, NoBrokersError("the cluster metadata lists no brokers"))
-        self.cluster.was_asked(QUESTION, candidates[0])
-        return dict.fromkeys(things, candidates[0])
+            return dict.fromkeys(resources, NoBrokersError("the cluster metadata lists no brokers"))
+        self.cluster.was_asked(ROTATION_KEY, candidates[0])
+        return dict.fromkeys(resources, candidates[0])
 
-    async def _at_brokers(self, broker_ids: List[int]) -> Places:
+    async def _at_brokers(self, broker_ids: List[int]) -> Routes:
         """Route each broker id to that broker."""
         if not set(broker_ids).issubset(self.cluster.brokers):
             await self.cluster.heal()
@@ -169,7 +169,7 @@ class Routing(OffsetLookup):
             each: each if each in known else KielError("the cluster has no broker %d" % each) for each in broker_ids
         }
 
-    async def _at_coordinators(self, groups: List[str]) -> Places:
+    async def _at_coordinators(self, groups: List[str]) -> Routes:
         (where,) = (await self._at_any([None])).values()
         try:
             if isinstance(where, KielError):
@@ -180,7 +180,7 @@ class Routing(OffsetLookup):
         # Several groups in one request require Kafka 3.0.
         portions = [groups] if versions[1] >= BATCHED else [[group] for group in groups]
         asked = [GroupCoordinatorRequest(coordinator_keys=keys, key_type=GROUP) for keys in portions]
-        found: Places = {}
+        found: Routes = {}
         for keys, results in zip(portions, await asyncio.gather(*[self.send({where: request}) for request in asked])):
             (result,) = results.values()
             found.update(dict.fromkeys(keys, result) if isinstance(result, KielError) else result)
@@ -188,15 +188,15 @@ class Routing(OffsetLookup):
             await self.cluster.heal()
         return found
 
-    def _at_coordinator_of(self, group: str) -> Callable[[List[Any]], Awaitable[Places]]:
+    def _at_coordinator_of(self, group: str) -> Callable[[List[Any]], Awaitable[Routes]]:
         """Return a function that routes every resource to the coordinator of `group`."""
 
-        async def places(things: List[Any]) -> Places:
-            return dict.fromkeys(things, (await self._at_coordinators([group]))[group])
+        async def route(resources: List[Any]) -> Routes:
+            return dict.fromkeys(resources, (await self._at_coordinators([group]))[group])
 
-        return places
+        return route
 
-    async def _at_leaders(self, tps: List[Any]) -> Places:
+    async def _at_leaders(self, tps: List[Any]) -> Routes:
         """Route each (topic, partition) to its leader."""
         missing: Dict[str, KielError] = {}
         await self._learn_of({topic for topic, _ in tps})
@@ -216,14 +216,14 @@ class Routing(OffsetLookup):
             return errors.exception(errors.named("LEADER_NOT_AVAILABLE").code, about=about)
         return leader
 
-    def handle_group_coordinator_response(self, response: Any) -> Places:
+    def handle_group_coordinator_response(self, response: Any) -> Routes:
         """Return {group: its coordinator's id, or BrokerError}."""
-        told = [response.coordinator(group) for group in response.request.coordinator_keys]
+        reported = [response.coordinator(group) for group in response.request.coordinator_keys]
         return {
             each.key: errors.exception(each.error_code, about="group %s" % each.key)
             if each.error_code
             else each.node_id
-            for each in told
+            for each in reported
         }
 
 
@@ -235,13 +235,13 @@ def checked(results: Dict[Any, Any]) -> Dict[Any, Any]:
     return results
 
 
-def error_of(told: Any, about: Any) -> Optional[BrokerError]:
+def error_of(reported: Any, about: Any) -> Optional[BrokerError]:
     """Return the BrokerError in a response or one of its structs, or None on success."""
-    if not told.error_code:
+    if not reported.error_code:
         return None
-    text = getattr(told, "error_message", None)
+    text = getattr(reported, "error_message", None)
     error: BrokerError = errors.exception(
-        told.error_code, about=about, text=text and _REJECTED_VALUE.sub(r"\1\2", text)
+        reported.error_code, about=about, text=text and _REJECTED_VALUE.sub(r"\1\2", text)
     )
     return error
 
@@ -254,7 +254,7 @@ def by_topic(results: Dict[Any, Any]) -> Dict[str, Dict[int, Any]]:
     return found
 
 
-def _may_pass(result: Any, waited: float, is_change: bool) -> bool:
+def _is_retriable(result: Any, waited: float, is_change: bool) -> bool:
     """Whether `result` is a retriable error."""
     if isinstance(result, UnknownTopicError):
         return result.retriable and not is_change and waited < UNKNOWN_SECONDS
@@ -263,10 +263,10 @@ def _may_pass(result: Any, waited: float, is_change: bool) -> bool:
     return isinstance(result, (BrokerConnectionError, NoBrokersError)) and not result.permanent
 
 
-def _may_be_done(result: Any) -> bool:
+def _may_be_applied(result: Any) -> bool:
     """Whether a change may have been applied despite this error."""
     return isinstance(result, BrokerConnectionError) or getattr(result, "code", None) == TIMED_OUT
 
 
-def _calls_for_metadata(error: KielError) -> bool:
+def _needs_metadata_refresh(error: KielError) -> bool:
     return not isinstance(error, BrokerError) or errors.lookup(error.code).reaction == errors.REFRESH_METADATA

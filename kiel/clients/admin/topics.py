@@ -136,7 +136,7 @@ class TopicAdmin(Routing):
             return {None: {each.name: _topic(each) for each in response.topics if each.error_code != UNKNOWN}}
         return {each.name: error_of(each, each.name) or _topic(each) for each in response.topics}
 
-    async def _chosen(self, topics: Any) -> List[Tuple[str, int]]:
+    async def _select_partitions(self, topics: Any) -> List[Tuple[str, int]]:
         """Expand one topic name, several names or {topic: [partitions]} to [(topic, partition)]."""
         names = texts("topics", topics)
         described = await self.describe_topics(names)
@@ -244,7 +244,7 @@ def metadata_request(names: Optional[List[str]]) -> MetadataRequest:
     return MetadataRequest(topics=topics, allow_auto_topic_creation=False)
 
 
-def _topic(told: Any) -> Topic:
+def _topic(reported: Any) -> Topic:
     partitions = {
         each.partition_index: TopicPartition(
             each.leader_id if each.leader_id >= 0 else None,
@@ -252,12 +252,12 @@ def _topic(told: Any) -> Topic:
             list(each.isr_nodes),
             list(each.offline_replicas),
         )
-        for each in sorted(told.partitions, key=lambda each: each.partition_index)
+        for each in sorted(reported.partitions, key=lambda each: each.partition_index)
     }
     topic_id = None
-    if told.topic_id != NO_UUID:
-        topic_id = base64.urlsafe_b64encode(told.topic_id).decode("ascii").rstrip("=")
-    return Topic(told.name, topic_id, told.is_internal, partitions)
+    if reported.topic_id != NO_UUID:
+        topic_id = base64.urlsafe_b64encode(reported.topic_id).decode("ascii").rstrip("=")
+    return Topic(reported.name, topic_id, reported.is_internal, partitions)
 
 
 def _new_replicas(assignment: Any, name: str) -> Optional[List[CreatePartitionsAssignment]]:

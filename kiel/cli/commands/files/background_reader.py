@@ -49,8 +49,8 @@ class BackgroundReader:
     def __init__(self, file: BinaryIO, reader: Reader) -> None:
         self._file, self._reader = file, reader
         self._loop = asyncio.get_running_loop()
-        self._made: asyncio.Queue[Any] = asyncio.Queue()
-        self._room = threading.Semaphore(AHEAD)
+        self._parsed: asyncio.Queue[Any] = asyncio.Queue()
+        self._slots = threading.Semaphore(AHEAD)
         self._is_over = False
         self.position, self.size = 0, os.fstat(file.fileno()).st_size
         # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
@@ -59,28 +59,28 @@ class BackgroundReader:
     def stop(self) -> None:
         """End the iteration and wake a waiting caller."""
         self._is_over = True
-        self._room.release()
-        self._made.put_nowait(None)
+        self._slots.release()
+        self._parsed.put_nowait(None)
 
     def __aiter__(self) -> BackgroundReader:
         return self
 
     async def __anext__(self) -> Records:
-        made = None if self._is_over else await self._made.get()
-        if made is None or self._is_over:
+        parsed = None if self._is_over else await self._parsed.get()
+        if parsed is None or self._is_over:
             raise StopAsyncIteration
-        self._room.release()
-        if isinstance(made, Exception):
-            raise made
-        return made
+        self._slots.release()
+        if isinstance(parsed, Exception):
+            raise parsed
+        return parsed
 
     def _run(self) -> None:
         try:
             self._read()
         except OSError as error:
-            self._hand_over(UsageError("cannot read %s: %s" % (output.plain(str(self._file.name)), error.strerror)))
+            self._enqueue(UsageError("cannot read %s: %s" % (output.plain(str(self._file.name)), error.strerror)))
         except Exception as error:  # re-raised in __anext__
-            self._hand_over(error)
+            self._enqueue(error)
 
     def _read(self) -> None:
         is_last = False
@@ -92,15 +92,15 @@ class BackgroundReader:
                 continue
             self.position += len(data)
             is_last = not data
-            made = self._reader.read(data, is_last)
-            if made.values or made.refused:
-                self._room.acquire()
-                self._hand_over(made)
-        self._hand_over(None)
+            parsed = self._reader.read(data, is_last)
+            if parsed.values or parsed.refused:
+                self._slots.acquire()
+                self._enqueue(parsed)
+        self._enqueue(None)
 
-    def _hand_over(self, made: Any) -> None:
+    def _enqueue(self, parsed: Any) -> None:
         try:
-            self._loop.call_soon_threadsafe(self._made.put_nowait, made)
+            self._loop.call_soon_threadsafe(self._parsed.put_nowait, parsed)
         except RuntimeError:
             # The event loop is closed, so nothing awaits the result.
             self._is_over = True

@@ -32,7 +32,7 @@ _HINT = re.compile(r'"?sep=(.)"?\n')
 _to_json = json.encoder.encode_basestring
 
 
-class _NotYet(Exception):
+class _NeedMoreInput(Exception):
     """The next line has not been read yet."""
 
 
@@ -64,7 +64,7 @@ class _Header(NamedTuple):
 def _with_end(lines: List[str], begin: int, is_last: bool) -> Iterator[str]:
     yield from itertools.islice(lines, begin, None)
     if not is_last:
-        raise _NotYet
+        raise _NeedMoreInput
 
 
 def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
@@ -85,7 +85,7 @@ def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = Fals
                 yield begin, end, cells, None
                 begin = end
             return
-        except _NotYet:
+        except _NeedMoreInput:
             return
         except csv.Error as error:
             text = "unclosed quote, or text after a closing quote (%s): %s"
@@ -160,7 +160,7 @@ class Table:
             # One of the first rows extends beyond the sample.
             found = self._find(self._lines, is_last)
         if found is not None:
-            self._take(found)
+            self._use_header(found)
         return found is not None
 
     def _drop(self, number: int) -> None:
@@ -186,14 +186,14 @@ class Table:
             text = "the delimiter in line %d could be %s; set --delimiter"
             raise UsageError(text % (self._first + first, between))
         if pool:
-            self._check_place(pool[0], tables[pool[0].delimiter], sample)
+            self._check_unambiguous(pool[0], tables[pool[0].delimiter], sample)
             return pool[0]
         delimiter, table = next(iter(tables.items()))
         if table and table[0].error is not None:
             raise UsageError("line %d: %s" % (self._first + table[0].begin, table[0].error))
         return _Header(delimiter, table[0], True, True) if table else None
 
-    def _check_place(self, header: _Header, table: List[Row], sample: List[str]) -> None:
+    def _check_unambiguous(self, header: _Header, table: List[Row], sample: List[str]) -> None:
         """Raise UsageError if the header line is ambiguous."""
         if self._header is not None and header.row is table[0]:
             return
@@ -212,7 +212,7 @@ class Table:
             text = "cannot detect the CSV header; specify it, as in --header-line %d (%s)"
             raise UsageError(text % (self._first + row.begin, shown_lines))
 
-    def _take(self, header: _Header) -> None:
+    def _use_header(self, header: _Header) -> None:
         line, number = self._lines[header.row.begin], self._first + header.row.begin
         names = _trimmed([cell.strip() for cell in header.row.cells])
         for index, name in enumerate(names):
@@ -243,9 +243,9 @@ def _trimmed(cells: List[str]) -> List[str]:
 
 def _header(delimiter: str, table: List[Row]) -> Optional[_Header]:
     """Return the first row that `delimiter` splits into several values as a header candidate, or None."""
-    place = next((index for index, row in enumerate(table) if row.filled > 1), None)
-    if place is None:
+    position = next((index for index, row in enumerate(table) if row.filled > 1), None)
+    if position is None:
         return None
-    after, width = table[place + 1 :], len(_trimmed(table[place].cells))
+    after, width = table[position + 1 :], len(_trimmed(table[position].cells))
     fitting = sum(1 for row in after if len(row.cells) >= width and not any(row.cells[width:]))
-    return _Header(delimiter, table[place], bool(after), 0 < len(after) <= 2 * fitting)
+    return _Header(delimiter, table[position], bool(after), 0 < len(after) <= 2 * fitting)

@@ -37,25 +37,25 @@ class Report:
         if self._is_json and len(self._listed) < MOST_LISTED:
             self._listed.append({"line": line, "error": cause})
 
-    def show_progress(self, delivery: RecordSender, reading: BackgroundReader) -> None:
+    def show_progress(self, sender: RecordSender, reader: BackgroundReader) -> None:
         """Start periodic progress updates if stderr is a terminal."""
         if not sys.stderr.isatty():
             return
-        text = "records sent: %s" % format(delivery.sent, ",")
-        if reading.size:
-            text += ", %d%% read" % (100 * reading.position // reading.size)
+        text = "records sent: %s" % format(sender.sent, ",")
+        if reader.size:
+            text += ", %d%% read" % (100 * reader.position // reader.size)
         self._progress.show(text)
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(output.PROGRESS_SECONDS, self.show_progress, delivery, reading)
+        self._timer = loop.call_later(output.PROGRESS_SECONDS, self.show_progress, sender, reader)
 
-    def end(self, delivery: RecordSender, kind: str, error: Optional[Exception], is_stopped: bool = False) -> None:
+    def end(self, sender: RecordSender, kind: str, error: Optional[Exception], is_stopped: bool = False) -> None:
         """Print the summary. `kind` describes the input format."""
         if self._timer is not None:
             self._timer.cancel()
             self._progress.clear()
-        missing = delivery.taken - delivery.sent - delivery.refused
+        missing = sender.taken - sender.sent - sender.refused
         if self._is_json:
-            document: Dict[str, Any] = {"sent": delivery.sent, "refused": self._listed}
+            document: Dict[str, Any] = {"sent": sender.sent, "refused": self._listed}
             if self.refused > len(self._listed):
                 document["refused_count"] = self.refused
             if missing:
@@ -64,13 +64,13 @@ class Report:
                 document["error"] = str(error)
             output.show_json(document)
             return
-        text = "%d record%s sent to %s" % (delivery.sent, "" if delivery.sent == 1 else "s", self._topic)
+        text = "%d record%s sent to %s" % (sender.sent, "" if sender.sent == 1 else "s", self._topic)
         if kind:
             text += " (%s)" % kind
         if self.refused:
             text += ", %d rejected" % self.refused
         if missing:
             text += ", %d not acknowledged" % missing
-        if is_stopped and delivery.last_line:
-            text += "; stopped after line %d" % delivery.last_line
+        if is_stopped and sender.last_line:
+            text += "; stopped after line %d" % sender.last_line
         output.show(output.plain(text))

@@ -20,7 +20,7 @@ PIECE_RECORDS = 500
 SMALL_BYTES = 4096
 
 # Broker errors that are specific to one record.
-_OWN_FAULTS = "INVALID_RECORD", "INVALID_TIMESTAMP"
+_RECORD_ERRORS = "INVALID_RECORD", "INVALID_TIMESTAMP"
 
 
 class RecordSender:
@@ -44,21 +44,21 @@ class RecordSender:
     ) -> None:
         self._producer, self._topic, self._partition, self._headers = producer, topic, partition, headers or None
         self._refuse, self._fail = refuse, fail
-        self._room = asyncio.Semaphore(MOST_PIECES)
-        self._flying: Set[Any] = set()
-        self._is_exact = False
+        self._slots = asyncio.Semaphore(MOST_PIECES)
+        self._in_flight: Set[Any] = set()
+        self._singly = False
         self.taken = self.sent = self.refused = self.last_line = 0
         self.failure: Optional[Tuple[int, Exception]] = None
 
     async def send(self, records: Records) -> None:
         """Submit records, waiting while too many chunks are in flight."""
         values, keys, lines, _ = records
-        if not (self._is_exact or self._headers or len(values) < PIECE_RECORDS or max(map(len, values)) > SMALL_BYTES):
-            await self._room.acquire()
+        if not (self._singly or self._headers or len(values) < PIECE_RECORDS or max(map(len, values)) > SMALL_BYTES):
+            await self._slots.acquire()
             await self._send_many(values, keys, lines)
             return
         for begin in range(0, len(values), PIECE_RECORDS):
-            await self._room.acquire()
+            await self._slots.acquire()
             piece = slice(begin, begin + PIECE_RECORDS)
             self._send_each(values[piece], itertools.repeat(None) if keys is None else keys[piece], lines[piece])
 
@@ -68,9 +68,9 @@ class RecordSender:
         next_key = None if keys is None else functools.partial(_next, iter(keys))
         # To preserve order, wait until the producer has read this chunk before submitting the next.
         read = asyncio.get_running_loop().create_future()
-        all_of_them = itertools.chain(values, _tell(read))
+        all_of_them = itertools.chain(values, _signal_when_reached(read))
         sent = self._producer.produce_many(self._topic, all_of_them, key=next_key, partition=self._partition)
-        self._follow(sent, self._many_ended, lines)
+        self._track(sent, self._many_ended, lines)
         await asyncio.wait([read, sent], return_when=asyncio.FIRST_COMPLETED)
 
     def _send_each(self, values: Sequence[bytes], keys: Iterable[Optional[bytes]], lines: Sequence[int]) -> None:
@@ -78,34 +78,34 @@ class RecordSender:
             self._producer.produce(self._topic, value, key=key, partition=self._partition, headers=self._headers)
             for value, key in zip(values, keys)
         ]
-        self._follow(asyncio.gather(*futures, return_exceptions=True), self._each_ended, lines)
+        self._track(asyncio.gather(*futures, return_exceptions=True), self._each_ended, lines)
 
-    def _follow(self, ended: Any, take: Callable[[Sequence[int], Any], None], lines: Sequence[int]) -> None:
+    def _track(self, ended: Any, take: Callable[[Sequence[int], Any], None], lines: Sequence[int]) -> None:
         self.taken += len(lines)
         self.last_line = lines[-1]
-        self._flying.add(ended)
+        self._in_flight.add(ended)
         ended.add_done_callback(functools.partial(self._ended, take, lines))
 
     def _ended(self, take: Callable[[Sequence[int], Any], None], lines: Sequence[int], ended: Any) -> None:
-        self._flying.discard(ended)
-        self._room.release()
+        self._in_flight.discard(ended)
+        self._slots.release()
         take(lines, ended)
 
     async def finish(self) -> None:
         """Wait until every submitted record is acknowledged or has failed."""
-        while self._flying:
-            await asyncio.wait(self._flying)
+        while self._in_flight:
+            await asyncio.wait(self._in_flight)
 
     # -- delivery results
 
     def _each_ended(self, lines: Sequence[int], ended: Any) -> None:
         results: List[Any] = ended.result()
         for line, result in zip(lines, results):
-            if isinstance(result, ProduceError) and _is_own_fault(result):
+            if isinstance(result, ProduceError) and _is_record_error(result):
                 self.refused += 1
                 self._refuse(line, text_of(result.cause))
             elif isinstance(result, Exception):
-                self._give_up(line, result)
+                self._record_failure(line, result)
             else:
                 self.sent += 1
 
@@ -115,11 +115,11 @@ class RecordSender:
             self.sent += ended.result()
             return
         if not isinstance(error, ProduceError):
-            self._give_up(lines[0], error)
+            self._record_failure(lines[0], error)
             return
         self.sent += error.acknowledged
-        if not _is_own_fault(error) or error.acknowledged + error.failed < len(lines):
-            self._give_up(lines[0], error)
+        if not _is_record_error(error) or error.acknowledged + error.failed < len(lines):
+            self._record_failure(lines[0], error)
             return
         self.refused += error.failed
         cause = text_of(error.cause)
@@ -128,12 +128,12 @@ class RecordSender:
                 self._refuse(line, cause)
             return
         # Send records individually from now on, to identify the rejected lines.
-        self._is_exact = True
+        self._singly = True
         self._refuse(
             lines[0], "between this line and line %d, %d records were rejected: %s" % (lines[-1], error.failed, cause)
         )
 
-    def _give_up(self, line: int, error: Exception) -> None:
+    def _record_failure(self, line: int, error: Exception) -> None:
         if self.failure is None or line < self.failure[0]:
             self.failure = line, getattr(error, "cause", None) or error
         self._fail()
@@ -144,7 +144,7 @@ def _next(keys: Iterator[Optional[bytes]], value: bytes) -> Optional[bytes]:
     return next(keys)
 
 
-def _tell(read: Any) -> Iterator[Any]:
+def _signal_when_reached(read: Any) -> Iterator[Any]:
     """An empty generator that resolves the Future `read` when it is iterated."""
     if not read.done():
         read.set_result(None)
@@ -152,7 +152,7 @@ def _tell(read: Any) -> Iterator[Any]:
     yield from nothing
 
 
-def _is_own_fault(error: ProduceError) -> bool:
+def _is_record_error(error: ProduceError) -> bool:
     """Whether the error is specific to the record, so that other records may succeed."""
     cause = error.cause
-    return isinstance(cause, RecordTooLargeError) or (isinstance(cause, BrokerError) and cause.name in _OWN_FAULTS)
+    return isinstance(cause, RecordTooLargeError) or (isinstance(cause, BrokerError) and cause.name in _RECORD_ERRORS)

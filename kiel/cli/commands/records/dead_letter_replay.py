@@ -80,7 +80,7 @@ class Replay:
     async def _send(self, records: List[Record], before: Set[Optional[bytes]]) -> None:
         sending = []
         for dead in records:
-            if not all(holds(dead) for holds in self._filters):
+            if not all(matches(dead) for matches in self._filters):
                 continue
             try:
                 record, headers = dead_letters.sent_again(dead)
@@ -99,8 +99,8 @@ class Replay:
 
     def _show(self) -> None:
         if self._is_json:
-            told = {"sent": self._sent, "sent_before": self._sent_before, "no_dead_letters": self._others}
-            output.show_json(dict(told, topic=self._target, dry_run=self._is_dry))
+            fields = {"sent": self._sent, "sent_before": self._sent_before, "no_dead_letters": self._others}
+            output.show_json(dict(fields, topic=self._target, dry_run=self._is_dry))
             return
         text = "%s: %d records %s to %s" % (
             self._topic, self._sent, "would be replayed" if self._is_dry else "replayed", self._target
@@ -113,5 +113,5 @@ class Replay:
 
 
 def _has_failed_with(text: str) -> filters.Filter:
-    wanted, told = text.encode("utf-8", "surrogateescape"), (dead_letters.ERROR_TYPE, dead_letters.ERROR_MESSAGE)
-    return lambda record: any(name in told and wanted in (value or b"") for name, value in record.headers)
+    wanted, fields = text.encode("utf-8", "surrogateescape"), (dead_letters.ERROR_TYPE, dead_letters.ERROR_MESSAGE)
+    return lambda record: any(name in fields and wanted in (value or b"") for name, value in record.headers)

@@ -45,7 +45,7 @@ def _where(text: str) -> Filter:
     # true, 7 and null match both the JSON value and the string.
     wanted = [value, _parsed(value)]
 
-    def holds(record: Record) -> bool:
+    def matches(record: Record) -> bool:
         found = _parsed(record.value)
         for name in names:
             found = found.get(name, _NOTHING) if isinstance(found, dict) else _NOTHING
@@ -54,7 +54,7 @@ def _where(text: str) -> Filter:
             found == each and isinstance(found, bool) == isinstance(each, bool) for each in wanted
         )
 
-    return holds
+    return matches
 
 
 def _parsed(text: Any) -> Any:

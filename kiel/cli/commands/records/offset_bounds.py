@@ -84,10 +84,10 @@ def _time(text: str) -> datetime.datetime:
 
 def parse_until(text: str) -> OffsetBound:
     """Parse ``--until``. A future time is rejected, because it has no offset yet."""
-    place = parse("--until", text)
-    if isinstance(place.time, datetime.datetime) and place.time > datetime.datetime.now(datetime.timezone.utc):
+    bound = parse("--until", text)
+    if isinstance(bound.time, datetime.datetime) and bound.time > datetime.datetime.now(datetime.timezone.utc):
         raise ConfigurationError("--until %s is in the future; omit it and stop the command at that time" % text)
-    return place
+    return bound
 
 
 async def partitions_of(client: Any, topic: str, chosen: Collection[int] = ()) -> List[int]:
@@ -113,29 +113,29 @@ class BoundResolver(OffsetLookup):
         super().__init__(**client_settings)
         self.read_committed = read_committed
 
-    async def begin(self, topic: str, numbers: List[int], place: OffsetBound) -> Dict[int, int]:
+    async def begin(self, topic: str, numbers: List[int], bound: OffsetBound) -> Dict[int, int]:
         """Return {partition: start offset}, clamped to the log start and end offsets."""
-        wanted = await self.find(topic, numbers, place)
+        wanted = await self.find(topic, numbers, bound)
         first, ends = await self._at(topic, numbers, BEGINNING), await self._at(topic, numbers, END)
         return {number: min(max(offset, first[number]), ends[number]) for number, offset in wanted.items()}
 
-    async def find(self, topic: str, numbers: List[int], place: OffsetBound) -> Dict[int, int]:
+    async def find(self, topic: str, numbers: List[int], bound: OffsetBound) -> Dict[int, int]:
         """Return {partition: offset}. An explicit offset may be outside the log."""
         ends = await self._at(topic, numbers, END)
-        if place.offsets is None:
-            if not isinstance(place.time, datetime.datetime):
-                return ends if place.time == END else await self._at(topic, numbers, BEGINNING)
-            found = (await self.offsets_for_times({topic: dict.fromkeys(numbers, place.time)}))[topic]
+        if bound.offsets is None:
+            if not isinstance(bound.time, datetime.datetime):
+                return ends if bound.time == END else await self._at(topic, numbers, BEGINNING)
+            found = (await self.offsets_for_times({topic: dict.fromkeys(numbers, bound.time)}))[topic]
             return {number: ends[number] if each is None else each.offset for number, each in found.items()}
-        if isinstance(place.offsets, int):
-            back = place.offsets < 0
-            return {number: max(0, ends[number] + place.offsets) if back else place.offsets for number in numbers}
-        if set(place.offsets) != set(numbers):
+        if isinstance(bound.offsets, int):
+            back = bound.offsets < 0
+            return {number: max(0, ends[number] + bound.offsets) if back else bound.offsets for number in numbers}
+        if set(bound.offsets) != set(numbers):
             raise UsageError(
                 "offsets were given for partitions %r, but the command reads partitions %r; give one offset for "
-                "each, or use --partition" % (sorted(place.offsets), numbers)
+                "each, or use --partition" % (sorted(bound.offsets), numbers)
             )
-        return place.offsets
+        return bound.offsets
 
     async def _at(self, topic: str, numbers: List[int], time: int) -> Dict[int, int]:
         found = await self._find_offsets({(topic, number): time for number in numbers})

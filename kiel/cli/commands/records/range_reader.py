@@ -15,16 +15,16 @@ NEAR = 1000
 
 
 async def begin(
-    consumer: Any, topic: str, numbers: List[int], place: offset_bounds.OffsetBound, until: offset_bounds.OffsetBound, is_committed: bool,
-    client_settings: Dict[str, Any],
+    consumer: Any, topic: str, numbers: List[int], start: offset_bounds.OffsetBound, until: offset_bounds.OffsetBound,
+    is_committed: bool, client_settings: Dict[str, Any],
 ) -> Tuple[RangeReader, Dict[int, int], int]:  # fmt: skip
     """Seek a SingleConsumer to the start of a range.
 
     Return (reader, {partition: start offset}, number of offsets in the range).
     """
-    async with offset_bounds.BoundResolver(is_committed, **client_settings) as surveyor:
-        ends = await surveyor.find(topic, numbers, until)
-        begun = await surveyor.begin(topic, numbers, place)
+    async with offset_bounds.BoundResolver(is_committed, **client_settings) as resolver:
+        ends = await resolver.find(topic, numbers, until)
+        begun = await resolver.begin(topic, numbers, start)
     await consumer.determine_offsets(topic, offset_bounds.BEGINNING)
     for number, offset in begun.items():
         consumer.seek(topic, number, offset)
@@ -65,12 +65,12 @@ class RangeReader:
         if self._ends is not None:
             left = [self._end(number) - offset for number, offset in self._positions().items()]
             # A partition never has more records than offsets. Overshooting because of offset gaps is detected below.
-            room = min((each for each in left if each > 0), default=0)
-            if room < NEAR:
+            remaining = min((each for each in left if each > 0), default=0)
+            if remaining < NEAR:
                 return None
-            most = room if most is None else min(most, room)
+            most = remaining if most is None else min(most, remaining)
         values: List[Optional[bytes]] = await self._consumer.consume(self._topic, max_records=most)
-        if self._passed():
+        if self._is_past_end():
             self._consumer.give_back(self._topic)
             return None
         return values
@@ -78,12 +78,12 @@ class RangeReader:
     async def records(self, most: Optional[int] = None) -> List[Record]:
         """Return up to `most` records, or an empty list if none arrive in time."""
         records: List[Record] = await self._consumer.consume_records(self._topic, max_records=most)
-        if self._passed():
+        if self._is_past_end():
             self._beyond = [each for each in records if each.offset >= self._end(each.partition)]
             records = [each for each in records if each.offset < self._end(each.partition)]
         return records
 
-    def _passed(self) -> bool:
+    def _is_past_end(self) -> bool:
         """Whether any partition's position is past its end offset."""
         if self._ends is None:
             return False

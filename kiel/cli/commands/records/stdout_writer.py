@@ -54,7 +54,7 @@ class Printer:
 
     def _run(self) -> None:
         while True:
-            data, tell = self._waiting.get()
+            data, on_done = self._waiting.get()
             left, error = memoryview(data), None
             try:
                 while left:
@@ -62,7 +62,7 @@ class Printer:
             except OSError as raised:
                 error = raised
             try:
-                tell(error)
+                on_done(error)
             except RuntimeError:
                 # The event loop is closed, so nothing awaits the result.
                 return
