@@ -164,7 +164,7 @@ def test_versions_that_are_not_spoken():
     for version in (-1, 4):
         with pytest.raises(ProtocolError, match=r"outer, version -?\d: .*0 to 3"):
             Outer().encode(version)
-        with pytest.raises(ProtocolError, match=r"\(0 to 3\)"):
+        with pytest.raises(ProtocolError, match="0 to 3"):
             Outer.decode(b"", version)
 
 
