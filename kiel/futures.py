@@ -170,6 +170,22 @@ def _first(racing, seconds):
     raise gen.Return(ended[0] if ended else None)
 
 
+def until_set(event, seconds):
+    """Return a Future that waits at most `seconds` for an asyncio.Event with no other waiter, then clears it.
+
+    Before Python 3.12, asyncio.wait_for can lose a cancellation that coincides with the event.
+    """
+    loop = ioloop.IOLoop.current()
+    timer, waiting = loop.call_later(seconds, event.set), gen.convert_yielded(event.wait())
+
+    def finish(_):
+        loop.remove_timeout(timer)
+        event.clear()
+
+    waiting.add_done_callback(finish)
+    return waiting
+
+
 class Bell(object):
     """Something to wait for that happens again and again; each ring wakes whoever waits at that time."""
 

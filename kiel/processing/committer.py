@@ -11,7 +11,6 @@ from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.outbox import Outbox
 from kiel.processing.partition import TP, Commit
-from kiel.processing.waiting import until_set
 
 log = logging.getLogger(__name__)
 
@@ -132,7 +131,7 @@ class TransactionalCommitter(Committer):
         self.wake()
 
     async def _pause(self, seconds: float) -> None:
-        await until_set(self._hurried, seconds)
+        await futures.until_set(self._hurried, seconds)
 
     async def commit_last(self) -> None:
         try:

@@ -12,7 +12,7 @@ from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
-from kiel.processing.waiting import until_set
+from kiel.futures import until_set
 from kiel.web.stream.backfill import Backfill, SizedRecord
 from kiel.web.stream.buffer import StreamBuffer, as_mark, read_mark
 from kiel.web.stream.subscriber import DISCONNECT, QUIET_SECONDS, SKIP, Subscriber
