@@ -4,7 +4,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Dict, Iterable, Iterator, List, Tuple
 
-from tornado import web
+from tornado import iostream, web
 
 from kiel import clock, constants, futures, libraries, settings
 from kiel.exc import ConfigurationError
@@ -49,7 +49,11 @@ class MetricsHandler(web.RequestHandler):
             self.write(text)
             if clock.now() - since > constants.SLICE_SECONDS:
                 # Flushing also stops Tornado from hashing the whole body for an ETag.
-                await self.flush()
+                try:
+                    await self.flush()
+                except iostream.StreamClosedError:
+                    # The scraper disconnected, for example after its scrape timeout.
+                    return
                 await asyncio.sleep(0)
                 since = clock.now()
 

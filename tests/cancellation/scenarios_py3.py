@@ -5,6 +5,7 @@ import contextlib
 import functools
 import inspect
 import socket
+from unittest import mock
 
 from tornado import httpserver, testing, web
 
@@ -440,4 +441,5 @@ async def stream_request(trial):
 @scenario(["MetricsHandler"], name="get")
 async def metrics_request(trial):
     stream = await trial.connected("TopicStream")
-    await browse(trial, stream, (kiel.web.MetricsHandler, {"clients": [stream]}), b"200 OK")
+    with mock.patch("kiel.constants.SLICE_SECONDS", 0):  # flushes after every metric
+        await browse(trial, stream, (kiel.web.MetricsHandler, {"clients": [stream]}), b"200 OK")
