@@ -61,10 +61,19 @@ def text_of(thing):
         return bytes(thing).decode("utf-8", "replace")
 
 
+def error_name(error):
+    # type: (BaseException) -> str
+    """Return a low-cardinality label: the Kafka error name, or else the exception class name."""
+    return error.name if isinstance(error, BrokerError) else type(error).__name__
+
+
 def partition_name(topic, partition=None):
     """The topic, or "topic[partition]", as messages have it; of what can't be a topic's name some, quoted."""
     name = text_of(topic)
-    if not 0 < len(name) <= LONGEST_TOPIC or name.encode("utf-8", "replace").decode("utf-8") != name:
+    if len(name) > LONGEST_TOPIC or "\n" in name:
+        # It may be a misplaced key or token.
+        name = "<invalid name of length %d>" % len(name)
+    elif not name or name.encode("utf-8", "replace").decode("utf-8") != name:
         name = repr(topic)[:60]
     return name if partition is None else "%s[%d]" % (name, partition)
 

@@ -7,7 +7,7 @@ import logging
 import sys
 
 from kiel import __version__, exc, libraries
-from kiel.metrics.durations import error_name
+from kiel.exc import error_name
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401

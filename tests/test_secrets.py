@@ -7,6 +7,7 @@ import six
 
 import kiel
 from kiel import SingleConsumer, settings
+from kiel.clients.times import milliseconds
 from kiel.connection import tls
 from kiel.protocol.incremental_alter_configs import AlterableConfig
 from kiel.sasl import OAuthBearer, Plain, Scram
@@ -20,7 +21,7 @@ from tests.support.waiting import until
 PEM = "-----BEGIN PRIVATE KEY-----\n%s\n-----END PRIVATE KEY-----\n" % (PASSWORD * 30)
 MISPLACED = [
     PASSWORD, PEM, PEM.encode("ascii"), TOKEN_HEADER + ".e30.", "clerk:" + PASSWORD, "clerk:%s@kafka:9092" % PASSWORD,
-    ("clerk", PASSWORD), [("digest", PASSWORD)], {"password": PASSWORD},
+    ("clerk", PASSWORD), [("digest", PASSWORD)], {"password": PASSWORD}, {PASSWORD: 1},
 ]  # fmt: skip
 REQUIRED = [
     (kiel.Producer, dict(brokers="localhost")),
@@ -86,6 +87,11 @@ def test_error_does_not_show_a_secret_in_a_tls_option(option):
         options = dict({"certfile": "missing.pem"}, **{option: value})
         text = error_text(kiel.Producer, brokers="localhost", ssl_options=options)
         assert "ssl_options" in text and found_in(text) == []
+
+
+def test_error_does_not_show_a_secret_as_timestamp_or_topic():
+    text = error_text(milliseconds, value=PASSWORD)
+    assert "timestamp" in text and found_in(text, str(kiel.ProduceError(PEM, None, "invalid"))) == []
 
 
 def test_request_repr_hides_config_values():

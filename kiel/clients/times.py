@@ -6,6 +6,7 @@ import numbers
 import time
 
 from kiel.exc import ConfigurationError
+from kiel.settings import describe
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +33,7 @@ def milliseconds(value, what="a timestamp"):
         return max(0, calendar.timegm(value.utctimetuple()) * 1000 + value.microsecond // 1000)
     if isinstance(value, numbers.Integral) and not isinstance(value, bool) and 0 <= value < 2 ** 63:
         return int(value)
-    raise ConfigurationError("%s must be a datetime or milliseconds since 1970, not %r" % (what, value))
+    raise ConfigurationError("%s must be a datetime or milliseconds since 1970, not %s" % (what, describe(value)))
 
 
 def ago(delta):

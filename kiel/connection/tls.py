@@ -1,4 +1,5 @@
 """TLS: what an application sets, and what its errors mean."""
+import re
 import ssl
 
 from tornado import netutil
@@ -49,7 +50,8 @@ def context(name, value, password=None):
         )
     unknown = sorted(map(str, set(value) - set(OPTIONS)))
     if unknown:
-        raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(unknown), ", ".join(OPTIONS)))
+        shown = [key if re.match(r"[a-z_.]{1,40}\Z", key) else settings.describe(key) for key in unknown]
+        raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(shown), ", ".join(OPTIONS)))
     if "keyfile" in value and "certfile" not in value:
         raise ConfigurationError("%s has a keyfile but no certfile; set both" % name)
     try:

@@ -1,7 +1,7 @@
 """Cumulative latency histograms for ``metrics()``."""
 import bisect
 
-from kiel.exc import BrokerError
+from kiel.exc import error_name
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Hashable, List, Optional, Tuple  # noqa: F401
@@ -77,9 +77,3 @@ class Durations(object):
                 else:
                     entry["errors"][name] = histogram.told()
         return found
-
-
-def error_name(error):
-    # type: (BaseException) -> str
-    """Return a low-cardinality label: the Kafka error name, or else the exception class name."""
-    return error.name if isinstance(error, BrokerError) else type(error).__name__

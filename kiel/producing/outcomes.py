@@ -3,8 +3,7 @@ import collections
 import logging
 
 from kiel import clock, futures
-from kiel.exc import ProduceError, TransactionAbortedError, partition_name, text_of
-from kiel.metrics.durations import error_name
+from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
 
 log = logging.getLogger(__name__)
 

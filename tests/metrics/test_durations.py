@@ -1,6 +1,7 @@
 """Durations: histograms of operations, by their errors."""
 from kiel import exc
-from kiel.metrics.durations import HANDLER, REQUEST, Durations, Histogram, error_name
+from kiel.exc import error_name
+from kiel.metrics.durations import HANDLER, REQUEST, Durations, Histogram
 
 
 def test_a_histogram_counts_up_to_each_bound():
