@@ -100,7 +100,7 @@ def test_offsets_for_times(kafka):
     assert (yield consumer.offsets_for_times({"times": {1: NOON + 3000}})) == {"times": {1: None}}
     assert (yield consumer.offsets_for_times({})) == {}
     error = yield failure(consumer.offsets_for_times({"times": {0: "noon"}}))
-    assert "noon" in str(error)
+    assert "timestamp must be" in str(error)
     yield consumer.close()
 
 

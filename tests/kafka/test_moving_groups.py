@@ -100,6 +100,8 @@ def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
         apps[kind] = App((yield joins[kind]()), topic)
         yield until(lambda: len(apps[kind].share) == 4, 15)
         yield until(lambda: len(apps[kinds[0]].handled) >= 40, 15)
+    # Otherwise the GroupedConsumer could start after the other member has committed the new records.
+    yield until(lambda: None not in [apps["grouped"].consumer.position(topic, number) for number in range(4)], 15)
     yield produce(kafka, topic, range(40, 80))
     error = yield failure(apps["grouped"].ended)
     assert isinstance(error, BrokerError)

@@ -110,7 +110,7 @@ def test_ready_again_is_who_is_idle_when_the_brokers_come_back(brokers, kiel_clu
         monitor.close()
 
     asyncio.run(asyncio.wait_for(scene(), 30))
-    for text in "503 GET", "no broker could be reached", "not acknowledged", "can't be reached":
+    for text in "503 GET", "no broker could be reached", "not acknowledged", "unreachable":
         logbook.allow(text)
 
 
