@@ -397,7 +397,7 @@ class Producer(_Client):
 class Transaction:
     def __init__(
         self,
-        turn: Any,
+        slot: Any,
         consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None,
         topics: Iterable[str] | None = None,
     ) -> None: ...
