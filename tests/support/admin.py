@@ -11,13 +11,10 @@ from kiel.protocol.create_topics import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from kiel.protocol.delete_groups import DeleteGroupsRequest
 from kiel.protocol.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.elect_leaders import ElectLeadersRequest, TopicPartitions
 from kiel.protocol.errors import lookup
-from kiel.protocol.leave_group import LeaveGroupRequest
 from kiel.protocol.list_groups import ListGroupsRequest
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
@@ -117,21 +114,6 @@ def topics(port):
 def groups(port):
     """The names of the groups that the broker coordinates."""
     return {group.group_id for group in call(port, ListGroupsRequest(), 0).groups}
-
-
-def end_group(port, name):
-    """Have all its members out, and forget its offsets; the broker at `port` has to be its coordinator."""
-    deadline = time.time() + ANSWER_SECONDS
-    while True:
-        (described,) = call(port, DescribeGroupsRequest(groups=[name]), 0).groups
-        for member in described.members:
-            call(port, LeaveGroupRequest(group_id=name, member_id=member.member_id), 0)
-        (deleted,) = call(port, DeleteGroupsRequest(groups_names=[name]), 0).results
-        if lookup(deleted.error_code).name in ("NONE", "GROUP_ID_NOT_FOUND"):
-            return
-        if time.time() > deadline:
-            raise Refused("group %s: %s" % (name, lookup(deleted.error_code).name))
-        time.sleep(0.05)
 
 
 def brokers_known(port):

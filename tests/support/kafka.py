@@ -1,26 +1,33 @@
 """Real Kafka servers on this machine, from the jars that Maven brings."""
 import base64
+import fcntl
 import itertools
 import os
 import random
 import shutil
 import socket
+import tempfile
 import time
 import uuid
 
-from tests.support import admin, maven, process
+from tests.support import admin, cache, java, maven, process
 
-START_SECONDS = 60
+START_SECONDS = 180
 # The codecs' libraries are unpacked into the directory that it runs in: one that is killed leaves them there.
 HERE = "-Djava.io.tmpdir=."
-# Small and quick to start; a server that lives for seconds gains nothing from the optimizing compiler.
-JVM = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", HERE]
-# For one that has to be as fast as it can.
+JVM = ["-Xmx512m", HERE] + java.SHORT
+# For benchmarks. Such a broker also keeps Kafka's default thread pools.
 FAST_JVM = ["-Xms1g", "-Xmx1g", HERE]
 QUIET = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
-
-# (the test that runs, which try of it that is): conftest.py sets it
-running = None, 1
+# Fewer threads, less memory and less idle work than Kafka's defaults.
+SMALL = {
+    "num.network.threads": 1,
+    "num.io.threads": 3,
+    "background.threads": 2,
+    "group.coordinator.threads": 1,
+    "log.cleaner.dedupe.buffer.size": 2 << 20,
+    "metadata.max.idle.interval.ms": 0,
+}
 
 
 class KafkaServers(object):
@@ -45,8 +52,6 @@ class KafkaServers(object):
         self._ports = dict(zip(range(1, brokers + 1), zip(*[iter(free_ports(2 * brokers))] * 2)))
         self._versions = dict.fromkeys(self._ports, version)
         self._servers = {}
-        # What `running` was when a topic was made last, and the topics and groups that its test found on its first try
-        self._began, self._topics, self._groups = None, set(), set()
 
     @property
     def bootstrap(self):
@@ -61,9 +66,13 @@ class KafkaServers(object):
             for broker_id in self._ports:
                 self._servers[broker_id] = process.Server("kiel-kafka-")
             self._lay_out()
+            # Other versions start too rarely to repay the cost of an archive.
+            archive = self.version == maven.KAFKA and not java.has_archive(self.version)
             for broker_id in self._ports:
-                self._launch(broker_id)
+                self._launch(broker_id, ["-XX:DumpLoadedClassList=classes"] if archive else [])
             self.wait_until_ready()
+            if archive:
+                java.build_archive(self.version, self._path(1, "classes"))
         except BaseException:
             self.stop()
             raise
@@ -120,33 +129,13 @@ class KafkaServers(object):
 
     def create_topic(self, name, partitions=1, replication=1, config=None):
         """Create it, and wait until every broker that runs knows a leader for each of its partitions."""
-        self._make_room()
         admin.create_topic(self._topics_port(), name, partitions, replication, config or {})
         admin.wait_for_partitions(self._running_ports(), name, partitions)
 
     def place_topic(self, name, replicas, config=None):
         """Create it with each partition on the brokers that `replicas` lists for it: the first leads."""
-        self._make_room()
         admin.create_topic(self._topics_port(), name, -1, -1, config or {}, replicas)
         admin.wait_for_partitions(self._running_ports(), name, len(replicas))
-
-    def _make_room(self):
-        """A test that is tried again finds no topics and groups but those that were there as it began first."""
-        test, number = running
-        if self._began == running:
-            return
-        topics = {name for name in admin.topics(self._running_ports()[0]) if not name.startswith("__")}
-        groups = {port: admin.groups(port) for port in self._running_ports()}
-        if self._began == (test, number - 1):
-            for port, names in groups.items():
-                # Their members may be gone without a word: others would wait for them until their session is over.
-                for name in names - self._groups:
-                    admin.end_group(port, name)
-            for name in topics - self._topics:
-                self.delete_topic(name)
-        else:
-            self._topics, self._groups = topics, set().union(*groups.values())
-        self._began = running
 
     def delete_topic(self, name):
         admin.delete_topic(self._topics_port(), name)
@@ -204,14 +193,13 @@ class KafkaServers(object):
         port = self._running_ports()[0]
         return port if self._zookeeper is None else self.port(admin.metadata(port).controller_id)
 
-    def _launch(self, broker_id):
-        command = self._java("kafka.Kafka", self._versions[broker_id], self._jvm)
+    def _launch(self, broker_id, options=()):
+        command = self._java("kafka.Kafka", self._versions[broker_id], self._jvm + list(options))
         command.append(self._path(broker_id, "server.properties"))
         self._servers[broker_id].start(command)
 
     def _java(self, class_name, version=None, jvm=JVM):
-        jars = os.path.join(maven.kafka_classpath(version or self.version), "*")
-        return [maven.java()] + jvm + [QUIET, "-cp", jars, class_name]
+        return java.launcher(version or self.version, jvm + [QUIET]) + [class_name]
 
     def _path(self, broker_id, *names):
         return os.path.join(self._servers[broker_id].directory, *names)
@@ -224,15 +212,18 @@ class KafkaServers(object):
                 target.write("".join("%s=%s\n" % item for item in sorted(self._settings(broker_id).items())))
         if self._zookeeper is not None:
             return
-        first = min(self._ports)
-        format_ = ["format", "--cluster-id", cluster_id, "--config", self._path(first, "server.properties")]
-        process.run(self._java("kafka.tools.StorageTool") + format_ + self._storage)
-        for broker_id in set(self._ports) - {first}:
-            # What the tool writes for the others, without a JVM each: the same but for two ids.
-            shutil.copytree(self._path(first, "data"), self._path(broker_id, "data"))
+        template = cache.entry("storage-%s-%s" % (self.version, cache.digest(*self._storage)), self._format)
+        for broker_id in self._ports:
+            # Formatted storage differs between brokers and clusters only in meta.properties.
+            shutil.copytree(template, self._path(broker_id, "data"))
             with open(self._path(broker_id, "data", "meta.properties"), "w") as target:
                 parts = ("1", cluster_id, broker_id, random_id())
                 target.write("version=%s\ncluster.id=%s\nnode.id=%s\ndirectory.id=%s\n" % parts)
+
+    def _format(self, target):
+        args = ["format", "--cluster-id", random_id(), "--config", self._path(1, "server.properties")]
+        process.run(self._java("kafka.tools.StorageTool") + args + self._storage, timeout=START_SECONDS)
+        shutil.move(self._path(1, "data"), target)
 
     def _settings(self, broker_id):
         port, controller_port = self._ports[broker_id]
@@ -268,6 +259,8 @@ class KafkaServers(object):
             "share.coordinator.state.topic.min.isr": min(2, copies),
         }
         settings.update(common)
+        if self._jvm != FAST_JVM:
+            settings.update(SMALL)
         if broker_id in self._racks:
             settings["broker.rack"] = self._racks[broker_id]
         settings.update(self.config)
@@ -282,26 +275,24 @@ def random_id():
             return text
 
 
-def _own_ports():
-    """Those of this one of up to 8 processes of pytest's, below those that outgoing connections get."""
-    number = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]) % 8
-    own = list(range(20000 + number, 32000, 8))
-    random.SystemRandom().shuffle(own)
-    return itertools.cycle(own)
-
-
-_ports = _own_ports()
+# Below the range that outgoing connections use.
+_ports = itertools.cycle(random.SystemRandom().sample(range(20000, 32000), 12000))
+# A process reserves port N by locking byte N of this file.
+_reservations = os.open(
+    os.path.join(tempfile.gettempdir(), "kiel-test-ports-%d" % os.getuid()), os.O_RDWR | os.O_CREAT, 0o600
+)
 
 
 def free_ports(count):
-    """Free ports, for one server of these tests alone: while that is down they look free."""
+    """Return free ports. No other test process gets them until this one exits, even while their server is down."""
     ports = []
     while len(ports) < count:
         port = next(_ports)
         probe = socket.socket()
         try:
+            fcntl.lockf(_reservations, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
             probe.bind(("127.0.0.1", port))
-        except socket.error:
+        except IOError:
             continue
         finally:
             probe.close()

@@ -1,12 +1,8 @@
 """Apache Kafka from Maven Central: downloaded once, kept in $KIEL_CACHE (else .cache in the repository)."""
-import contextlib
-import fcntl
 import os
-import shutil
-import tempfile
 import time
 
-from tests.support import process
+from tests.support import cache, process
 
 KAFKA = "4.4.0"
 # For what Scala the Kafkas were built that have their tools in the server's jar
@@ -42,7 +38,7 @@ def lacking(version=KAFKA):
     """What is not on this machine for starting a Kafka, or None."""
     if java() is None:
         return "java is not on PATH"
-    if which("mvn") is None and not os.path.isdir(_directory(version)):
+    if which("mvn") is None and not os.path.isdir(cache.path("kafka-" + version)):
         return "mvn (Maven) is not on PATH"
     return None
 
@@ -54,35 +50,10 @@ def clients_jar(version=KAFKA):
 
 def kafka_classpath(version=KAFKA):
     """A directory with the jars of Kafka's server and tools."""
-    directory = _directory(version)
-    if not os.path.isdir(directory):
-        with _lock():
-            if not os.path.isdir(directory):
-                _download(directory, version)
-    return directory
-
-
-def _cache():
-    root = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-    return os.environ.get("KIEL_CACHE") or os.path.join(root, ".cache")
-
-
-def _directory(version):
-    return os.path.join(_cache(), "kafka-" + version)
-
-
-@contextlib.contextmanager
-def _lock():
-    """One download at a time, of all processes that share the cache; it ends with the process."""
-    if not os.path.isdir(_cache()):
-        os.makedirs(_cache())
-    with open(os.path.join(_cache(), "lock"), "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
+    return cache.entry("kafka-" + version, lambda directory: _download(directory, version))
 
 
 def _download(directory, version):
-    """Have Maven fill a directory beside `directory`, and rename it when it is whole."""
     artifacts = [("org.apache.kafka", "kafka_" + SCALA.get(version, "2.13"), version)]
     if version not in SCALA:
         artifacts.append(("org.apache.kafka", "kafka-tools", version))
@@ -91,15 +62,12 @@ def _download(directory, version):
     if version == "0.10.2.2":
         # Java has had it no more since 11.
         artifacts.append(("javax.xml.bind", "jaxb-api", "2.3.1"))
-    part = tempfile.mkdtemp(prefix="part-", dir=_cache())
-    try:
-        pom, jars = os.path.join(part, "pom.xml"), os.path.join(part, "jars")
-        with open(pom, "w") as target:
-            target.write(POM % "".join(DEPENDENCY % artifact for artifact in artifacts))
-        _maven(["-f", pom, COPY, "-DoutputDirectory=" + jars, "-DincludeScope=runtime"])
-        os.rename(jars, directory)
-    finally:
-        shutil.rmtree(part)
+    pom = os.path.join(os.path.dirname(directory), "pom.xml")
+    with open(pom, "w") as target:
+        target.write(POM % "".join(DEPENDENCY % artifact for artifact in artifacts))
+    # Maven's local repository is not safe for concurrent downloads.
+    with cache.locked(cache.path("lock")):
+        _maven(["-f", pom, COPY, "-DoutputDirectory=" + directory, "-DincludeScope=runtime"])
 
 
 def _maven(args):

@@ -2,8 +2,8 @@
 import os
 import time
 
-from tests.support import admin, maven, needs, process
-from tests.support.kafka import JVM, START_SECONDS, free_ports
+from tests.support import admin, java, needs, process
+from tests.support.kafka import JVM, SMALL, START_SECONDS, free_ports
 
 # A topic is made when it is first asked for, with so many partitions.
 PARTITIONS = 2
@@ -38,8 +38,7 @@ class OldKafka(object):
 
     def java(self, class_name):
         """The command that runs one of its classes."""
-        jars = os.path.join(maven.kafka_classpath(self.version), "*")
-        return [maven.java()] + self._jvm + ["-cp", jars, class_name]
+        return java.launcher(self.version, self._jvm) + [class_name]
 
     def log(self):
         return self._server.log()
@@ -63,11 +62,14 @@ class OldKafka(object):
             "log.retention.hours": 1000000,
             "group.initial.rebalance.delay.ms": 0,
             "transaction.state.log.replication.factor": 1,
+            "transaction.state.log.num.partitions": 3,
+            "zookeeper.session.timeout.ms": 60000,
             "transaction.state.log.min.isr": 1,
         }
         if self.version.startswith("0.8"):
             settings.update({"host.name": "127.0.0.1", "advertised.host.name": "127.0.0.1", "port": self.port})
         else:
             settings["listeners"] = "PLAINTEXT://127.0.0.1:%d" % self.port
+        settings.update(SMALL)
         settings.update(self.config)
         return settings

@@ -4,12 +4,11 @@ import socket
 import time
 from contextlib import closing
 
-from tests.support import maven, needs, process
-from tests.support.kafka import JVM, QUIET, free_ports
+from tests.support import java, needs, process
+from tests.support.kafka import JVM, QUIET, START_SECONDS, free_ports
 
 # The last Kafka that brings ZooKeeper's server
 KAFKA = "3.9.2"
-START_SECONDS = 60
 # The server ends sessions at multiples of this, so that what a dead member had is free that much later at most.
 TICK_MS = 250
 
@@ -47,9 +46,8 @@ class ZooKeeperServer(object):
 
     def launch(self):
         """Start it, and wait for nothing."""
-        jars = os.path.join(maven.kafka_classpath(KAFKA), "*")
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        self._server.start([maven.java()] + JVM + [QUIET, "-cp", jars, main, self._path("zoo.cfg")])
+        self._server.start(java.launcher(KAFKA, JVM + [QUIET]) + [main, self._path("zoo.cfg")])
 
     def wait_until_ready(self):
         end = time.time() + START_SECONDS
@@ -96,6 +94,8 @@ class ZooKeeperServer(object):
             "tickTime": TICK_MS,
             "minSessionTimeout": 500,
             "maxSessionTimeout": 60000,
+            "forceSync": "no",
+            "maxClientCnxns": 0,
             "admin.enableServer": "false",
             "4lw.commands.whitelist": "ruok",
         }
