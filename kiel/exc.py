@@ -178,9 +178,10 @@ class UncertainError(KielError):
 
 
 class AdminError(KielError):
-    """An Admin call failed for some of its resources.
+    """An Admin call failed for one or more of its resources.
 
-    ``results`` maps each resource to its result or KielError. A partition's key is (topic, partition).
+    ``results`` maps each resource to its result or KielError. A partition's key is (topic, partition). If there is
+    only one resource, this error also has the class, message and attributes of that resource's error.
     """
 
     def __init__(self, results):
@@ -189,6 +190,31 @@ class AdminError(KielError):
         more = ", and more" if len(failed) > MOST_NAMED else ""
         super(AdminError, self).__init__("%d of %d failed: %s%s" % (len(failed), len(results), named, more))
         self.results = results
+
+
+# {error class: its subclass that is also an AdminError}
+_ADMIN_VARIANTS = {KielError: AdminError}  # type: dict[type, type]
+
+
+def as_admin_error(error, results):
+    # type: (KielError, dict[object, object]) -> AdminError
+    """Return a copy of `error` that is also an AdminError with `results`."""
+    args = error.args if len(results) == 1 else AdminError(results).args
+    return _admin_variant(type(error), args, dict(vars(error), results=results))
+
+
+def _admin_variant(kind, args, attributes):
+    # type: (type, object, object) -> AdminError
+    def reduce(error):
+        # type: (KielError) -> object
+        # pickle cannot find a generated class by name.
+        return _admin_variant, (kind,) + KielError.__reduce__(error)[1][1:]
+
+    if kind not in _ADMIN_VARIANTS and not issubclass(kind, AdminError):
+        # AdminError's __init__ is never called: instances are copies.
+        _ADMIN_VARIANTS[kind] = type(kind.__name__, (kind, AdminError), {"__reduce__": reduce})
+    variant = _copy_of(_ADMIN_VARIANTS.get(kind, kind), args, attributes)  # type: AdminError
+    return variant
 
 
 class Reject(KielError):

@@ -11,6 +11,7 @@ from tornado import httpserver, testing, web
 
 import kiel
 import kiel.web
+from kiel.clients.admin import QuotaEntity
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.list_offsets import OffsetRequest
 from tests.cancellation.trial_py3 import INTERRUPTED, VALUES, until_empty
@@ -310,6 +311,7 @@ ACL = kiel.Acl("User:nobody", "read", "topic", TOPIC)
     list_topics=lambda admin: admin.list_topics(),
     describe_topics=lambda admin: admin.describe_topics("in"),
     list_offsets=lambda admin: admin.list_offsets("in"),
+    offsets_at=lambda admin: admin.offsets_at("in", 0),
 )
 @scenarios(
     ["Admin"],
@@ -330,6 +332,11 @@ ACL = kiel.Acl("User:nobody", "read", "topic", TOPIC)
     lag=lambda admin: admin.lag(TOPIC),
     reset_offsets=lambda admin: admin.reset_offsets(TOPIC, TOPIC, to=admin.END),
     delete_offsets=lambda admin: admin.delete_offsets(TOPIC, {TOPIC: [0]}),
+    set_offsets=lambda admin: admin.set_offsets(TOPIC, {TOPIC: {0: 0}}),
+    describe_quotas=lambda admin: admin.describe_quotas(),
+    alter_quotas=lambda admin: admin.alter_quotas({QuotaEntity(TOPIC): {"producer_byte_rate": 1}}, validate_only=True),
+    list_transactions=lambda admin: admin.list_transactions(),
+    describe_transactions=lambda admin: admin.describe_transactions(TOPIC),
     describe_cluster=lambda admin: admin.describe_cluster(),
     elect_leaders=lambda admin: admin.elect_leaders({TOPIC: [0]}),
     reassign_partitions=lambda admin: admin.reassign_partitions({TOPIC: {0: [1]}}),

@@ -1,5 +1,8 @@
 """Whom an Admin asks, what it tries again, and what it says of things that may have been done."""
 
+import copy
+import pickle
+
 import pytest
 from tornado import gen
 
@@ -12,6 +15,7 @@ from tests.support.scripted import KAFKA_0_11, Error, HangUp, Never, ScriptedClu
 from tests.support.waiting import failure
 
 SCRIPTED = {name: value for name, value in FOR_CONSUMERS.items() if name != "max_wait_time"}
+SCRIPTED["api_timeout_ms"] = 30000
 
 
 def code(name):
@@ -100,9 +104,62 @@ def test_each_of_several_things_has_a_result():
         assert isinstance(error, kiel.AdminError)
         assert str(error).startswith("1 of 2 failed: there: TOPIC_ALREADY_EXISTS")
         assert error.results["new"] is None and error.results["there"].name == "TOPIC_ALREADY_EXISTS"
-        # One thing's error is raised as it is.
         error = yield failure(admin.create_topics("there", partitions=1, replication=1))
-        assert isinstance(error, kiel.BrokerError) and error.name == "TOPIC_ALREADY_EXISTS"
+        for each in error, copy.copy(error), pickle.loads(pickle.dumps(error)):
+            assert isinstance(each, kiel.BrokerError) and each.name == "TOPIC_ALREADY_EXISTS"
+            assert isinstance(each, kiel.AdminError) and str(each.results["there"]) == str(each)
+        yield admin.create_topics(["there", "other"], partitions=1, replication=1, exist_ok=True)
+        assert "other" in cluster.topics
+        yield admin.close()
+
+
+@on_loop()
+def test_empty_list_selects_nothing():
+    with ScriptedCluster() as cluster:
+        cluster.topics = {"a": {0: 1}}
+        admin = yield admin_of(cluster)
+        yield admin.delete_topics([])
+        assert "a" in cluster.topics
+        for call in admin.describe_topics, admin.list_offsets, admin.scram_users, admin.partition_sizes:
+            assert (yield call([])) == {}
+        assert (yield admin.elect_leaders({})) == (yield admin.committed("g", [])) == {}
+        yield admin.close()
+
+
+@pytest.mark.parametrize(
+    "api, call, kind",
+    [
+        ("metadata", lambda admin: admin.list_topics(), kiel.DeadlineError),
+        ("metadata", lambda admin: admin.describe_cluster(), kiel.DeadlineError),
+        ("metadata", lambda admin: admin.list_groups(), kiel.DeadlineError),
+        ("metadata", lambda admin: admin.delete_records({"a": {0: 0}}), kiel.DeadlineError),
+        ("group_coordinator", lambda admin: admin.delete_groups(["g", "h"]), kiel.DeadlineError),
+        ("offset", lambda admin: admin.list_offsets("a"), kiel.DeadlineError),
+        ("create_topics", lambda admin: admin.create_topics("b", 1, 1), kiel.UncertainError),
+    ],
+)
+@on_loop()
+def test_api_timeout_ends_call_to_silent_broker(api, call, kind):
+    with ScriptedCluster() as cluster:
+        cluster.topics = {"a": {0: 1, 1: 1}}
+        admin = yield admin_of(cluster, api_timeout_ms=300, request_timeout_ms=3600000)
+        cluster.brokers[0].on(api, Never())
+        error = yield failure(call(admin))
+        assert isinstance(error, kind if cluster.seen(api) else kiel.DeadlineError)
+        assert isinstance(error, kiel.AdminError)
+        yield admin.close()
+
+
+@on_loop()
+def test_offline_partition_leaves_results_for_the_others():
+    with ScriptedCluster() as cluster:
+        cluster.topics = {"a": {0: 1, 1: None}, "b": {0: 1}}
+        admin = yield admin_of(cluster, api_timeout_ms=5000)
+        error = yield failure(admin.list_offsets(["a", "missing"]))
+        assert error.results["a", 0] == (0, 0) and isinstance(error.results["a", 1], kiel.DeadlineError)
+        assert isinstance(error.results["missing"], kiel.UnknownTopicError)
+        found = yield admin.describe_topics(unavailable=True)
+        assert {name: list(each.partitions) for name, each in found.items()} == {"a": [1]}
         yield admin.close()
 
 
@@ -135,7 +192,7 @@ def test_an_older_kafka_is_told_of():
 @on_loop()
 def test_a_cluster_that_cannot_be_reached_any_more(logbook):
     with ScriptedCluster() as cluster:
-        admin = yield admin_of(cluster)
+        admin = yield admin_of(cluster, api_timeout_ms=1000)
         cluster.brokers[0].down()
         error = yield failure(admin.create_topics("a", partitions=1, replication=1))
         assert isinstance(error, kiel.DeadlineError) and "refused" in str(error)
@@ -214,7 +271,15 @@ def test_a_broker_that_there_is_not():
 @pytest.mark.parametrize(
     "call, text",
     [
-        (lambda admin: admin.create_topics([]), "topics must not be empty"),
+        (lambda admin: admin.create_topics(5), "topics must be a string"),
+        (lambda admin: admin.set_offsets("g", {"a": [0]}), "{topic: {partition: value}}"),
+        (lambda admin: admin.set_offsets("g", {"a": {0: -1}}), "offset must be from 0"),
+        (lambda admin: admin.delete_offsets("g", "a"), "{topic: [partitions]}"),
+        (lambda admin: admin.list_groups("running"), "'Stable'"),
+        (lambda admin: admin.list_transactions("open"), "'Ongoing'"),
+        (lambda admin: admin.alter_configs("topic", {"a": {"x": None}}, operation="append"), "cannot append None"),
+        (lambda admin: admin.alter_quotas({"ann": {"producer_byte_rate": 1}}), "QuotaEntity"),
+        (lambda admin: admin.create_acls(kiel.Acl("User:ann", "any", "topic", "a")), "for filters"),
         (lambda admin: admin.create_topics("a", partitions=0), "partitions"),
         (lambda admin: admin.create_topics("a", 1, assignment={0: [1]}), "cannot combine assignment"),
         (lambda admin: admin.describe_configs("topics", "a"), "kind"),

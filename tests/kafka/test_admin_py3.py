@@ -207,7 +207,7 @@ def test_groups_are_as_kafka_consumer_groups_shows_them(kafka):
         lambda: admin.delete_offsets("admin-g", {"admin-groups": [0]}),
     ):
         error = yield failure(call())
-        assert isinstance(error, kiel.UsageError) and "1 active member" in str(error)
+        assert isinstance(error, kiel.UsageError) and "active member" in str(error)
     yield member.close()
     noon = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc)
     for given, offset in (

@@ -10,23 +10,26 @@ from kiel.clients.admin.brokers import Broker, BrokerAdmin, ClusterDescription, 
 from kiel.clients.admin.configs import Config, ConfigAdmin
 from kiel.clients.admin.groups import Group, GroupListing, GroupMember
 from kiel.clients.admin.offsets import GroupLag, OffsetAdmin
+from kiel.clients.admin.quotas import DEFAULT_ENTITY, QuotaAdmin, QuotaEntity
 from kiel.clients.admin.topics import Topic, TopicPartition
+from kiel.clients.admin.transactions import TransactionAdmin, TransactionDescription, TransactionListing
 from kiel.zookeeper.observer import Observer
 
 __all__ = ["Acl", "Admin", "Broker", "ClusterDescription", "Config", "Feature", "Group", "GroupLag", "GroupListing"]
-__all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition"]
+__all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition", "DEFAULT_ENTITY", "QuotaEntity"]
+__all__ += ["TransactionDescription", "TransactionListing"]
 
 
-class Admin(OffsetAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin):
-    """Manages topics, consumer groups, configs, ACLs and partition placement::
+class Admin(OffsetAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, TransactionAdmin):
+    """Manages topics, consumer groups, configs, ACLs, quotas and partition placement::
 
         async with kiel.Admin(["localhost:9092"]) as admin:
             await admin.create_topics("events", partitions=6, replication=3)
             print(await admin.lag("billing"))
 
     Each call goes to the responsible broker. If that role moves or the broker is unreachable, the call retries until
-    `api_timeout_ms`. A change that may already have been applied is not retried and raises UncertainError. If a call
-    covers several resources and any fails, it raises AdminError with the result for each.
+    `api_timeout_ms`. A change that may already have been applied is not retried and raises UncertainError. A call
+    attempts all its resources. If any fails, it raises AdminError with the result for each.
 
     :param brokers: bootstrap brokers; see :class:`~kiel.clients.client.Client` for this and further settings
     :param zk_hosts: ZooKeeper hosts, as for GroupedConsumer; required to see the members of GroupedConsumer groups

@@ -8,8 +8,9 @@ import os
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.routing import Routing, checked, error_of
-from kiel.clients.admin.topics import texts
+from kiel.clients.admin.arguments import texts
+from kiel.clients.admin.results import checked, error_of, first_error
+from kiel.clients.admin.routing import Routing
 from kiel.exc import ConfigurationError
 from kiel.protocol import errors
 from kiel.protocol.alter_user_scram_credentials import (
@@ -81,7 +82,7 @@ class AccessAdmin(Routing):
         host: Optional[str] = None,
         permission: Optional[str] = None,
     ) -> List[Acl]:
-        """Return each :class:`Acl` that matches the filter. None matches any value.
+        """Return each :class:`Acl` that matches the filter. None or, for a fixed choice, "any" matches all.
 
         ``pattern="match"`` selects all literal, wildcard and prefixed ACLs that apply to `name`.
         """
@@ -121,40 +122,41 @@ class AccessAdmin(Routing):
         host: Optional[str] = None,
         permission: Optional[str] = None,
     ) -> List[Acl]:
-        """Delete and return the ACLs that ``list_acls()`` would match. At least one filter is required."""
+        """Delete and return the ACLs that ``list_acls()`` would match.
+
+        At least one argument is required. To delete all ACLs, pass ``resource="any"``.
+        """
         given = (principal, operation, resource, name, pattern, host, permission)
         if all(each is None for each in given):
-            raise ConfigurationError("delete_acls() would delete all ACLs; pass at least one filter")
+            raise ConfigurationError('delete_acls() would delete all ACLs; pass a filter, or resource="any"')
         request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_filter(*given))])
-        found: List[Acl] = await self._ask("ACLs", self._at_controller, request, True)
-        return found
+        results = await self._ask("ACLs", self._at_controller, request, True)
+        return list(checked(results, first_error(results)))
 
     def handle_delete_acls_response(self, response: Any) -> Dict[str, Any]:
-        """Return {"ACLs": [Acl that was deleted], or BrokerError}."""
+        """Return {"ACLs": {matching Acl: None or BrokerError}, or BrokerError}."""
         (result,) = response.filter_results
-        failed = next((each for each in [result] + list(result.matching_acls) if each.error_code), None)
-        return {"ACLs": error_of(failed, "ACLs") if failed else [_acl(each, each) for each in result.matching_acls]}
+        matches = {_acl(each, each): error_of(each, each.principal) for each in result.matching_acls}
+        return {"ACLs": error_of(result, "ACLs") or matches}
 
     async def scram_users(self, users: Union[str, Iterable[str], None] = None) -> Dict[str, Dict[str, int]]:
         """Return {user: {mechanism: iterations}} for users with SCRAM credentials. Requires Kafka 2.7."""
         names = None if users is None else [UserName(name=name) for name in texts("users", users)]
-        request = DescribeUserScramCredentialsRequest(users=names)
-        found: Dict[str, Dict[str, int]] = await self._ask("users", self._at_controller, request)
-        return found
+        if names == []:
+            # Kafka would return all users.
+            return {}
+        results = await self._ask("users", self._at_controller, DescribeUserScramCredentialsRequest(users=names))
+        return checked(results, first_error(results))
 
     def handle_describe_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
-        """Return {"users": {user: {mechanism: iterations}}, or BrokerError}."""
-        reported = [each for each in response.results if each.error_code != NOT_FOUND]
-        failed = next((each for each in [response] + reported if each.error_code), None)
-        if failed:
-            return {"users": error_of(failed, getattr(failed, "user", "users"))}
-        names = {number: name for name, number in MECHANISMS.items()}
-        return {
-            "users": {
-                each.user: {names[info.mechanism]: info.iterations for info in each.credential_infos}
-                for each in sorted(reported, key=lambda each: each.user)
-            }
+        """Return {"users": {user: {mechanism: iterations} or BrokerError}, or BrokerError}."""
+        users = {
+            each.user: error_of(each, each.user)
+            or {_name(MECHANISMS, info.mechanism): info.iterations for info in each.credential_infos}
+            for each in sorted(response.results, key=lambda each: each.user)
+            if each.error_code != NOT_FOUND
         }
+        return {"users": error_of(response, "users") or users}
 
     async def set_scram_password(
         self, user: str, password: str, mechanism: str = "SCRAM-SHA-256", iterations: int = ITERATIONS
@@ -188,7 +190,7 @@ class AccessAdmin(Routing):
 
 
 def _number(what: str, value: Optional[str], numbers: Mapping[str, int]) -> int:
-    return ANY if value is None else numbers[settings.one_of(what, value, sorted(numbers))]
+    return ANY if value in (None, "any") else numbers[settings.one_of(what, value, sorted(numbers))]
 
 
 def _name(numbers: Mapping[str, int], number: int) -> str:
@@ -215,6 +217,8 @@ def _creation(acl: Acl) -> AclCreation:
         raise ConfigurationError('an ACL principal must start with its type, as in "User:ann"')
     if acl.pattern == "match":
         raise ConfigurationError('cannot create an ACL with pattern "match"; use "literal" or "prefixed"')
+    if {None, "any"} & {acl.operation, acl.resource, acl.pattern, acl.permission}:
+        raise ConfigurationError('an ACL requires an operation, resource, pattern and permission; "any" is for filters')
     return AclCreation(
         resource_type=_number("resource", acl.resource, RESOURCES),
         resource_name=acl.name,

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence
 
-from kiel import __version__, futures
-from kiel.clients.admin.routing import by_topic, checked, error_of
+from kiel import __version__
+from kiel.clients.admin.arguments import TP, partition_list, partition_values, texts
+from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, successes
+from kiel.clients.admin.routing import preliminary
 from kiel.clients.admin.topics import TopicAdmin
+from kiel.exc import AuthorizationError, KielError
 from kiel.protocol import errors
 from kiel.protocol.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -18,8 +21,6 @@ from kiel.protocol.describe_log_dirs import DescribableLogDirTopic, DescribeLogD
 from kiel.protocol.describe_quorum import AskedPartition, AskedTopic, DescribeQuorumRequest
 from kiel.protocol.elect_leaders import ElectLeadersRequest, TopicPartitions
 from kiel.protocol.list_partition_reassignments import ListPartitionReassignmentsRequest
-
-TP = Tuple[str, int]
 
 # The KRaft controllers' internal topic.
 METADATA_TOPIC = "__cluster_metadata"
@@ -46,7 +47,10 @@ class Feature(NamedTuple):
 
 
 class ClusterDescription(NamedTuple):
-    """The cluster ``id``, the ``controller`` id, {id: :class:`Broker`} and {name: :class:`Feature`}."""
+    """The cluster ``id``, the ``controller`` id, {id: :class:`Broker`} and {name: :class:`Feature`}.
+
+    ``controller`` is None if it is unknown. A KRaft cluster reveals it only to principals with Describe on the cluster.
+    """
 
     id: Optional[str]
     controller: Optional[int]
@@ -71,16 +75,21 @@ class BrokerAdmin(TopicAdmin):
 
     async def describe_cluster(self) -> ClusterDescription:
         """Return a :class:`ClusterDescription`."""
-        await futures.shielded(self.cluster.refresh())
+        deadline = self._deadline()
+        await self._refresh_metadata(deadline)
         reported = self.cluster
         brokers = {each.id: Broker(each.host, each.port, each.rack) for each in reported.brokers.values()}
         request = ApiVersionsRequest(client_software_name="kiel", client_software_version=__version__)
-        features = await self._ask("features", self._at_any, request)
+        features = await self._ask("features", self._at_any, request, deadline=deadline)
         controller = reported.controller_id
         if reported.spoken_by_all(DescribeQuorumRequest.key) is not None:
             # With KRaft, the metadata names an arbitrary broker as the controller.
             asked = [AskedTopic(topic_name=METADATA_TOPIC, partitions=[AskedPartition()])]
-            controller = await self._ask("quorum", self._at_any, DescribeQuorumRequest(topics=asked))
+            quorum = await self._ask_each(
+                ["quorum"], self._at_any, lambda _: DescribeQuorumRequest(topics=asked), deadline=deadline
+            )
+            # ACLs or a hosted service may deny this request. The rest of the description does not depend on it.
+            controller = successes(quorum).get("quorum")
         is_known = controller is not None and controller >= 0
         return ClusterDescription(
             reported.cluster_id, controller if is_known else None, dict(sorted(brokers.items())), features
@@ -112,37 +121,49 @@ class BrokerAdmin(TopicAdmin):
 
         Returns {topic: {partition: whether the leader changed}}.
 
-        :param partitions: {topic: [partitions]}; all by default
+        :param partitions: {topic: [partitions]}; by default all, including those of internal topics
         :param unclean: elect an out-of-sync replica for each leaderless partition. Records missing from that replica
             are lost. Requires Kafka 2.4
         """
-        if partitions is None:
-            partitions = {name: topic.partitions for name, topic in (await self.describe_topics()).items()}
-        tps = [(topic, number) for topic, numbers in partitions.items() for number in numbers]
+        deadline = self._deadline()
 
-        def request(these: List[TP]) -> ElectLeadersRequest:
+        def request(tps: Optional[List[TP]]) -> ElectLeadersRequest:
+            topics = [
+                TopicPartitions(topic=topic, partitions=list(numbers))
+                for topic, numbers in by_topic(dict.fromkeys(tps or ())).items()
+            ]
             return ElectLeadersRequest(
                 election_type=UNCLEAN if unclean else PREFERRED,
-                topic_partitions=[
-                    TopicPartitions(topic=topic, partitions=list(each))
-                    for topic, each in by_topic(dict.fromkeys(these)).items()
-                ],
+                topic_partitions=None if tps is None else topics,
                 timeout_ms=self._broker_ms,
             )
 
-        return by_topic(checked(await self._ask_each(tps, self._at_controller, request, True)))
+        if partitions is not None:
+            tps = partition_list("partitions", partitions)
+            return by_topic(checked(await self._ask_each(tps, self._at_controller, request, True, deadline)))
+        # A request for all partitions also covers topics that ACLs hide. Its response omits unchanged partitions.
+        visible = await self._all_topics(deadline)
+        tps = [(name, number) for name, topic in visible.items() for number in topic.partitions]
+        outcome = await self._ask_each([None], self._at_controller, lambda _: request(None), True, deadline)
+        if failures(outcome):
+            checked(dict.fromkeys(tps, outcome[None]) or outcome)
+        return by_topic(checked({**dict.fromkeys(tps, False), **outcome[None]}))
 
     def handle_elect_leaders_response(self, response: Any) -> Any:
-        """Return {(topic, partition): whether the leader changed, or BrokerError}, or a top-level BrokerError."""
+        """Return {(topic, partition): whether the leader changed, or BrokerError}, or a top-level BrokerError.
+
+        For a request for all partitions, that dict is under the key None.
+        """
         if response.error_code:
             return error_of(response, "leader election")
-        return {
+        found = {
             (topic.topic, each.partition_id): error_of(each, "%s[%d]" % (topic.topic, each.partition_id))
             if each.error_code not in (0, NOT_NEEDED)
             else not each.error_code
             for topic in response.replica_election_results
             for each in topic.partition_result
         }
+        return {None: found} if response.request.topic_partitions is None else found
 
     async def reassign_partitions(self, replicas: Mapping[str, Mapping[int, Optional[Sequence[int]]]]) -> None:
         """Start a partition reassignment to {topic: {partition: [broker ids]}}. Requires Kafka 2.4.
@@ -150,7 +171,7 @@ class BrokerAdmin(TopicAdmin):
         The first broker is the preferred leader. None instead of a list cancels a reassignment. ``reassignments()``
         reports progress.
         """
-        wanted = {(topic, number): ids for topic, each in replicas.items() for number, ids in each.items()}
+        wanted = partition_values("replicas", replicas)
 
         def request(these: List[TP]) -> AlterPartitionReassignmentsRequest:
             return AlterPartitionReassignmentsRequest(
@@ -182,16 +203,19 @@ class BrokerAdmin(TopicAdmin):
     async def reassignments(self) -> Dict[str, Dict[int, Reassignment]]:
         """Return {topic: {partition: :class:`Reassignment`}} for all reassignments in progress."""
         request = ListPartitionReassignmentsRequest(timeout_ms=self._broker_ms, topics=None)
-        found = await self._ask("reassignments", self._at_controller, request)
+        deadline = self._deadline()
+        found = await self._ask("reassignments", self._at_controller, request, deadline=deadline)
         if not found:
             return {}
-        sizes = await self.partition_sizes({topic for topic, _ in found})
-        topics = await self.describe_topics({topic for topic, _ in found})
-        moves = {}
+        # Progress is unknown for a topic that ACLs hide, and for a broker that does not report its sizes.
+        topics = successes(await self._describe_topics({topic for topic, _ in found}, preliminary(deadline)))
+        by_broker = await self._describe_log_dirs(topics, deadline)
+        sizes, moves = _by_partition(successes(by_broker)), {}
         for (topic, number), each in found.items():
-            held = sizes.get(topic, {}).get(number, {})
-            leader = topics[topic].partitions[number].leader
-            whole = len(each.adding_replicas) * (0 if leader is None else held.get(leader, 0))
+            held = sizes.get((topic, number), {})
+            partition = topics[topic].partitions.get(number) if topic in topics else None
+            is_known = not any(isinstance(by_broker.get(broker_id), KielError) for broker_id in each.adding_replicas)
+            whole = len(each.adding_replicas) * (held.get(partition.leader, 0) if partition and is_known else 0)
             there = sum(held.get(broker_id, 0) for broker_id in each.adding_replicas)
             copied = min(1.0, there / whole) if whole else None if each.adding_replicas else 1.0
             moves[topic, number] = Reassignment(
@@ -208,16 +232,22 @@ class BrokerAdmin(TopicAdmin):
 
     async def partition_sizes(self, topics: Iterable[str]) -> Dict[str, Dict[int, Dict[int, int]]]:
         """Return {topic: {partition: {broker id: replica size in bytes}}}. Requires Kafka 1.0."""
-        described = await self.describe_topics(topics)
-        asked = [
-            DescribableLogDirTopic(topic=name, partitions=list(topic.partitions)) for name, topic in described.items()
+        deadline = self._deadline()
+        described = await self._describe_topics(texts("topics", topics), preliminary(deadline))
+        # Describe on the cluster suffices, but then only a request for all topics can cover the unknown partitions.
+        is_hidden = first_error(described, AuthorizationError) is not None
+        by_broker = await self._describe_log_dirs(None if is_hidden else successes(described), deadline)
+        sizes = by_topic(_by_partition(checked(by_broker)))
+        return checked({**failures(described), **{name: each for name, each in sizes.items() if name in described}})
+
+    async def _describe_log_dirs(self, topics: Optional[Results], deadline: float) -> Results:
+        """Return {broker id: {(topic, partition): bytes} or KielError} for {name: Topic}, or for all topics."""
+        if topics == {}:
+            return {}
+        asked = topics and [
+            DescribableLogDirTopic(topic=name, partitions=list(topic.partitions)) for name, topic in topics.items()
         ]
-        reported = await self._ask_all(lambda: DescribeLogDirsRequest(topics=asked))
-        sizes: Dict[TP, Dict[int, int]] = {}
-        for broker_id, held in sorted(reported.items()):
-            for tp, size in held.items():
-                sizes.setdefault(tp, {})[broker_id] = size
-        return by_topic(sizes)
+        return await self._ask_all(lambda: DescribeLogDirsRequest(topics=asked), deadline)
 
     def handle_describe_log_dirs_response(self, response: Any) -> Dict[int, Any]:
         """Return {broker_id: {(topic, partition): bytes}, or BrokerError}."""
@@ -232,3 +262,12 @@ class BrokerAdmin(TopicAdmin):
                 if not each.is_future_key
             }
         }
+
+
+def _by_partition(by_broker: Results) -> Dict[TP, Dict[int, int]]:
+    """Convert {broker id: {(topic, partition): bytes}} to {(topic, partition): {broker id: bytes}}."""
+    sizes: Dict[TP, Dict[int, int]] = {}
+    for broker_id, replicas in sorted(by_broker.items()):
+        for tp, size in replicas.items():
+            sizes.setdefault(tp, {})[broker_id] = size
+    return sizes

@@ -6,8 +6,9 @@ import re
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.routing import Routes, Routing, checked, error_of
-from kiel.clients.admin.topics import config_text, texts
+from kiel.clients.admin.arguments import config_text, texts
+from kiel.clients.admin.results import checked, error_of
+from kiel.clients.admin.routing import Routes, Routing
 from kiel.exc import ConfigurationError
 from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from kiel.protocol.incremental_alter_configs import (
@@ -27,7 +28,8 @@ SOURCES = {
 # The sources that count as overrides.
 OWN = ("topic", "broker", "all brokers", "broker-logger", "client-metrics", "group")
 
-SET, DELETE = 0, 1
+# Kafka's config operation codes.
+OPERATIONS, DELETE = {"set": 0, "append": 2, "subtract": 3}, 1
 
 
 class Config(NamedTuple):
@@ -53,9 +55,9 @@ class ConfigAdmin(Routing):
 
         :param kind: "topic", "broker", "group", "broker-logger" or "client-metrics"
         :param names: one resource name or several. For brokers, pass ids, or "" for the cluster-wide defaults
-        :param keys: the configs to return; all by default
+        :param keys: one config name or several; all by default
         """
-        resource_type, wanted = _kind(kind), None if keys is None else list(keys)
+        resource_type, wanted = _kind(kind), None if keys is None else texts("keys", keys)
 
         def request(these: List[str]) -> DescribeConfigsRequest:
             return DescribeConfigsRequest(
@@ -65,7 +67,8 @@ class ConfigAdmin(Routing):
                 ]
             )
 
-        return checked(await self._ask_each(_names(names), self._router_for(kind, _names(names)), request))
+        resources = _names(names)
+        return checked(await self._ask_each(resources, self._router_for(kind, resources), request))
 
     def handle_describe_configs_response(self, response: Any) -> Dict[str, Any]:
         """Return {name: {setting: Config} or BrokerError}."""
@@ -79,13 +82,23 @@ class ConfigAdmin(Routing):
         }
 
     async def alter_configs(
-        self, kind: str, changes: Mapping[Union[str, int], Mapping[str, Any]], validate_only: bool = False
+        self,
+        kind: str,
+        changes: Mapping[Union[str, int], Mapping[str, Any]],
+        validate_only: bool = False,
+        operation: str = "set",
     ) -> None:
         """Apply {resource name: {config name: value}}, leaving other configs unchanged. Requires Kafka 2.3.
 
         None resets a config to its default. `validate_only` checks the request without applying it.
+
+        :param operation: "set", or "append" or "subtract" to add or remove items of a list, such as cleanup.policy
         """
-        resource_type = _kind(kind)
+        resource_type, code = _kind(kind), OPERATIONS[settings.one_of("operation", operation, list(OPERATIONS))]
+        if not isinstance(changes, Mapping) or not all(isinstance(each, Mapping) for each in changes.values()):
+            raise ConfigurationError("changes must have the form {resource name: {config name: value}}")
+        if operation != "set" and any(None in configs.values() for configs in changes.values()):
+            raise ConfigurationError('cannot %s None; use operation="set" to reset a config' % operation)
         wanted = {str(name): configs for name, configs in changes.items()}
 
         def request(these: List[str]) -> IncrementalAlterConfigsRequest:
@@ -96,7 +109,7 @@ class ConfigAdmin(Routing):
                         resource_name=name,
                         configs=[
                             AlterableConfig(
-                                name=key, config_operation=DELETE if value is None else SET, value=config_text(value)
+                                name=key, config_operation=DELETE if value is None else code, value=config_text(value)
                             )
                             for key, value in wanted[name].items()
                         ],

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tuple, Union
+import asyncio
+from typing import Any, Dict, Iterable, List, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.routing import by_topic, checked, error_of
-from kiel.clients.admin.topics import TopicAdmin, texts
-from kiel.exc import KielError, ProtocolError, UsageError
+from kiel.clients.admin.arguments import TP, Selection, state_names, texts
+from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, is_error, successes
+from kiel.clients.admin.routing import preliminary
+from kiel.clients.admin.topics import TopicAdmin
+from kiel.exc import DeadlineError, KielError, ProtocolError, UnsupportedVersionError, UsageError, ZooKeeperError
 from kiel.protocol import errors
 from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
 from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
@@ -24,6 +27,7 @@ ZOOKEEPER = "zookeeper"
 NOT_FOUND = errors.named("GROUP_ID_NOT_FOUND").code
 SWITCHED_OFF = errors.named("UNSUPPORTED_VERSION").code
 DEAD = "Dead"
+STATES = ("Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "NotReady", DEAD)
 
 # The first LeaveGroup version with several members and a result for each.
 _BY_INSTANCE = 3
@@ -36,8 +40,6 @@ COMMIT_METADATA_PREFIX = "committed by "
 
 # The maximum number of member hosts in an error message.
 MOST_NAMED = 5
-
-TP = Tuple[str, int]
 
 
 class GroupListing(NamedTuple):
@@ -76,20 +78,36 @@ class Group(NamedTuple):
     members: List[GroupMember]
 
 
+class _StoredOffset(NamedTuple):
+    offset: int
+    metadata: str
+
+
 class GroupAdmin(TopicAdmin):
     """Lists, describes and deletes groups. ``_observer`` reads ZooKeeper groups, and is None without `zk_hosts`."""
 
     _observer: Optional[Observer]
 
-    async def list_groups(self) -> Dict[str, GroupListing]:
-        """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set."""
-        reported = await self._ask_all(ListGroupsRequest)
-        found = {name: each for listed in reported.values() for name, each in listed.items()}
-        if self._observer is not None:
-            for name in await self._observer.groups():
-                members = await self._observer.members(name)
-                found[name] = GroupListing(name, "Stable" if members else "Empty", ZOOKEEPER)
-        return dict(sorted(found.items()))
+    async def list_groups(self, states: Union[str, Iterable[str], None] = None) -> Dict[str, GroupListing]:
+        """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set.
+
+        :param states: only groups in these states, such as "Empty" or "Stable". Requires Kafka 2.6
+        """
+        wanted, deadline = state_names(states, STATES), self._deadline()
+        sources = await self._ask_all(ListGroupsRequest, deadline)
+        if self._observer is not None and not failures(sources):
+            sources[ZOOKEEPER] = await self._ask_zookeeper(deadline, _zookeeper_listings(self._observer))
+        checked(sources, first_error(sources, ZooKeeperError))
+        found = {name: each for listed in sources.values() for name, each in listed.items()}
+        if wanted and any(each.state is None for each in found.values()):
+            raise UnsupportedVersionError("cannot filter consumer groups by state; Kafka 2.6 or later is required")
+        # Brokers cannot apply the filter, because they report a running GroupedConsumer group as Empty.
+        return {name: each for name, each in sorted(found.items()) if not wanted or each.state in wanted}
+
+    async def _ask_zookeeper(self, deadline: float, query: Any) -> Any:
+        """Return the result or KielError of an Observer's query."""
+        result = await self._within(deadline, query)
+        return ZooKeeperError("ZooKeeper: %s" % result) if isinstance(result, DeadlineError) else result
 
     def handle_list_groups_response(self, response: Any) -> Dict[int, Any]:
         """Return {broker_id: {name: GroupListing} or BrokerError}."""
@@ -103,25 +121,38 @@ class GroupAdmin(TopicAdmin):
 
     async def describe_groups(self, groups: Union[str, Iterable[str]]) -> Dict[str, Group]:
         """Return {name: :class:`Group`} for one consumer group or several."""
-        return checked(await self._describe(texts("groups", groups)))
+        found = await self._describe_groups(texts("groups", groups), self._deadline())
+        return checked(found, first_error(found, ZooKeeperError))
 
-    async def _describe(self, names: List[str]) -> Dict[str, Any]:
-        """Return {name: Group, or KielError}."""
-        found = await self._ask_each(names, self._at_coordinators, lambda these: DescribeGroupsRequest(groups=these))
+    async def _describe_groups(self, names: List[str], deadline: float) -> Results:
+        """Return {name: Group or KielError}."""
+        if self._observer is None:
+            return await self._describe_kafka_groups(names, deadline)
+        found = await self._describe_kafka_groups(names, preliminary(deadline))
+        members = None
+        for name in names:
+            if not isinstance(members, KielError):
+                members = await self._ask_zookeeper(deadline, self._observer.members(name))
+            if isinstance(members, KielError):
+                found[name] = members
+            elif members:
+                known = [GroupMember(member, None, None, None, members[member]) for member in sorted(members)]
+                found[name] = Group(name, "Stable", ZOOKEEPER, CONSUMERS, "", None, known)
+        return found
+
+    async def _describe_kafka_groups(self, names: List[str], deadline: float) -> Results:
+        route = self._at_coordinators
+        found = await self._ask_each(
+            names, route, lambda these: DescribeGroupsRequest(groups=these), deadline=preliminary(deadline)
+        )
         others = [name for name, each in found.items() if getattr(each, "code", None) == NOT_FOUND]
         if others and self.cluster.spoken_by_all(ConsumerGroupDescribeRequest.key) is not None:
             reported = await self._ask_each(
-                others, self._at_coordinators, lambda these: ConsumerGroupDescribeRequest(group_ids=these)
+                others, route, lambda these: ConsumerGroupDescribeRequest(group_ids=these), deadline=deadline
             )
             # Kafka 3.7 to 3.9 advertises the API even when it is disabled.
             found.update((name, each) for name, each in reported.items() if getattr(each, "code", None) != SWITCHED_OFF)
-        if self._observer is not None:
-            for name in names:
-                members = await self._observer.members(name)
-                if members:
-                    known = [GroupMember(member, None, None, None, members[member]) for member in sorted(members)]
-                    found[name] = Group(name, "Stable", ZOOKEEPER, CONSUMERS, "", None, known)
-        return {name: found[name] for name in names}
+        return found
 
     def handle_describe_groups_response(self, response: Any) -> Dict[str, Any]:
         """Return {name: Group or BrokerError}."""
@@ -155,14 +186,16 @@ class GroupAdmin(TopicAdmin):
 
         The znodes of a GroupedConsumer group are not deleted.
         """
-        names = texts("groups", groups)
-        for name in names:
-            await self._check_unused(name)
-        checked(
-            await self._ask_each(
-                names, self._at_coordinators, lambda these: DeleteGroupsRequest(groups_names=these), True
-            )
+        deadline = self._deadline()
+        checks = await self._check_inactive(texts("groups", groups), deadline)
+        deleted = await self._ask_each(
+            successes(checks),
+            self._at_coordinators,
+            lambda these: DeleteGroupsRequest(groups_names=these),
+            True,
+            deadline,
         )
+        checked({**checks, **deleted}, first_error(checks))
 
     def handle_delete_groups_response(self, response: Any) -> Dict[str, Any]:
         """Return {name: None or BrokerError}."""
@@ -174,14 +207,13 @@ class GroupAdmin(TopicAdmin):
         The group rebalances without waiting for their sessions to expire. A member that is still running rejoins.
         Removing several members, or a static member, requires Kafka 2.4.
         """
-        (described,) = checked(await self._describe([settings.text("group", group)])).values()
+        deadline = self._deadline()
+        described = checked(await self._describe_groups([settings.text("group", group)], deadline))[group]
         known = {name: each for each in described.members for name in (each.id, each.instance_id) if name}
         named = [each.id for each in described.members] if members is None else texts("members", members)
-        unknown = sorted(set(named).difference(known))
-        if unknown:
-            raise UsageError("group %s has no member %s" % (group, ", ".join(unknown)))
+        unknown = {name: UsageError("group %s has no member %s" % (group, name)) for name in named if name not in known}
         # A static member is identified by its instance id.
-        leaving = {known[name].instance_id or known[name].id: known[name] for name in named}
+        leaving = {known[name].instance_id or known[name].id: known[name] for name in named if name in known}
 
         def request(these: List[str]) -> LeaveGroupRequest:
             return LeaveGroupRequest(
@@ -196,8 +228,8 @@ class GroupAdmin(TopicAdmin):
                 ],
             )
 
-        if leaving:
-            checked(await self._ask_each(leaving, self._at_coordinator_of(group), request, True))
+        removed = await self._ask_each(leaving, self._at_coordinator_of(group), request, True, deadline)
+        checked({**removed, **unknown}, first_error(unknown))
 
     def handle_leave_group_response(self, response: Any) -> Any:
         """Return {instance id or member id: None or BrokerError}, or a top-level BrokerError."""
@@ -207,18 +239,22 @@ class GroupAdmin(TopicAdmin):
             return dict.fromkeys([each.member_id for each in response.request.members])
         return {each.group_instance_id or each.member_id: error_of(each, each.member_id) for each in response.members}
 
-    async def committed(
-        self, group: str, topics: Union[str, Iterable[str], Mapping[str, Iterable[int]], None] = None
-    ) -> Dict[str, Dict[int, int]]:
+    async def committed(self, group: str, topics: Optional[Selection] = None) -> Dict[str, Dict[int, int]]:
         """Return a consumer group's committed offsets as {topic: {partition: offset of the next record}}.
 
         `topics` is one name, several names or {topic: [partitions]}. The default is all topics.
         """
-        tps = None if topics is None else await self._select_partitions(topics)
-        return by_topic({tp: offset for tp, (offset, _) in (await self._committed(group, tps)).items()})
+        deadline = self._deadline()
+        selected = {} if topics is None else await self._select_partitions(topics, deadline)
+        commits = await self._committed(group, deadline, None if topics is None else list(successes(selected)))
+        offsets = {tp: each.offset for tp, each in successes(commits).items()}
+        primary = first_error(selected, UsageError) or first_error(commits)
+        return by_topic(checked({**failures(selected), **commits, **offsets}, primary))
 
-    async def _committed(self, group: str, tps: Optional[List[TP]] = None) -> Dict[TP, Tuple[int, str]]:
-        """Return {(topic, partition): (offset, commit metadata)}."""
+    async def _committed(self, group: str, deadline: float, tps: Optional[List[TP]] = None) -> Results:
+        """Return {(topic, partition): _StoredOffset or BrokerError}. Raise an error that affects the whole group."""
+        if tps == []:
+            return {}
         asked = None
         if tps is not None:
             asked = [
@@ -230,46 +266,66 @@ class GroupAdmin(TopicAdmin):
         request = OffsetFetchRequest(
             groups=[OffsetFetchRequestGroup(group_id=settings.text("group", group), topics=asked)]
         )
-        found: Dict[TP, Tuple[int, str]] = await self._ask(group, self._at_coordinators, request)
+        found: Results = await self._ask(group, self._at_coordinators, request, deadline=deadline)
         return found
 
     def handle_offset_fetch_response(self, response: Any) -> Dict[str, Any]:
-        """Return {group: {(topic, partition): (offset, metadata)} or BrokerError}."""
-        (asked,) = response.request.groups
-        group = response.group(asked.group_id)
-        code = group.error_code or next(
-            (each.error_code for topic in group.topics for each in topic.partitions if each.error_code), 0
-        )
-        if code:
-            return {asked.group_id: errors.exception(code, about="group %s" % asked.group_id)}
-        return {
-            asked.group_id: {
-                (topic.name, each.partition_index): (each.committed_offset, each.metadata or "")
-                for topic in group.topics
-                for each in topic.partitions
-                if each.committed_offset >= 0
-            }
+        """Return {group: {(topic, partition): (offset, metadata) or BrokerError}, or BrokerError}."""
+        name = response.request.groups[0].group_id
+        group = response.group(name)
+        found = {
+            (topic.name, each.partition_index): partition_error(each, name, topic.name)
+            or _StoredOffset(each.committed_offset, each.metadata or "")
+            for topic in group.topics
+            for each in topic.partitions
+            if each.error_code or each.committed_offset >= 0
         }
+        # Old brokers report a coordinator's errors on each partition.
+        retriable = {
+            tp: each for tp, each in failures(found).items()
+            if each.retriable and not is_error(each, "UNKNOWN_TOPIC_OR_PARTITION")
+        }  # fmt: skip
+        return {name: error_of(group, "group %s" % name) or first_error(retriable) or found}
 
-    async def _check_unused(self, group: str) -> None:
-        """Raise UsageError if the group has members, or may have ZooKeeper members that this client cannot see."""
-        found = (await self._describe([group]))[group]
-        if isinstance(found, KielError):
-            if getattr(found, "code", None) != NOT_FOUND:
-                raise found
-            return
-        if found.members:
-            hosts = sorted({each.host or each.id for each in found.members})
-            text = "group %s has %d active member(s) on %s; stop them first"
-            raise UsageError(text % (group, len(found.members), ", ".join(hosts[:MOST_NAMED])))
-        if not found.protocol_type and self._observer is None:
-            reported = (await self._committed(group)).values()
-            if any(metadata.startswith(COMMIT_METADATA_PREFIX) for _, metadata in reported):
-                text = (
+    async def _check_inactive(self, names: List[str], deadline: float, only_zookeeper: bool = False) -> Results:
+        """Return {name: None or KielError}, with a UsageError for each group that has or may have active members.
+
+        :param only_zookeeper: allow members that Kafka can see
+        """
+
+        async def check(name: str, group: Any) -> Optional[KielError]:
+            if isinstance(group, KielError):
+                return None if is_error(group, "GROUP_ID_NOT_FOUND") else group
+            if group.members and (group.kind == ZOOKEEPER or not only_zookeeper):
+                hosts = sorted({each.host or each.id for each in group.members})
+                text = "group %s has %d active member(s) on %s; stop them first"
+                return UsageError(text % (name, len(group.members), ", ".join(hosts[:MOST_NAMED])))
+            if group.protocol_type or self._observer is not None:
+                return None
+            try:
+                commits = successes(await self._committed(name, preliminary(deadline)))
+            except KielError as error:
+                return error
+            if any(each.metadata.startswith(COMMIT_METADATA_PREFIX) for each in commits.values()):
+                return UsageError(
                     "cannot check whether GroupedConsumer group %s is active, because its members register in "
-                    "ZooKeeper; set zk_hosts (--zookeeper)"
+                    "ZooKeeper; set zk_hosts (--zookeeper)" % name
                 )
-                raise UsageError(text % group)
+            return None
+
+        described = await self._describe_groups([settings.text("group", name) for name in names], deadline)
+        return dict(zip(described, await asyncio.gather(*[check(*item) for item in described.items()])))
+
+
+def partition_error(reported: Any, group: str, topic: str) -> Optional[KielError]:
+    return error_of(reported, "group %s, %s[%d]" % (group, topic, reported.partition_index))
+
+
+async def _zookeeper_listings(observer: Observer) -> Dict[str, GroupListing]:
+    return {
+        name: GroupListing(name, "Stable" if await observer.members(name) else "Empty", ZOOKEEPER)
+        for name in await observer.groups()
+    }
 
 
 def _classic(info: Any, broker_id: int) -> Any:

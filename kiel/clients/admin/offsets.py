@@ -1,22 +1,40 @@
-"""Admin operations for committed offsets."""
+"""Admin operations for log offsets and committed offsets."""
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tuple, Union
 
 from kiel import settings
-from kiel.clients.admin.groups import GroupAdmin
-from kiel.clients.admin.routing import by_topic, checked, error_of
-from kiel.clients.admin.topics import metadata_request
+from kiel.clients.admin.arguments import TP, Selection, partition_list, partition_values
+from kiel.clients.admin.groups import GroupAdmin, partition_error
+from kiel.clients.admin.results import (
+    Results,
+    by_topic,
+    checked,
+    error_of,
+    failures,
+    first_error,
+    first_partition_error,
+    is_error,
+    successes,
+)
+from kiel.clients.admin.routing import is_unreachable, preliminary
 from kiel.clients.times import ago, milliseconds
-from kiel.exc import ConfigurationError, KielError, UnknownTopicError, UsageError
+from kiel.consuming.offsets import OffsetAndTimestamp, build_requests
+from kiel.exc import (
+    AuthorizationError,
+    ConfigurationError,
+    DeadlineError,
+    UnknownTopicError,
+    UsageError,
+    ZooKeeperError,
+)
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from kiel.protocol.offset_delete import OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic
-from kiel.protocol.primitives import NO_UUID
 
-TP = Tuple[str, int]
 Start = Union[int, datetime.datetime, datetime.timedelta]
 
 
@@ -41,39 +59,91 @@ class OffsetAdmin(GroupAdmin):
 
     async def lag(self, group: str) -> Dict[str, Dict[int, GroupLag]]:
         """Return {topic: {partition: :class:`GroupLag`}} for the topics that a group consumes or has offsets for."""
-        committed = await self._committed(group)
-        described = (await self._describe([group]))[group]
-        if isinstance(described, KielError) and not committed:
-            raise described
-        topics = {topic for topic, _ in committed}
-        for member in getattr(described, "members", ()):
-            topics.update(member.partitions)
-        there = {
-            name: each for name, each in (await self._ask_each(topics, self._at_any, metadata_request)).items()
-            if not isinstance(each, UnknownTopicError)
+        deadline = self._deadline()
+        commits = await self._committed(group, deadline)
+        groups = await self._describe_groups([group], deadline)
+        if not commits or first_error(groups, ZooKeeperError):
+            checked(groups)
+        names = {topic for topic, _ in commits}
+        for member in getattr(groups[group], "members", ()):
+            names.update(member.partitions)
+        topics = {
+            name: each for name, each in (await self._describe_topics(names, preliminary(deadline))).items()
+            if not isinstance(each, (UnknownTopicError, AuthorizationError))
         }  # fmt: skip
-        partitions = {
-            (name, number): each for name in checked(there) for number, each in there[name].partitions.items()
+        leaders = {
+            (name, number): each.leader
+            for name, topic in successes(topics).items()
+            for number, each in topic.partitions.items()
         }
-        led = [tp for tp, each in partitions.items() if each.leader is not None]
-        found = (await self._find_offsets(dict.fromkeys(led, LATEST), in_part=True)) if led else {}
-        lags = {}
-        for tp in set(partitions).union(committed):
-            offset, end = committed.get(tp, (None, ""))[0], found[tp].offset if tp in found else None
+        online = {tp: LATEST for tp, leader in leaders.items() if leader is not None}
+        ends = await self._look_up(online, deadline, is_enough=_only_offline_partitions_failed)
+        committed, known_ends, lags = _offsets(successes(commits)), _offsets(successes(ends)), failures(topics)
+        for tp in set(leaders).union(committed):
+            offset, end = committed.get(tp), known_ends.get(tp)
             lags[tp] = GroupLag(offset, end, None if offset is None or end is None else max(0, end - offset))
-        return by_topic(lags)
+        lags.update(failures(commits))
+        if not _only_offline_partitions_failed(ends):
+            lags.update(failures(ends))
+        return by_topic(checked(lags, first_error(lags)))
 
-    async def list_offsets(self, topics: Union[str, Iterable[str]]) -> Dict[str, Dict[int, Tuple[int, int]]]:
+    async def list_offsets(self, topics: Selection) -> Dict[str, Dict[int, Tuple[int, int]]]:
         """Return {topic: {partition: (log start offset, end offset)}}. The end offset follows the last record."""
-        tps = await self._select_partitions(topics)
-        first = await self._find_offsets(dict.fromkeys(tps, EARLIEST))
-        ends = await self._find_offsets(dict.fromkeys(tps, LATEST))
-        return by_topic({tp: (first[tp].offset, ends[tp].offset) for tp in tps})
+        deadline = self._deadline()
+        results = await self._select_partitions(topics, deadline)
+        results.update(await self._offset_ranges(list(successes(results)), EARLIEST, deadline))
+        return by_topic(checked(results, first_partition_error(results)))
+
+    async def offsets_at(self, topics: Selection, time: Start) -> Dict[str, Dict[int, Optional[OffsetAndTimestamp]]]:
+        """Look up each partition's first record at or after `time`.
+
+        :param topics: one name, several names or {topic: [partitions]}
+        :param time: a datetime, a timedelta before now, or milliseconds since 1970
+        :returns: {topic: {partition: OffsetAndTimestamp, or None if there is no such record}}
+        """
+        timestamp, deadline = _timestamp(time), self._deadline()
+        results = await self._select_partitions(topics, deadline)
+        results.update(await self._records_at(dict.fromkeys(successes(results), timestamp), deadline))
+        return by_topic(checked(results))
+
+    def offsets_for_times(self, times: Mapping[str, Mapping[int, Start]]) -> Any:
+        """Like ``offsets_at()``, with a separate time for each partition: {topic: {partition: time}}."""
+
+        async def look_up() -> Dict[str, Dict[int, Any]]:
+            timestamps = {tp: _timestamp(time) for tp, time in partition_values("times", times).items()}
+            results = await self._records_at(timestamps, self._deadline())
+            found = by_topic(checked(results, first_error(results)))
+            return {topic: found.get(topic, {}) for topic in times}
+
+        # A Future, as the consumers' method returns.
+        return asyncio.ensure_future(look_up())
+
+    async def _look_up(self, timestamps: Dict[TP, int], deadline: float, **options: Any) -> Results:
+        """Return {(topic, partition): OffsetAndTimestamp or KielError}."""
+
+        def request(tps: List[TP]) -> Any:
+            # These partitions have the same leader.
+            return build_requests({tp: timestamps[tp] for tp in tps}, lambda *_: 0, self._reads_committed)[0]
+
+        return await self._ask_each(timestamps, self._at_leaders, request, deadline=deadline, **options)
+
+    async def _records_at(self, timestamps: Dict[TP, int], deadline: float) -> Results:
+        found = await self._look_up(timestamps, deadline)
+        return {**found, **{tp: None for tp, each in successes(found).items() if each.offset < 0}}
+
+    async def _offset_ranges(self, tps: List[TP], timestamp: int, deadline: float) -> Results:
+        """Return {(topic, partition): (first offset at or after `timestamp`, end offset) or KielError}."""
+        # The end comes first, so that a record that arrives between the two requests is not skipped.
+        results = _offsets(await self._look_up(dict.fromkeys(tps, LATEST), preliminary(deadline)))
+        starts = _offsets(await self._look_up(dict.fromkeys(successes(results), timestamp), deadline))
+        for tp, start in successes(starts).items():
+            results[tp] = (start if start >= 0 else results[tp], max(start, results[tp]))
+        return {**results, **failures(starts)}
 
     async def reset_offsets(
         self,
         group: str,
-        topics: Union[str, Iterable[str], Mapping[str, Iterable[int]]],
+        topics: Selection,
         to: Optional[Start] = None,
         by: Optional[int] = None,
         dry_run: bool = False,
@@ -89,43 +159,62 @@ class OffsetAdmin(GroupAdmin):
         """
         if (to is None) == (by is None):
             raise ConfigurationError("resetting the offsets of group %s requires exactly one of to= and by=" % group)
-        await self._check_unused(group)
-        tps = await self._select_partitions(topics)
+        is_time = isinstance(to, (datetime.datetime, datetime.timedelta))
         if by is not None:
-            offsets = await self._shifted(group, tps, by, are_named=isinstance(topics, Mapping))
+            settings.whole("by", by, -settings.MOST_OFFSET)
+        elif not is_time and to not in (EARLIEST, LATEST):
+            settings.offset("to", to)
+        deadline = self._deadline()
+        checked(await self._check_inactive([group], deadline))
+        selected = await self._select_partitions(topics, deadline)
+        tps, results = list(successes(selected)), failures(selected)
+        if by is not None:
+            results.update(await self._shifted(group, tps, by, isinstance(topics, Mapping), deadline))
         else:
-            offsets = await self._resolve_offsets(tps, to)
+            # Clamping turns these into the start or the end of the range.
+            results.update(dict.fromkeys(tps, 0 if is_time else settings.MOST_OFFSET if to == LATEST else to))
+        since = _timestamp(to) if is_time else EARLIEST
+        ranges = await self._offset_ranges(list(successes(results)), since, preliminary(deadline))
+        results.update({tp: min(max(results[tp], start), end) for tp, (start, end) in successes(ranges).items()})
+        results.update(failures(ranges))
+        primary = first_partition_error(results)
         if not dry_run:
-            await self._commit(group, offsets)
-        return by_topic(offsets)
+            results.update(failures(await self._commit(group, successes(results), deadline)))
+        return by_topic(checked(results, primary))
 
-    async def _resolve_offsets(self, tps: List[TP], to: Any) -> Dict[TP, int]:
-        ends = {tp: each.offset for tp, each in (await self._find_offsets(dict.fromkeys(tps, LATEST))).items()}
-        if to == LATEST:
-            return ends
-        if isinstance(to, (datetime.datetime, datetime.timedelta)) or to == EARLIEST:
-            time = to if to == EARLIEST else ago(to) if isinstance(to, datetime.timedelta) else milliseconds(to)
-            found = await self._find_offsets(dict.fromkeys(tps, time))
-            return {tp: each.offset if each.offset >= 0 else ends[tp] for tp, each in found.items()}
-        return await self._clamp(dict.fromkeys(tps, settings.offset("to", to)), ends)
+    async def _shifted(self, group: str, tps: List[TP], by: int, are_named: bool, deadline: float) -> Results:
+        """Return {(topic, partition): committed offset + `by`, or KielError}."""
+        results = await self._committed(group, deadline, tps)
+        results.update({tp: each.offset + by for tp, each in successes(results).items()})
+        if are_named or not results:
+            text = "group %s has no committed offset to shift for %s[%d]; use to= (--to)"
+            results.update({tp: UsageError(text % (group, *tp)) for tp in tps if tp not in results})
+        return results
 
-    async def _shifted(self, group: str, tps: List[TP], by: Any, are_named: bool) -> Dict[TP, int]:
-        settings.whole("by", by, -settings.MOST_OFFSET)
-        committed = await self._committed(group)
-        missing = [tp for tp in tps if tp not in committed]
-        if missing and (are_named or len(missing) == len(tps)):
-            names = ", ".join("%s[%d]" % tp for tp in missing)
-            raise UsageError("group %s has no committed offset to shift for %s; use to= (--to)" % (group, names))
-        return await self._clamp({tp: committed[tp][0] + by for tp in tps if tp in committed})
+    async def set_offsets(
+        self, group: str, offsets: Mapping[str, Mapping[int, Optional[int]]]
+    ) -> Dict[str, Dict[int, Optional[int]]]:
+        """Commit {topic: {partition: offset}} for an inactive consumer group, and return the previous offsets.
 
-    async def _clamp(self, offsets: Dict[TP, int], ends: Optional[Dict[TP, int]] = None) -> Dict[TP, int]:
-        """Clamp each offset to its partition's log start and end offsets."""
-        found = await self._find_offsets(dict.fromkeys(offsets, EARLIEST))
-        if ends is None:
-            ends = {tp: each.offset for tp, each in (await self._find_offsets(dict.fromkeys(offsets, LATEST))).items()}
-        return {tp: min(max(offset, found[tp].offset), ends[tp]) for tp, offset in offsets.items()}
+        Pass the result to another call to undo this one. Offsets are not clamped to the log. None means no committed
+        offset; setting it deletes the offset, which requires Kafka 2.4.
 
-    async def _commit(self, group: str, offsets: Dict[TP, int]) -> None:
+        :raises UsageError: the group has active members, whose commits would overwrite the new offsets
+        """
+        wanted, deadline = partition_values("offsets", offsets), self._deadline()
+        commits = {tp: settings.offset("offset", offset) for tp, offset in wanted.items() if offset is not None}
+        checked(await self._check_inactive([group], deadline))
+        previous = _offsets(await self._committed(group, deadline, list(wanted)))
+        results = {tp: previous.get(tp) for tp in wanted}
+        readable = {tp: commits[tp] for tp in successes(results) if tp in commits}
+        results.update(failures(await self._commit(group, readable, deadline)))
+        deletions = [tp for tp in successes(previous) if tp not in commits]
+        results.update(failures(await self._delete_offsets(group, deletions, deadline)))
+        return by_topic(checked(results))
+
+    async def _commit(self, group: str, offsets: Dict[TP, int], deadline: float) -> Results:
+        """Commit by topic name: a cached topic id would be wrong after the topic is recreated."""
+
         def request(these: List[TP]) -> OffsetCommitRequest:
             parts = by_topic({tp: offsets[tp] for tp in these})
             return OffsetCommitRequest(
@@ -133,7 +222,6 @@ class OffsetAdmin(GroupAdmin):
                 topics=[
                     OffsetCommitRequestTopic(
                         name=topic,
-                        topic_id=self.cluster.current_ids.get(topic, NO_UUID),
                         partitions=[
                             OffsetCommitRequestPartition(
                                 partition_index=number,
@@ -148,24 +236,32 @@ class OffsetAdmin(GroupAdmin):
             )
 
         # The commit is idempotent, so it is safe to retry.
-        checked(await self._ask_each(offsets, self._at_coordinator_of(group), request))
+        return await self._ask_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
 
     def handle_offset_commit_response(self, response: Any) -> Dict[TP, Any]:
         """Return {(topic, partition): None or BrokerError}."""
         return {
-            (topic.name, each.partition_index): _error(each, response.request.group_id, topic.name)
+            (topic.name, each.partition_index): partition_error(each, response.request.group_id, topic.name)
             for topic in response.named_topics()
             for each in topic.partitions
         }
 
     async def delete_offsets(self, group: str, partitions: Mapping[str, Iterable[int]]) -> None:
-        """Delete an inactive consumer group's offsets for {topic: [partitions]}. Requires Kafka 2.4.
+        """Delete a consumer group's offsets for {topic: [partitions]}. Requires Kafka 2.4.
 
         Its consumers then start those partitions according to ``auto_offset_reset``.
-        """
-        await self._check_unused(group)
-        tps = [(topic, number) for topic, numbers in partitions.items() for number in numbers]
 
+        :raises UsageError: active members subscribe to the topic, or the group has running GroupedConsumers
+        """
+        tps, deadline = partition_list("partitions", partitions), self._deadline()
+        checked(await self._check_inactive([group], deadline, only_zookeeper=True))
+        results = await self._delete_offsets(group, tps, deadline)
+        for tp in tps:
+            if is_error(results[tp], "GROUP_SUBSCRIBED_TO_TOPIC", "NON_EMPTY_GROUP"):
+                results[tp] = UsageError("%s; stop its active members first" % results[tp])
+        checked(results, first_error(results, UsageError))
+
+    async def _delete_offsets(self, group: str, tps: List[TP], deadline: float) -> Results:
         def request(these: List[TP]) -> OffsetDeleteRequest:
             return OffsetDeleteRequest(
                 group_id=group,
@@ -177,7 +273,7 @@ class OffsetAdmin(GroupAdmin):
                 ],
             )
 
-        checked(await self._ask_each(tps, self._at_coordinator_of(group), request, True))
+        return await self._ask_each(tps, self._at_coordinator_of(group), request, True, deadline)
 
     def handle_offset_delete_response(self, response: Any) -> Any:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
@@ -185,11 +281,25 @@ class OffsetAdmin(GroupAdmin):
         if response.error_code:
             return error_of(response, "group %s" % group)
         return {
-            (topic.name, each.partition_index): _error(each, group, topic.name)
+            (topic.name, each.partition_index): partition_error(each, group, topic.name)
             for topic in response.topics
             for each in topic.partitions
         }
 
 
-def _error(reported: Any, group: str, topic: str) -> Optional[Exception]:
-    return error_of(reported, "group %s, %s[%d]" % (group, topic, reported.partition_index))
+def _timestamp(time: Any) -> int:
+    return int(ago(time) if isinstance(time, datetime.timedelta) else milliseconds(time))
+
+
+def _offsets(results: Results) -> Results:
+    """Replace each successful result with its ``offset``."""
+    return {**results, **{tp: each.offset for tp, each in successes(results).items()}}
+
+
+def _only_offline_partitions_failed(results: Results) -> bool:
+    """Whether some lookups succeeded, and the others have no leader or one that does not respond."""
+    errors = failures(results).values()
+    return len(errors) < len(results) and all(
+        is_unreachable(each) or isinstance(each, DeadlineError) or is_error(each, "LEADER_NOT_AVAILABLE")
+        for each in errors
+    )

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import re
+import itertools
 from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional, Union
 
 from kiel import clock, futures
+from kiel.clients.admin.results import Results, checked, successes
 from kiel.clients.lookup import OffsetLookup
+from kiel.cluster.coordinator import KINDS
 from kiel.exc import (
-    AdminError,
     BrokerConnectionError,
     BrokerError,
     DeadlineError,
@@ -37,15 +38,22 @@ NO_CANDIDATES = {
     errors.named(name).code for name in ("PREFERRED_LEADER_NOT_AVAILABLE", "ELIGIBLE_LEADERS_NOT_AVAILABLE")
 }
 
-# Kafka quotes a config value that it rejects, and the value may be a misplaced password.
-_REJECTED_VALUE = re.compile(r"(Invalid value) .*( for configuration)", re.DOTALL)
+# The share of a call's remaining time that a preliminary step may use.
+PRELIMINARY_SHARE = 0.8
 
 # {resource: id of the responsible broker, or the KielError from looking it up}
 Routes = Dict[Any, Union[int, KielError]]
 
 
 class Routing(OffsetLookup):
-    """Sends the request for each resource to the broker that is responsible for it."""
+    """Sends the request for each resource to the broker that is responsible for it.
+
+    A call with several steps takes one ``_deadline()`` and passes it to each of them.
+    """
+
+    def _deadline(self) -> float:
+        """Return the deadline of a call that starts now."""
+        return float(clock.now() + self.api_timeout_ms / 1000.0)
 
     async def _ask_each(
         self,
@@ -53,71 +61,95 @@ class Routing(OffsetLookup):
         route: Callable[[List[Any]], Awaitable[Routes]],
         request: Callable[[List[Any]], Any],
         is_change: bool = False,
-    ) -> Dict[Any, Any]:
-        """Return {resource: result or KielError}, retrying until `api_timeout_ms`.
+        deadline: Optional[float] = None,
+        is_enough: Callable[[Results], bool] = lambda results: False,
+    ) -> Results:
+        """Return {resource: result or KielError}, retrying until the deadline or until the result `is_enough`.
 
         `request` builds the request for a list of resources, and its handler returns {resource: result or BrokerError}.
         A change that may have been applied is not retried: its result is an UncertainError.
         """
         self.check_usable()
-        found: Dict[Any, Any] = {}
-        left, attempt = list(dict.fromkeys(resources)), 0
-        began = clock.now()
-        while left:
-            routes = await route(left)
-            asked = collections.defaultdict(list)
-            results: Dict[Any, Any] = {}
-            for resource in left:
-                where = routes[resource]
-                if isinstance(where, KielError):
-                    results[resource] = where
-                else:
-                    asked[where].append(resource)
-            answers = [
-                self._ask_once(broker_id, these, request(these), is_change) for broker_id, these in asked.items()
-            ]
-            for answer in await asyncio.gather(*answers):
-                results.update(answer)
-            pause, waited = self._tasks.backoff(attempt), clock.now() - began
+        began, end = clock.now(), self._deadline() if deadline is None else deadline
+        results: Results = dict.fromkeys(resources)
+
+        pending, attempt = list(results), 0
+        while pending:
+            routes = await self._within(end, route(pending))
+            latest = dict.fromkeys(pending, routes) if isinstance(routes, KielError) else dict(routes)
+            routed = successes(latest)
+            latest.update(await self._ask_brokers(routed, request, is_change, end))
+            for resource in pending:
+                # The previous attempt's error explains more than the expiry of this one.
+                is_expired = attempt and isinstance(latest[resource], DeadlineError)
+                results[resource] = self._timeout_error(results[resource]) if is_expired else latest[resource]
+            waited = clock.now() - began
+            pending = [each for each in pending if _is_retriable(latest[each], waited, is_change and each in routed)]
+            if not pending or is_enough(results):
+                break
+            if any(_needs_metadata_refresh(results[resource]) for resource in pending):
+                await self._within(end, self.cluster.heal())
+            if not await self._back_off(attempt, end):
+                results.update({resource: self._timeout_error(results[resource]) for resource in pending})
+                break
             attempt += 1
-            again = [resource for resource in left if _is_retriable(results[resource], waited, is_change)]
-            if waited + pause > self.api_timeout_ms / 1000.0 or self.closing:
-                results.update((resource, self._timeout_error(results[resource])) for resource in again)
-                again = []
-            found.update((resource, results[resource]) for resource in left if resource not in again)
-            left = again
-            if left:
-                if any(_needs_metadata_refresh(results[resource]) for resource in left):
-                    await self.cluster.heal()
-                await self._tasks.sleep_unless_closing(pause)
-        return found
+        return results
 
     async def _ask(
-        self, about: Any, route: Callable[..., Awaitable[Routes]], request: Any, is_change: bool = False
+        self,
+        about: Any,
+        route: Callable[..., Awaitable[Routes]],
+        request: Any,
+        is_change: bool = False,
+        deadline: Optional[float] = None,
     ) -> Any:
         """Return the result of a request for one resource, or raise its error."""
-        (found,) = checked(await self._ask_each([about], route, lambda _: request, is_change)).values()
-        return found
+        return checked(await self._ask_each([about], route, lambda _: request, is_change, deadline))[about]
 
-    def _timeout_error(self, error: KielError) -> KielError:
-        """Return the error to report when retries are exhausted."""
-        if isinstance(error, UnknownTopicError):
-            return error
-        return DeadlineError(
-            "admin request did not complete within %d ms (api_timeout_ms): %s" % (self.api_timeout_ms, error), error
+    async def _ask_all(self, request: Callable[[], Any], deadline: float) -> Results:
+        """Return {broker id: result or KielError}. Start over if a broker leaves, as others may take over its state."""
+        while True:
+            await self._refresh_metadata(deadline)
+            asked = set(self.cluster.brokers)
+            results = await self._ask_each(sorted(asked), self._at_brokers, lambda _: request(), deadline=deadline)
+            if asked.issubset(self.cluster.brokers) or clock.now() >= deadline:
+                return results
+
+    async def _refresh_metadata(self, deadline: float) -> None:
+        """Refresh the cluster metadata, or raise the last error."""
+        self.check_usable()
+        for attempt in itertools.count():
+            result = await self._within(deadline, futures.shielded(self.cluster.refresh()))
+            if not (is_unreachable(result) and await self._back_off(attempt, deadline)):
+                break
+        checked({"metadata": result})
+
+    async def _ask_brokers(
+        self, routes: Dict[Any, int], request: Callable[[List[Any]], Any], is_change: bool, deadline: float
+    ) -> Results:
+        """Send one request to each broker of {resource: broker id}, concurrently."""
+        by_broker = collections.defaultdict(list)
+        for resource, broker_id in routes.items():
+            by_broker[broker_id].append(resource)
+        requests = {broker_id: request(resources) for broker_id, resources in by_broker.items()}
+        answers = await asyncio.gather(
+            *[self._ask_once(each, by_broker[each], requests[each], is_change, deadline) for each in by_broker]
         )
+        return {resource: result for answer in answers for resource, result in answer.items()}
 
-    async def _ask_once(self, broker_id: int, resources: List[Any], request: Any, is_change: bool) -> Dict[Any, Any]:
+    async def _ask_once(
+        self, broker_id: int, resources: List[Any], request: Any, is_change: bool, deadline: float
+    ) -> Results:
         """Send one request and return {resource: result or KielError}."""
-        # The broker may use the request's entire timeout_ms before it responds.
-        timeout_ms = self.request_timeout_ms * (2 if getattr(request, "timeout_ms", 0) else 1)
-        try:
-            # Connect first: after a failure here, the request was certainly not sent.
-            await futures.shielded(self.cluster.connection(broker_id))
-            results = await self.send({broker_id: request}, timeout_ms)
-        except KielError as error:
-            return dict.fromkeys(resources, error)
-        result = results[broker_id]
+        # Connect first: after a failure here, the request was certainly not sent.
+        connection = await self._within(deadline, futures.shielded(self.cluster.connection(broker_id)))
+        if isinstance(connection, KielError):
+            return dict.fromkeys(resources, connection)
+        if clock.now() >= deadline:
+            return dict.fromkeys(resources, self._timeout_error(None))
+        result = await self._within(deadline, self._send_to(broker_id, request))
+        if isinstance(result, DeadlineError):
+            result = self._timeout_error(KielError("broker at %s did not respond" % connection.address))
         if isinstance(result, KielError):
             found = dict.fromkeys(resources, result)
         else:
@@ -127,19 +159,43 @@ class Routing(OffsetLookup):
             found = {key: UncertainError(each) if _may_be_applied(each) else each for key, each in found.items()}
         return found
 
-    async def _ask_all(self, request: Callable[[], Any]) -> Dict[int, Any]:
-        """Return {broker id: result} for all brokers. Start over if one leaves, as others may take over its state."""
-        while True:
-            await futures.shielded(self.cluster.refresh())
-            asked = set(self.cluster.brokers)
-            results = await self._ask_each(sorted(asked), self._at_brokers, lambda _: request())
-            if asked.issubset(self.cluster.brokers):
-                return checked(results)
+    async def _send_to(self, broker_id: int, request: Any) -> Any:
+        # The broker may use the request's entire timeout_ms before it responds. A timeout closes the connection and
+        # fails other calls too, so it is not shortened to the time that this call has left.
+        timeout_ms = min(self.request_timeout_ms + getattr(request, "timeout_ms", 0), self.api_timeout_ms)
+        return (await self.send({broker_id: request}, timeout_ms))[broker_id]
+
+    async def _within(self, deadline: float, step: Awaitable[Any]) -> Any:
+        """Return the result or KielError of `step`. At the deadline, cancel it and return a DeadlineError."""
+        task = futures.keep_quiet(asyncio.ensure_future(step))
+        try:
+            if not task.done():
+                await asyncio.wait([task], timeout=max(0, deadline - clock.now()))
+            return task.result() if task.done() else self._timeout_error(None)
+        except KielError as error:
+            return error
+        finally:
+            task.cancel()
+
+    async def _back_off(self, attempt: int, deadline: float) -> bool:
+        """Wait before a retry. Return False immediately if there is no time for one."""
+        pause = self._tasks.backoff(attempt)
+        if self.closing or clock.now() + pause > deadline:
+            return False
+        await self._tasks.sleep_unless_closing(pause)
+        return True
+
+    def _timeout_error(self, cause: Optional[KielError]) -> KielError:
+        """Return the error to report when retries are exhausted."""
+        if isinstance(cause, UnknownTopicError):
+            return cause
+        text = "admin request did not complete within %d ms (api_timeout_ms): %s"
+        return DeadlineError(text % (self.api_timeout_ms, cause or "no response"), cause)
 
     @property
     def _broker_ms(self) -> int:
         """The broker-side timeout for a request."""
-        return int(self.request_timeout_ms)
+        return int(min(self.request_timeout_ms, self.api_timeout_ms))
 
     # -- routing functions
 
@@ -169,7 +225,8 @@ class Routing(OffsetLookup):
             each: each if each in known else KielError("the cluster has no broker %d" % each) for each in broker_ids
         }
 
-    async def _at_coordinators(self, groups: List[str]) -> Routes:
+    async def _at_coordinators(self, groups: List[str], key_type: int = GROUP) -> Routes:
+        """Route each consumer group, or transactional id, to its coordinator."""
         (where,) = (await self._at_any([None])).values()
         try:
             if isinstance(where, KielError):
@@ -179,10 +236,9 @@ class Routing(OffsetLookup):
             return dict.fromkeys(groups, error)
         # Several groups in one request require Kafka 3.0.
         portions = [groups] if versions[1] >= BATCHED else [[group] for group in groups]
-        asked = [GroupCoordinatorRequest(coordinator_keys=keys, key_type=GROUP) for keys in portions]
+        asked = [GroupCoordinatorRequest(coordinator_keys=keys, key_type=key_type) for keys in portions]
         found: Routes = {}
-        for keys, results in zip(portions, await asyncio.gather(*[self.send({where: request}) for request in asked])):
-            (result,) = results.values()
+        for keys, result in zip(portions, await asyncio.gather(*[self._send_to(where, request) for request in asked])):
             found.update(dict.fromkeys(keys, result) if isinstance(result, KielError) else result)
         if not {each for each in found.values() if isinstance(each, int)}.issubset(self.cluster.brokers):
             await self.cluster.heal()
@@ -197,18 +253,22 @@ class Routing(OffsetLookup):
         return route
 
     async def _at_leaders(self, tps: List[Any]) -> Routes:
-        """Route each (topic, partition) to its leader."""
-        missing: Dict[str, KielError] = {}
-        await self._learn_of({topic for topic, _ in tps})
-        for topic in {topic for topic, _ in tps}:
+        """Route each (topic, partition) to its leader. Refresh the metadata if it has none for one of them."""
+        unknown = [tp for tp in tps if self.cluster.leader(*tp) is None]
+        unroutable: Routes = {}
+        if unknown:
+            for topic, _ in unknown:
+                self.cluster.track(topic)
             try:
-                await self.cluster.topic(topic, 1000 * UNKNOWN_SECONDS)
+                await futures.shielded(self.cluster.refresh())
             except KielError as error:
-                missing[topic] = error
-        return {tp: missing.get(tp[0]) or self._leader(*tp) for tp in tps}
+                unroutable = dict.fromkeys(unknown, error)
+        return {tp: unroutable.get(tp) or self._leader(*tp) for tp in tps}
 
     def _leader(self, topic: str, partition: int) -> Union[int, KielError]:
         about = "%s[%d]" % (topic, partition)
+        if topic not in self.cluster.topics and topic in self.cluster.topic_errors:
+            return self.cluster.topic_errors[topic]
         if partition not in self.cluster.topics.get(topic, (partition,)):
             return errors.exception(errors.named("UNKNOWN_TOPIC_OR_PARTITION").code, about=about)
         leader = self.cluster.leader(topic, partition)
@@ -220,38 +280,22 @@ class Routing(OffsetLookup):
         """Return {group: its coordinator's id, or BrokerError}."""
         reported = [response.coordinator(group) for group in response.request.coordinator_keys]
         return {
-            each.key: errors.exception(each.error_code, about="group %s" % each.key)
+            each.key: errors.exception(each.error_code, about="%s %s" % (KINDS[response.request.key_type], each.key))
             if each.error_code
             else each.node_id
             for each in reported
         }
 
 
-def checked(results: Dict[Any, Any]) -> Dict[Any, Any]:
-    """Return `results` if none is a KielError. Otherwise raise it, or an AdminError if there are several results."""
-    failed = [error for error in results.values() if isinstance(error, KielError)]
-    if failed:
-        raise failed[0] if len(results) == 1 else AdminError(results)
-    return results
+def preliminary(deadline: float) -> float:
+    """Return an earlier deadline, so that one stalled resource leaves time for the others' next step."""
+    now: float = clock.now()
+    return now + PRELIMINARY_SHARE * (deadline - now)
 
 
-def error_of(reported: Any, about: Any) -> Optional[BrokerError]:
-    """Return the BrokerError in a response or one of its structs, or None on success."""
-    if not reported.error_code:
-        return None
-    text = getattr(reported, "error_message", None)
-    error: BrokerError = errors.exception(
-        reported.error_code, about=about, text=text and _REJECTED_VALUE.sub(r"\1\2", text)
-    )
-    return error
-
-
-def by_topic(results: Dict[Any, Any]) -> Dict[str, Dict[int, Any]]:
-    """Convert {(topic, partition): result} to a sorted {topic: {partition: result}}."""
-    found: Dict[str, Dict[int, Any]] = {}
-    for (topic, partition), result in sorted(results.items(), key=lambda item: item[0]):
-        found.setdefault(topic, {})[partition] = result
-    return found
+def is_unreachable(result: Any) -> bool:
+    """Whether `result` is a retriable connection error."""
+    return isinstance(result, (BrokerConnectionError, NoBrokersError)) and not result.permanent
 
 
 def _is_retriable(result: Any, waited: float, is_change: bool) -> bool:
@@ -260,12 +304,12 @@ def _is_retriable(result: Any, waited: float, is_change: bool) -> bool:
         return result.retriable and not is_change and waited < UNKNOWN_SECONDS
     if isinstance(result, BrokerError):
         return result.retriable and result.code not in NO_CANDIDATES
-    return isinstance(result, (BrokerConnectionError, NoBrokersError)) and not result.permanent
+    return is_unreachable(result)
 
 
 def _may_be_applied(result: Any) -> bool:
     """Whether a change may have been applied despite this error."""
-    return isinstance(result, BrokerConnectionError) or getattr(result, "code", None) == TIMED_OUT
+    return isinstance(result, (BrokerConnectionError, DeadlineError)) or getattr(result, "code", None) == TIMED_OUT
 
 
 def _needs_metadata_refresh(error: KielError) -> bool:

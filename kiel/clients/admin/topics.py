@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import base64
+import itertools
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 
-from kiel import settings
-from kiel.clients.admin.routing import Routing, by_topic, checked, error_of
+from kiel import clock, settings
+from kiel.clients.admin.arguments import Selection, config_text, partition_list, partition_values, texts
+from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, is_error, successes
+from kiel.clients.admin.routing import UNKNOWN_SECONDS, Routing, preliminary
 from kiel.exc import ConfigurationError, UsageError
 from kiel.protocol import errors
 from kiel.protocol.create_partitions import CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic
@@ -62,6 +65,7 @@ class TopicAdmin(Routing):
         assignment: Optional[Mapping[int, Sequence[int]]] = None,
         configs: Optional[Mapping[str, Any]] = None,
         validate_only: bool = False,
+        exist_ok: bool = False,
     ) -> None:
         """Create one topic, or several with the same settings.
 
@@ -70,6 +74,7 @@ class TopicAdmin(Routing):
         :param assignment: replica assignment, {partition: [broker ids]}, instead of `partitions` and `replication`
         :param configs: topic configs, such as {"retention.ms": 3600000}
         :param validate_only: validate the request without creating topics
+        :param exist_ok: leave an existing topic unchanged, whatever its settings, instead of raising an error
         """
         names = texts("topics", topics)
         if assignment is not None and (partitions is not None or replication is not None):
@@ -95,7 +100,10 @@ class TopicAdmin(Routing):
                 validate_only=validate_only,
             )
 
-        checked(await self._ask_each(names, self._at_controller, request, not validate_only))
+        results = await self._ask_each(names, self._at_controller, request, not validate_only)
+        if exist_ok:
+            results.update({name: None for name in names if is_error(results[name], "TOPIC_ALREADY_EXISTS")})
+        checked(results)
 
     def handle_create_topics_response(self, response: Any) -> Dict[str, Any]:
         """Return {topic: None or BrokerError}."""
@@ -119,15 +127,57 @@ class TopicAdmin(Routing):
         """Return the sorted topic names. `internal` includes Kafka's internal topics."""
         return [name for name, topic in (await self._all_topics()).items() if internal or not topic.is_internal]
 
-    async def _all_topics(self) -> Dict[str, Topic]:
-        found = await self._ask(None, self._at_any, metadata_request(None))
+    async def _all_topics(self, deadline: Optional[float] = None) -> Dict[str, Topic]:
+        found = await self._ask(None, self._at_any, metadata_request(None), deadline=deadline)
         return dict(sorted(found.items()))
 
-    async def describe_topics(self, topics: Union[str, Iterable[str], None] = None) -> Dict[str, Topic]:
-        """Return {name: :class:`Topic`} for the given topics, or for all non-internal topics."""
+    async def describe_topics(
+        self,
+        topics: Union[str, Iterable[str], None] = None,
+        under_replicated: bool = False,
+        unavailable: bool = False,
+        internal: bool = False,
+    ) -> Dict[str, Topic]:
+        """Return {name: :class:`Topic`} for the given topics, or for all non-internal topics.
+
+        With filters, the result has only the partitions that match one of them, and only topics with such partitions.
+
+        :param under_replicated: select partitions with a replica that is not in sync
+        :param unavailable: select partitions without a leader
+        :param internal: without `topics`, include Kafka's internal topics. A filter always includes them
+        """
+        is_filtered = under_replicated or unavailable
         if topics is None:
-            return {name: topic for name, topic in (await self._all_topics()).items() if not topic.is_internal}
-        return checked(await self._ask_each(texts("topics", topics), self._at_any, metadata_request))
+            found = await self._all_topics()
+            found = {name: each for name, each in found.items() if internal or is_filtered or not each.is_internal}
+        else:
+            found = await self._describe_topics(texts("topics", topics), self._deadline())
+        for name, topic in successes(found).items() if is_filtered else ():
+            matching = {
+                number: each
+                for number, each in topic.partitions.items()
+                if (under_replicated and len(each.isr) < len(each.replicas)) or (unavailable and each.leader is None)
+            }
+            if matching:
+                found[name] = topic._replace(partitions=matching)
+            else:
+                del found[name]
+        return checked(found)
+
+    async def _describe_topics(self, names: Iterable[str], deadline: float) -> Results:
+        """Return {name: Topic or KielError}."""
+        return await self._ask_each(names, self._at_any, metadata_request, deadline=deadline)
+
+    async def _await_partition_counts(self, counts: Mapping[str, int], deadline: float) -> Results:
+        """Describe {topic: expected partition count}. Retry briefly if a broker reports fewer, as it may be stale."""
+        found: Results = {}
+        pending, end = list(counts), min(deadline, clock.now() + UNKNOWN_SECONDS)
+        for attempt in itertools.count():
+            found.update(await self._describe_topics(pending, deadline))
+            pending = [name for name, topic in successes(found).items() if len(topic.partitions) < counts[name]]
+            if not (pending and await self._back_off(attempt, end)):
+                break
+        return found
 
     def handle_metadata_response(self, response: Any) -> Dict[Any, Any]:
         """Return {topic: Topic or BrokerError}, or {None: {topic: Topic}} for a request for all topics."""
@@ -136,32 +186,35 @@ class TopicAdmin(Routing):
             return {None: {each.name: _topic(each) for each in response.topics if each.error_code != UNKNOWN}}
         return {each.name: error_of(each, each.name) or _topic(each) for each in response.topics}
 
-    async def _select_partitions(self, topics: Any) -> List[Tuple[str, int]]:
-        """Expand one topic name, several names or {topic: [partitions]} to [(topic, partition)]."""
-        names = texts("topics", topics)
-        described = await self.describe_topics(names)
-        tps = []
-        for name in names:
-            there = described[name].partitions
-            chosen = list(topics[name] if isinstance(topics, Mapping) else there)
-            missing = sorted(set(chosen).difference(there))
+    async def _select_partitions(self, topics: Selection, deadline: float) -> Results:
+        """Return {(topic, partition): None or KielError}, and {topic: KielError} for those that cannot be described."""
+        named = by_topic(dict.fromkeys(partition_list("topics", topics))) if isinstance(topics, Mapping) else None
+        if named is None:
+            counts = dict.fromkeys(texts("topics", topics), 0)
+        else:
+            counts = {name: max(numbers) + 1 for name, numbers in named.items()}
+        described = await self._await_partition_counts(counts, preliminary(deadline))
+        results = failures(described)
+        for name, topic in successes(described).items():
+            chosen = topic.partitions if named is None else named[name]
+            missing = sorted(set(chosen).difference(topic.partitions))
+            results.update({(name, number): None for number in chosen})
             if missing:
-                raise UsageError(
-                    "topic %s has no partitions %r; its partitions are %r" % (name, missing, sorted(there))
-                )
-            tps += [(name, number) for number in chosen]
-        return tps
+                text = "topic %s has no partitions %r; its partitions are %r" % (name, missing, list(topic.partitions))
+                results.update({(name, number): UsageError(text) for number in missing})
+        return results
 
     async def create_partitions(
         self,
         totals: Mapping[str, int],
         assignment: Optional[Mapping[str, Sequence[Sequence[int]]]] = None,
         validate_only: bool = False,
+        exist_ok: bool = False,
     ) -> None:
         """Increase partition counts to {topic: new total}. Requires Kafka 1.0.
 
         This changes which partition a key maps to. `assignment` optionally places the new replicas: {topic: [[broker
-        ids] for each new partition]}.
+        ids] for each new partition]}. With `exist_ok`, a topic that already has at least that many is not an error.
         """
         for topic, total in totals.items():
             settings.whole("the partition count of topic %s" % topic, total, 1)
@@ -176,7 +229,13 @@ class TopicAdmin(Routing):
                 validate_only=validate_only,
             )
 
-        checked(await self._ask_each(texts("totals", totals), self._at_controller, request, not validate_only))
+        names, deadline = texts("totals", totals), self._deadline()
+        results = await self._ask_each(names, self._at_controller, request, not validate_only, deadline)
+        if exist_ok:
+            rejected = {name: totals[name] for name in names if is_error(results[name], "INVALID_PARTITIONS")}
+            described = successes(await self._await_partition_counts(rejected, deadline))
+            results.update({name: None for name, topic in described.items() if len(topic.partitions) >= totals[name]})
+        checked(results)
 
     def handle_create_partitions_response(self, response: Any) -> Dict[str, Any]:
         """Return {topic: None or BrokerError}."""
@@ -187,10 +246,10 @@ class TopicAdmin(Routing):
 
         Returns {topic: {partition: new log start offset}}.
         """
-        wanted: Dict[Tuple[str, int], int] = {}
-        for topic, each in offsets.items():
-            for partition, offset in each.items():
-                wanted[topic, partition] = HIGH_WATERMARK if offset is None else settings.offset("offset", offset)
+        wanted = {
+            tp: HIGH_WATERMARK if offset is None else settings.offset("offset", offset)
+            for tp, offset in partition_values("offsets", offsets).items()
+        }
 
         def request(these: List[Tuple[str, int]]) -> DeleteRecordsRequest:
             parts = by_topic({tp: wanted[tp] for tp in these})
@@ -217,25 +276,6 @@ class TopicAdmin(Routing):
             for topic in response.topics
             for each in topic.partitions
         }
-
-
-def texts(what: str, given: Any) -> List[str]:
-    """Return one name or several as a list. Raise ConfigurationError if it is empty."""
-    names = [given] if isinstance(given, str) else list(given)
-    if not names:
-        raise ConfigurationError("%s must not be empty" % what)
-    return [settings.text(what, name) for name in names]
-
-
-def config_text(value: Any) -> Optional[str]:
-    """Format a config value for Kafka: lower-case booleans and comma-separated lists. None selects the default."""
-    if value is None or isinstance(value, str):
-        return value
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    if isinstance(value, (list, tuple)):
-        return ",".join(str(each) for each in value)
-    return str(value)
 
 
 def metadata_request(names: Optional[List[str]]) -> MetadataRequest:

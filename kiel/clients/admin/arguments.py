@@ -1,0 +1,57 @@
+"""Validates and normalizes the arguments of admin calls."""
+
+from __future__ import annotations
+
+from typing import Any, Dict, Iterable, List, Mapping, Optional, Sequence, Tuple, Union
+
+from kiel import settings
+from kiel.exc import ConfigurationError
+
+TP = Tuple[str, int]
+
+# One topic name, several names or {topic: [partitions]}.
+Selection = Union[str, Iterable[str], Mapping[str, Iterable[int]]]
+
+MAX_PARTITION = 2**31 - 1
+
+
+def texts(what: str, given: Any) -> List[str]:
+    """Return one name or several as a list without duplicates."""
+    names = given if isinstance(given, Iterable) and not isinstance(given, (str, bytes)) else [given]
+    return list(dict.fromkeys(settings.text(what, name) for name in names))
+
+
+def state_names(given: Any, known: Sequence[str]) -> List[str]:
+    """Return None, one state or several as a list in Kafka's spelling. Letter case and separators do not matter."""
+    spellings = {state.lower(): state for state in known}
+    names = [name.lower().replace("_", "").replace("-", "") for name in texts("states", given or ())]
+    return [settings.one_of("states", spellings.get(name, name), known) for name in names]
+
+
+def partition_list(what: str, given: Any) -> List[TP]:
+    """Convert {topic: [partitions]} to [(topic, partition)]."""
+    if not isinstance(given, Mapping) or not all(isinstance(each, Iterable) for each in given.values()):
+        raise ConfigurationError("%s must have the form {topic: [partitions]}" % what)
+    return [
+        (topic, settings.whole("a partition", number, -MAX_PARTITION, MAX_PARTITION))
+        for topic in texts("a topic", given)
+        for number in given[topic]
+    ]
+
+
+def partition_values(what: str, given: Any) -> Dict[TP, Any]:
+    """Convert {topic: {partition: value}} to {(topic, partition): value}."""
+    if not isinstance(given, Mapping) or not all(isinstance(each, Mapping) for each in given.values()):
+        raise ConfigurationError("%s must have the form {topic: {partition: value}}" % what)
+    return {(topic, number): given[topic][number] for topic, number in partition_list(what, given)}
+
+
+def config_text(value: Any) -> Optional[str]:
+    """Format a config value for Kafka: lower-case booleans and comma-separated lists. None selects the default."""
+    if value is None or isinstance(value, str):
+        return value
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, (list, tuple)):
+        return ",".join(str(each) for each in value)
+    return str(value)

@@ -1,0 +1,67 @@
+"""Per-resource results of admin calls: {resource: value or KielError}."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Dict, Mapping, Optional, Type
+
+from kiel.exc import AdminError, BrokerError, KielError, as_admin_error
+from kiel.protocol import errors
+
+# Kafka quotes a config value that it rejects, and the value may be a misplaced password.
+_REJECTED_VALUE = re.compile(r"(Invalid value) .*( for configuration)", re.DOTALL)
+
+Results = Dict[Any, Any]
+
+
+def checked(results: Results, primary: Optional[KielError] = None) -> Results:
+    """Return `results` if none is a KielError. Otherwise raise AdminError.
+
+    That error also has the class and attributes of the only result, or else of `primary`.
+    """
+    error = first_error(results)
+    if error is None:
+        return results
+    primary = error if len(results) == 1 else primary
+    raise AdminError(results) if primary is None else as_admin_error(primary, results)
+
+
+def successes(results: Mapping[Any, Any]) -> Results:
+    return {resource: each for resource, each in results.items() if not isinstance(each, KielError)}
+
+
+def failures(results: Mapping[Any, Any]) -> Results:
+    return {resource: each for resource, each in results.items() if isinstance(each, KielError)}
+
+
+def first_error(results: Mapping[Any, Any], kind: Type[KielError] = KielError) -> Optional[KielError]:
+    return next((each for each in results.values() if isinstance(each, kind)), None)
+
+
+def first_partition_error(results: Mapping[Any, Any]) -> Optional[KielError]:
+    """Return the first error of a partition, as opposed to a whole topic."""
+    return first_error({resource: each for resource, each in results.items() if isinstance(resource, tuple)})
+
+
+def is_error(result: Any, *names: str) -> bool:
+    """Whether `result` is a BrokerError with one of Kafka's error `names`."""
+    return isinstance(result, BrokerError) and result.name in names
+
+
+def error_of(reported: Any, about: Any) -> Optional[BrokerError]:
+    """Return the BrokerError in a response or one of its structs, or None on success."""
+    if not reported.error_code:
+        return None
+    text = getattr(reported, "error_message", None)
+    error: BrokerError = errors.exception(
+        reported.error_code, about=about, text=text and _REJECTED_VALUE.sub(r"\1\2", text)
+    )
+    return error
+
+
+def by_topic(results: Dict[Any, Any]) -> Dict[str, Dict[int, Any]]:
+    """Convert {(topic, partition): result} to a sorted {topic: {partition: result}}."""
+    found: Dict[str, Dict[int, Any]] = {}
+    for (topic, partition), result in sorted(results.items(), key=lambda item: item[0]):
+        found.setdefault(topic, {})[partition] = result
+    return found
