@@ -164,7 +164,8 @@ def test_fetch_sessions(kafka):
     for value in range(5):
         yield producer.produce("sessions", value, partition=value % PARTITIONS)
         assert (yield gathered(consumer, "sessions", 1)) == [value]
-    for _ in range(2):
+    fetches = len(consumer.fetches)
+    while len(consumer.fetches) < fetches + 3:
         assert (yield consumer.consume("sessions")) == []
     epoch, asked, _, error = consumer.fetches[-1]
     assert (epoch > 0, asked, error) == ((True, 0, 0) if kafka.number >= (1, 1) else (False, PARTITIONS, 0))
@@ -192,7 +193,8 @@ def test_where_a_reader_starts(kafka, note):
     consumer = SingleConsumer(kafka.bootstrap, **QUICK)
     yield consumer.connect()
     yield producer.produce("starts", 1, partition=0)
-    assert (yield consumer.consume("starts", start=consumer.END)) == []
+    yield consumer.determine_offsets("starts", consumer.END)
+    assert (yield consumer.consume("starts")) == []
     yield producer.produce("starts", 2, partition=0)
     values = []
     while not values:
@@ -211,7 +213,7 @@ def test_where_a_reader_starts(kafka, note):
             assert values == [1, 2]
             note("SingleConsumer, from a time")
         else:
-            note("SingleConsumer, from a time", (yield needed(consumer.consume("starts", start=start))))
+            note("SingleConsumer, from a time", (yield needed(consume_forever(consumer, "starts", start))))
         yield consumer.close()
     yield producer.close()
 
@@ -263,8 +265,13 @@ def test_groups(kafka, running_zookeeper, note):
 @gen.coroutine
 def connected_and_asked(consumer):
     yield consumer.connect()
+    yield consume_forever(consumer, "groups")
+
+
+@gen.coroutine
+def consume_forever(consumer, topic, start=None):
     while True:
-        yield consumer.consume("groups")
+        yield consumer.consume(topic, start=start)
 
 
 @on_loop(timeout=120)
@@ -318,7 +325,7 @@ def test_a_handler_for_each_record(kafka, running_zookeeper, note, logbook):
 
 @pytest.fixture
 def kafka_of_zookeeper(kafka, running_zookeeper):
-    """The same Kafka, with a ZooKeeper if it can have one; that keeps its nodes under /kafka-VERSION."""
+    """The same Kafka, with a ZooKeeper if it can have one."""
     if kafka.version != LAST_WITH_ZOOKEEPER:
         yield kafka
         return
@@ -340,14 +347,14 @@ def test_offsets_in_zookeeper(kafka_of_zookeeper, running_zookeeper, note):
         while len(values) < 5:
             values += yield consumer.consume("stored")
         yield consumer.close(acknowledge=True)
-        with closing(KazooClient(running_zookeeper.address)) as client:
+        with closing(KazooClient(kafka.zookeeper)) as client:
             client.start()
-            path = "/kafka-%s/consumers/stored-%s/offsets/stored/0" % (kafka.version, kafka.version)
+            path = "/consumers/stored-%s/offsets/stored/0" % kafka.version
             assert client.get(path)[0] == b"5"
             client.stop()
         note("offsets in ZooKeeper")
     else:
-        note("offsets in ZooKeeper", (yield needed(consumer.consume("stored"))))
+        note("offsets in ZooKeeper", (yield needed(consume_forever(consumer, "stored"))))
         yield consumer.close()
 
 

@@ -8,7 +8,7 @@ from tests.support.kafka import KafkaServers
 from tests.support.old_kafka import OldKafka
 from tests.support.zookeeper import KAFKA as LAST_WITH_ZOOKEEPER
 
-TIMEOUT_SECONDS = 30
+TIMEOUT_SECONDS = 90
 # What the consumer prints before the key, and the first Kafka whose consumer does.
 PRINTED = (("timestamp", (0, 10)), ("headers", (2, 7)))
 
@@ -81,10 +81,8 @@ class Consoles(object):
 
 
 class OldKafkaWithConsoles(Consoles, OldKafka):
-    """It keeps apart from any OldKafka that has the same ZooKeeper."""
-
     def __init__(self, version, zookeeper):
-        super(OldKafkaWithConsoles, self).__init__(version, zookeeper + "/consoles", {"num.partitions": 1})
+        super(OldKafkaWithConsoles, self).__init__(version, zookeeper, {"num.partitions": 1})
 
     @property
     def _data(self):

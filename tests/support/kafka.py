@@ -47,7 +47,7 @@ class KafkaServers(object):
     """
 
     def __init__(self, version=maven.KAFKA, brokers=1, config=None, zookeeper=None, jvm=JVM, racks=None, storage=()):
-        self.version, self._zookeeper, self._jvm = version, zookeeper, jvm
+        self.version, self.zookeeper, self._jvm = version, zookeeper, jvm
         self.config, self._racks, self._storage = config or {}, racks or {}, list(storage)
         self._ports = dict(zip(range(1, brokers + 1), zip(*[iter(free_ports(2 * brokers))] * 2)))
         self._versions = dict.fromkeys(self._ports, version)
@@ -191,7 +191,7 @@ class KafkaServers(object):
     def _topics_port(self):
         """Whom to ask for topics: any broker, but with ZooKeeper the controller alone."""
         port = self._running_ports()[0]
-        return port if self._zookeeper is None else self.port(admin.metadata(port).controller_id)
+        return port if self.zookeeper is None else self.port(admin.metadata(port).controller_id)
 
     def _launch(self, broker_id, options=()):
         command = self._java("kafka.Kafka", self._versions[broker_id], self._jvm + list(options))
@@ -210,7 +210,7 @@ class KafkaServers(object):
         for broker_id in self._ports:
             with open(self._path(broker_id, "server.properties"), "w") as target:
                 target.write("".join("%s=%s\n" % item for item in sorted(self._settings(broker_id).items())))
-        if self._zookeeper is not None:
+        if self.zookeeper is not None:
             return
         template = cache.entry("storage-%s-%s" % (self.version, cache.digest(*self._storage)), self._format)
         for broker_id in self._ports:
@@ -229,8 +229,8 @@ class KafkaServers(object):
         port, controller_port = self._ports[broker_id]
         copies = min(3, len(self._ports))
         listener = "PLAINTEXT://127.0.0.1:%d" % port
-        if self._zookeeper is not None:
-            settings = {"broker.id": broker_id, "zookeeper.connect": self._zookeeper, "listeners": listener}
+        if self.zookeeper is not None:
+            settings = {"broker.id": broker_id, "zookeeper.connect": self.zookeeper, "listeners": listener}
         else:
             voters = ["%d@127.0.0.1:%d" % (node, ports[1]) for node, ports in self._ports.items()]
             settings = {

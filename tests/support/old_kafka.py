@@ -18,7 +18,8 @@ class OldKafka(object):
         self.port = free_ports(1)[0]
         self.bootstrap = ["127.0.0.1:%d" % self.port]
         self._jvm = jvm
-        self.zookeeper = "%s/kafka-%s" % (zookeeper, version)
+        # A chroot of its own, because ZooKeeper still has the registration of an earlier broker.
+        self.zookeeper = "%s/kafka-%s-%d" % (zookeeper, version, self.port)
         self._server = process.Server("kiel-kafka-%s-" % version)
 
     def __enter__(self):
