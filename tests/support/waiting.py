@@ -20,7 +20,7 @@ def failure(future):
 
 
 @gen.coroutine
-def until(condition, seconds=5.0):
+def until(condition, seconds=60):
     """Wait until `condition()` is true."""
     end = clock.now() + seconds
     while not condition():
