@@ -18,7 +18,7 @@ LONGEST_TEXT = 0x7FFF
 MOST_TOPIC_CHARACTERS = 249
 
 _PATH = re.compile(r"[^\0\r\n]{1,255}\Z")
-_FILE_EXTENSION = re.compile(r"\.(pem|crt|cert?|key|der|p12|pfx|jks|keytab)\Z", re.IGNORECASE)
+_FILE_EXTENSION = re.compile(r"\.(pem|crt|cert?|key|der|p12|pfx|jks|keytab|properties|conf|config)\Z", re.IGNORECASE)
 
 # Marks of credentials, PEM text and JSON Web Tokens.
 _NOT_A_HOST = re.compile(r"[/@=+]|^-|^eyJ")

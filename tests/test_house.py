@@ -20,8 +20,8 @@ if six.PY3:
     names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
 # From top to bottom: what is imported stands further down, or in the same room.
-FLOORS = ["cli", "web", "clients", "processing", "coordination", "consuming", "producing", "cluster", "connection"]
-FLOORS += ["groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
+FLOORS = ["cli", "web", "properties", "clients", "processing", "coordination", "consuming", "producing", "cluster"]
+FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
 GROUND |= {"__version__", "tracing", "callbacks"}
 # What Python 2.7 can't read

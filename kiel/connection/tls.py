@@ -1,14 +1,18 @@
 """TLS: what an application sets, and what its errors mean."""
 import re
 import ssl
+import weakref
 
-from tornado import netutil
+from tornado import gen, ioloop
 
 from kiel import settings
+from kiel.connection.certificates import CertificateLoader
 from kiel.exc import ConfigurationError
 
-OPTIONS = ("ca_certs", "cert_reqs", "certfile", "ciphers", "keyfile", "ssl_version")
-_FILES = ("ca_certs", "certfile", "keyfile")
+OPTIONS = ("ca_certs", "cert_reqs", "certfile", "check_hostname", "ciphers", "keyfile", "password", "ssl_version")
+
+# The origin of each context that was built from a dict. Clients pass their context on to the clients they create.
+_loaders = weakref.WeakKeyDictionary()  # type: weakref.WeakKeyDictionary[ssl.SSLContext, CertificateLoader]
 
 # OpenSSL's numbers for what is wrong with a certificate, which Python 2.7 doesn't tell
 _EXPIRED = (9, 10)
@@ -26,11 +30,6 @@ NOT_TLS = "the listener does not use TLS; remove ssl_options or connect to a TLS
 HUNG_UP = "the broker closed the connection during the TLS handshake"
 _UNTRUSTED = "its certificate is not signed by a trusted CA (%s); set ca_certs to the CA's file"
 _REFUSED = "the broker rejected the TLS handshake (%s); it may require a trusted client certificate (certfile, keyfile)"
-_ENCRYPTED = "the key is encrypted; pass an ssl.SSLContext and give the password to its load_cert_chain()"
-_NO_PAIR = (
-    "certfile must contain a PEM certificate and, without a keyfile, its PEM key; "
-    "if the key is encrypted, check the password"
-)
 
 
 def context(name, value, password=None):
@@ -54,37 +53,21 @@ def context(name, value, password=None):
         raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(shown), ", ".join(OPTIONS)))
     if "keyfile" in value and "certfile" not in value:
         raise ConfigurationError("%s has a keyfile but no certfile; set both" % name)
-    try:
-        return _from_dict(dict(value), password or _no_password)
-    except (EnvironmentError, TypeError, ValueError) as error:
-        files = ["%s=%s" % (key, settings.describe_path(value[key])) for key in _FILES if key in value]
-        raise ConfigurationError("%s cannot be used: %s (%s)" % (name, error, ", ".join(files) or "no files"))
+    loader = CertificateLoader(name, value, password)
+    built = loader.load()
+    _loaders[built] = loader
+    return built
 
 
-def _from_dict(options, password):
-    verify = options.pop("cert_reqs", ssl.CERT_REQUIRED)
-    certfile, keyfile = options.pop("certfile", None), options.pop("keyfile", None)
-    # Python 2.7 has no protocol that is for clients alone.
-    options.setdefault("ssl_version", getattr(ssl, "PROTOCOL_TLS_CLIENT", ssl.PROTOCOL_SSLv23))
-    made = netutil.ssl_options_to_context(options)
-    made.check_hostname = False
-    made.verify_mode = verify
-    made.check_hostname = verify != ssl.CERT_NONE
-    if "ca_certs" not in options:
-        made.load_default_certs()
-    if certfile is not None:
-        try:
-            made.load_cert_chain(certfile, keyfile, password)
-        except ssl.SSLError as error:
-            if "PEM lib" in str(error):
-                raise ValueError(_NO_PAIR)
-            raise
-    return made
-
-
-def _no_password():
-    """Stands for a key's password. Without it OpenSSL would ask the terminal, and hold the loop."""
-    raise ValueError(_ENCRYPTED)
+@gen.coroutine
+def current(original):
+    """Return the SSLContext for a new connection: `original`, or its replacement if its files have changed."""
+    loader = _loaders.get(original)
+    if loader is None:
+        raise gen.Return(original)
+    if loader.is_stale:
+        yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
+    raise gen.Return(loader.renewed or original)
 
 
 def explain(error, host, is_secured=False):

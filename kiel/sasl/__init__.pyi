@@ -22,3 +22,12 @@ class OAuthBearer(Mechanism):
 
 class GSSAPI(Mechanism):
     def __init__(self, service: str = "kafka", principal: str | None = None, keytab: str | None = None) -> None: ...
+
+class MskIam(OAuthBearer):
+    def __init__(
+        self,
+        region: str | None = None,
+        profile: str | None = None,
+        role_arn: str | None = None,
+        session_name: str = "kiel",
+    ) -> None: ...

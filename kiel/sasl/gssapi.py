@@ -40,7 +40,7 @@ class GSSAPI(Mechanism):
                 raise ConfigurationError("keytab requires principal; set both")
             # A cache that nobody else knows: tickets of another principal in it would be taken for this one's.
             cache = "MEMORY:kiel-%s" % binascii.hexlify(os.urandom(8)).decode("ascii")
-            self._store = {"client_keytab": settings.text("keytab", keytab), "ccache": cache}
+            self._store = {"client_keytab": os.path.expanduser(settings.text("keytab", keytab)), "ccache": cache}
             self.hint = "; keytab %s must exist and contain keys for %s" % (settings.describe_path(keytab), principal)
         self._library = libraries.load("gssapi", "gssapi")
 

@@ -58,10 +58,13 @@ class OAuthBearer(Mechanism):
         pairs = ["auth=Bearer %s" % token] + ["%s=%s" % pair for pair in sorted(self._extensions.items())]
         raise gen.Return(("n,,\x01%s\x01\x01" % "\x01".join(pairs)).encode("ascii"))
 
+    def _request_token(self, host):
+        return self._token_provider()
+
     @gen.coroutine
     def _token(self, host):
         try:
-            token = self._token_provider()
+            token = self._request_token(host)
             if not isinstance(token, six.string_types):
                 token = yield token
         except gen.BadYieldError:

@@ -1,0 +1,48 @@
+"""Maps advertised broker addresses to reachable ones, for tunnels and port-forwards."""
+from kiel import callbacks, settings
+from kiel.exc import BrokerConnectionError, ConfigurationError, text_of
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Optional, Tuple  # noqa: F401
+
+    AddressMap = Optional[Callable[[str], Optional[str]]]
+
+
+def parse(name, value):
+    # type: (str, Any) -> AddressMap
+    """Validate the setting `name`. Return None, or a function from "host:port" to "host:port" or None."""
+    if value is None or callable(value):
+        function = value  # type: AddressMap
+        return function
+    if not hasattr(value, "items"):
+        raise ConfigurationError(
+            '%s must be {"host:port": "host:port"} or a function, not %s' % (name, settings.describe(value))
+        )
+    targets = {
+        settings.address_text(*_address(name, advertised)).lower(): settings.address_text(*_address(name, reachable))
+        for advertised, reachable in value.items()
+    }
+    return lambda address: targets.get(address.lower())
+
+
+def target(address_map, host, port):
+    # type: (AddressMap, str, int) -> Tuple[str, int]
+    """Return the (host, port) to connect to for a broker's address."""
+    if address_map is None:
+        return host, port
+    address = settings.address_text(host, port)
+    try:
+        mapped = callbacks.refuse_awaitable("address_map", address_map(address))
+        return (host, port) if mapped is None else _address("the result of address_map", mapped)
+    except Exception as error:  # the application's function may raise anything
+        reason = "address_map failed: %s: %s" % (type(error).__name__, text_of(error))
+        raise BrokerConnectionError(address, "resolve", reason, permanent=isinstance(error, ConfigurationError))
+
+
+def _address(name, text):
+    # type: (str, Any) -> Tuple[str, int]
+    found = settings.addresses(name, settings.text(name, text))
+    if len(found) > 1:
+        raise ConfigurationError('%s: expected one "host:port", not a list' % name)
+    host, port = found[0]
+    return host, port

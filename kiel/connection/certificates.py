@@ -1,0 +1,175 @@
+"""Builds SSL contexts from PEM files or text, and rebuilds them when the files change."""
+import contextlib
+import logging
+import os
+import re
+import ssl
+import tempfile
+import threading
+
+import six
+from tornado import netutil
+
+from kiel import settings
+from kiel.exc import ConfigurationError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Iterator, List, Optional  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+PEM_OPTIONS = ("ca_certs", "certfile", "keyfile")
+PEM_MARKER = "-----BEGIN "
+
+_PEM_BLOCK = re.compile(r"(-----BEGIN [A-Z0-9 ]+-----)([A-Za-z0-9+/=\s]*)(-----END [A-Z0-9 ]+-----)")
+_ENCRYPTED = 'the key is encrypted; set "password" (ssl.key.password)'
+_NO_PAIR = (
+    "certfile must contain a PEM certificate and, without a keyfile, its PEM key; "
+    "if the key is encrypted, check the password"
+)
+
+
+class CertificateLoader(object):
+    """Loads the dict `options` of the setting `name`. ``renewed`` is the latest reloaded context, or None.
+
+    :param ask_password: called at most once, if the key is encrypted and `options` has no password
+    """
+
+    def __init__(self, name, options, ask_password):
+        # type: (str, Dict[str, Any], Optional[Callable[[], str]]) -> None
+        self.renewed = None  # type: Optional[ssl.SSLContext]
+        self._name, self._options, self._ask_password = name, dict(options), ask_password
+        self._texts, self._paths = {}, {}  # type: Dict[str, str], Dict[str, str]
+        for key in PEM_OPTIONS:
+            if options.get(key) is not None:
+                self._add(key, options[key])
+        self._loaded_state = self._failed_state = None  # type: Optional[List[Any]]
+        self._lock = threading.Lock()
+
+    def _add(self, key, value):
+        # type: (str, Any) -> None
+        value = getattr(value, "__fspath__", lambda: value)()
+        if not isinstance(value, (bytes, six.text_type)) or not value:
+            raise ConfigurationError(
+                "%s: %s must be a path or PEM text, not %s" % (self._name, key, settings.describe(value))
+            )
+        text = value.decode("latin-1") if isinstance(value, bytes) else value
+        if PEM_MARKER in text:
+            self._texts[key] = _normalize_pem(text)
+        else:
+            # The working directory may change before a reload.
+            path = os.path.expanduser(os.fsdecode(value) if six.PY3 else value)  # type: Any
+            self._paths[key] = path if os.path.isabs(path) else os.path.join(os.getcwd(), path)
+
+    @property
+    def is_stale(self):
+        # type: () -> bool
+        """Whether a file has changed since it was last loaded."""
+        return self._file_state() != self._loaded_state
+
+    def load(self):
+        # type: () -> ssl.SSLContext
+        """Return a new context, or raise ConfigurationError."""
+        state = self._file_state()
+        try:
+            context = self._build()
+        except (EnvironmentError, TypeError, ValueError) as error:
+            sources = ["%s=%s" % (key, settings.describe_path(self._options[key])) for key in self._paths]
+            sources += ["%s=<PEM text>" % key for key in self._texts]
+            raise ConfigurationError(
+                "%s cannot be used: %s (%s)" % (self._name, error, ", ".join(sorted(sources)) or "no files")
+            )
+        self._loaded_state, self._ask_password = state, None
+        return context
+
+    def reload(self):
+        # type: () -> None
+        """Update ``renewed``, unless the files are unusable, as in the middle of a renewal. Runs in a thread."""
+        with self._lock:
+            state = self._file_state()
+            if state == self._loaded_state:
+                return
+            try:
+                self.renewed = self.load()
+            except ConfigurationError as error:
+                if state != self._failed_state:
+                    log.warning("cannot reload the TLS certificates; using the previous ones: %s", error)
+                self._failed_state = state
+            else:
+                log.info("reloaded the TLS certificates")
+
+    def _file_state(self):
+        # type: () -> List[Any]
+        return [_file_version(path) for _, path in sorted(self._paths.items())]
+
+    def _build(self):
+        # type: () -> ssl.SSLContext
+        options = {key: self._options[key] for key in ("ciphers", "ssl_version") if key in self._options}
+        # Python 2.7 has no client-only protocol.
+        options.setdefault("ssl_version", getattr(ssl, "PROTOCOL_TLS_CLIENT", ssl.PROTOCOL_SSLv23))
+        context = netutil.ssl_options_to_context(options)
+        check_hostname = settings.flag(self._name + ": check_hostname", self._options.get("check_hostname", True))
+        context.check_hostname = False
+        context.verify_mode = self._options.get("cert_reqs", ssl.CERT_REQUIRED)
+        context.check_hostname = check_hostname and context.verify_mode != ssl.CERT_NONE
+        ca_path = self._paths.get("ca_certs")
+        if "ca_certs" not in self._options:
+            context.load_default_certs()
+        elif ca_path and os.path.isdir(ca_path):
+            context.load_verify_locations(capath=ca_path)
+        else:
+            context.load_verify_locations(ca_path, cadata=self._texts.get("ca_certs"))
+        with self._as_file("certfile") as certfile, self._as_file("keyfile") as keyfile:
+            try:
+                if certfile is not None:
+                    context.load_cert_chain(certfile, keyfile, self._password)
+            except ssl.SSLError as error:
+                if "PEM lib" in str(error):
+                    raise ValueError(_NO_PAIR)
+                raise
+        return context
+
+    def _password(self):
+        # type: () -> Any
+        """Without this callback, OpenSSL would prompt on the terminal and block the event loop."""
+        if self._options.get("password") is None:
+            if self._ask_password is None:
+                raise ValueError(_ENCRYPTED)
+            self._options["password"] = self._ask_password()
+        return six.ensure_binary(self._options["password"])
+
+    @contextlib.contextmanager
+    def _as_file(self, key):
+        # type: (str) -> Iterator[Optional[str]]
+        """Yield the option's path, or None. The ssl module loads keys only from files."""
+        if key not in self._texts:
+            yield self._paths.get(key)
+            return
+        in_memory = hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
+        with os.fdopen(os.memfd_create(key), "wb") if in_memory else tempfile.NamedTemporaryFile() as target:
+            target.write(self._texts[key].encode("ascii"))
+            target.flush()
+            yield "/proc/self/fd/%d" % target.fileno() if in_memory else target.name
+
+
+def _normalize_pem(text):
+    # type: (str) -> str
+    """Restore the line breaks that properties files and environment variables remove or escape."""
+
+    def wrap(block):
+        # type: (Any) -> str
+        lines = re.findall(".{1,64}", "".join(block.group(2).split()))
+        return "\n".join(["", block.group(1)] + lines + [block.group(3), ""])
+
+    # CA bundles have non-ASCII comments, which the ssl module rejects.
+    return _PEM_BLOCK.sub(wrap, text.encode("ascii", "ignore").decode("ascii").replace("\\n", "\n"))
+
+
+def _file_version(path):
+    # type: (str) -> Any
+    """Return a value that changes when the file is rewritten or replaced, or None if it is inaccessible."""
+    try:
+        status = os.stat(path)
+    except (EnvironmentError, TypeError, ValueError):
+        return None
+    return status.st_ino, status.st_size, status.st_mtime, status.st_ctime

@@ -1,0 +1,130 @@
+"""Maps Kafka's client properties to kiel's settings."""
+import logging
+import re
+
+import six
+
+from kiel import settings
+from kiel.exc import ConfigurationError, text_of
+from kiel.properties import security
+from kiel.properties.property_file import BOOLEANS, PropertyFile
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Optional, Tuple  # noqa: F401
+
+log = logging.getLogger("kiel.properties")
+
+_TEXT, _NUMBER = PropertyFile.take, PropertyFile.take_number
+
+
+def _choice(*same, **others):
+    # type: (*str, **Any) -> Any
+    return lambda source, *names: source.take_choice(dict(zip(same, same), **others), *names)
+
+
+_RESETS = _choice(
+    "earliest", "latest", "none",
+    smallest="earliest", beginning="earliest", largest="latest", end="latest", error="none",
+)  # fmt: skip
+
+# {setting: (reader, property names...)}, for every client
+_COMMON = {
+    "brokers": (_TEXT, "bootstrap.servers", "metadata.broker.list"),
+    "client_id": (_TEXT, "client.id"),
+    "request_timeout_ms": (_NUMBER, "socket.timeout.ms", "request.timeout.ms"),
+    "connect_timeout_ms": (_NUMBER, "socket.connection.setup.timeout.ms"),
+    "api_timeout_ms": (_NUMBER, "default.api.timeout.ms"),
+    "reconnect_backoff_ms": (_NUMBER, "reconnect.backoff.ms"),
+    "reconnect_backoff_max_ms": (_NUMBER, "reconnect.backoff.max.ms"),
+    "retry_backoff_ms": (_NUMBER, "retry.backoff.ms"),
+    "retry_backoff_max_ms": (_NUMBER, "retry.backoff.max.ms"),
+    "metadata_max_age_ms": (_NUMBER, "topic.metadata.refresh.interval.ms", "metadata.max.age.ms"),
+    "connections_max_idle_ms": (_NUMBER, "connections.max.idle.ms"),
+}  # type: Dict[str, Tuple[Any, ...]]
+
+# The same, for producers or consumers only
+_SPECIFIC = {
+    "required_acks": (_choice(**{"all": -1, "-1": -1, "0": 0, "1": 1}), "acks", "request.required.acks"),
+    "compression": (_choice("gzip", "snappy", "lz4", "zstd", none=None), "compression.type", "compression.codec"),
+    "partitioner": (_choice("consistent_random", murmur2_random=None), "partitioner"),
+    "linger_ms": (_NUMBER, "linger.ms", "queue.buffering.max.ms"),
+    "batch_bytes": (_NUMBER, "batch.size"),
+    "batch_size": (_NUMBER, "batch.num.messages"),
+    "buffer_bytes": (_NUMBER, "buffer.memory"),
+    "max_request_bytes": (_NUMBER, "max.request.size", "message.max.bytes"),
+    "delivery_timeout_ms": (_NUMBER, "delivery.timeout.ms", "message.timeout.ms"),
+    "metadata_max_idle_ms": (_NUMBER, "metadata.max.idle.ms"),
+    "enable_idempotence": (_choice(**BOOLEANS), "enable.idempotence"),
+    "transactional_id": (_TEXT, "transactional.id"),
+    "transaction_timeout_ms": (_NUMBER, "transaction.timeout.ms"),
+    "group": (_TEXT, "group.id"),
+    "group_instance_id": (_TEXT, "group.instance.id"),
+    "session_timeout_ms": (_NUMBER, "session.timeout.ms"),
+    "heartbeat_interval_ms": (_NUMBER, "heartbeat.interval.ms"),
+    "max_poll_interval_ms": (_NUMBER, "max.poll.interval.ms"),
+    "autocommit": (_choice(**BOOLEANS), "enable.auto.commit"),
+    "auto_commit_interval_ms": (_NUMBER, "auto.commit.interval.ms"),
+    "auto_offset_reset": (_RESETS, "auto.offset.reset"),
+    "isolation_level": (_choice("read_committed", "read_uncommitted"), "isolation.level"),
+    "max_wait_time": (_NUMBER, "fetch.max.wait.ms", "fetch.wait.max.ms"),
+    "min_bytes": (_NUMBER, "fetch.min.bytes"),
+    "max_bytes": (_NUMBER, "max.partition.fetch.bytes", "fetch.message.max.bytes"),
+    "rack": (_TEXT, "client.rack"),
+}  # type: Dict[str, Tuple[Any, ...]]
+
+# Values that describe what kiel always does.
+_BUILT_IN = {"client.dns.lookup": "use_all_dns_ips", "socket.keepalive.enable": "true", "api.version.request": "true"}
+
+_PROTOCOL_PREFIX = re.compile(r"\b((?:SASL_)?(?:SSL|PLAINTEXT))://", re.IGNORECASE)
+
+
+def load(path, client=None, **overrides):
+    # type: (Any, Optional[type], **Any) -> Dict[str, Any]
+    """Read a ``client.properties`` file and return keyword arguments for a client.
+
+    One warning names the properties that kiel ignores.
+
+    :param path: the file, in Java's or librdkafka's spelling
+    :param client: a client class, such as ``kiel.Producer``, to include its own settings, such as ``acks``. By default
+        the result has only the connection settings, which every client accepts
+    :param overrides: settings that replace the file's. The corresponding properties are not checked
+    :raises ConfigurationError: the file is unreadable or invalid, or requires unsupported security features
+    """
+    if client is not None and not isinstance(client, type):
+        raise ConfigurationError("client must be a class such as kiel.Producer, not %s" % settings.describe(client))
+    try:
+        source = PropertyFile(path)
+        found = _convert(source, client, overrides)
+    except ConfigurationError as error:
+        six.raise_from(ConfigurationError("%s: %s" % (settings.describe_path(path), text_of(error))), None)
+    ignored = ", ".join(source.unused_names())
+    if ignored:
+        log.warning("%s: ignoring unsupported or unused properties: %s", settings.describe_path(path), ignored)
+    return dict({name: value for name, value in found.items() if value is not None}, **overrides)
+
+
+def _convert(source, client, overrides):
+    # type: (PropertyFile, Optional[type], Dict[str, Any]) -> Dict[str, Any]
+    source.refuse("config.providers", "replace the ${...} variables with their values")
+    source.take(*[name for name, value in _BUILT_IN.items() if source.unused.get(name) == value])
+    wanted = set(settings.names(client) if client else _COMMON).difference(overrides)
+    found = {}
+    for setting, row in sorted(dict(_COMMON, **_SPECIFIC).items()):
+        if setting in wanted:
+            found[setting] = row[0](source, *row[1:])
+        elif source.take(*row[1:]):
+            log.info("property %s is overridden or does not apply to this client", row[1])
+    protocol = _choice("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")(source, "security.protocol") or "PLAINTEXT"
+    if found.get("brokers"):
+        if any(each.upper() != protocol for each in _PROTOCOL_PREFIX.findall(found["brokers"])):
+            raise ConfigurationError("the protocol in bootstrap.servers differs from security.protocol (%s)" % protocol)
+        found["brokers"] = _PROTOCOL_PREFIX.sub("", found["brokers"])
+    if "ssl_options" in overrides:
+        source.discard("ssl.")
+    elif protocol.endswith("SSL"):
+        found["ssl_options"] = security.ssl_options(source)
+    if "sasl" in overrides:
+        source.discard("sasl.")
+    elif protocol.startswith("SASL"):
+        found["sasl"] = security.mechanism(source)
+    return found

@@ -1,0 +1,85 @@
+"""Reads a properties file and tracks which of its properties were used."""
+import os
+import re
+
+import javaproperties
+import six
+
+from kiel import settings
+from kiel.exc import ConfigurationError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, List, Optional  # noqa: F401
+
+# Only librdkafka has these properties, and its tools treat a backslash as an ordinary character.
+_LITERAL_LINE = re.compile(r"^[ \t]*(sasl\.(username|password)|ssl\.(ca|certificate|key)\.location)\b.*", re.MULTILINE)
+
+# Anything else may be part of a secret whose previous line lacks its backslash.
+_PROPERTY_NAME = re.compile(r"([a-z]+(\.[a-z0-9_]+)+|debug|retries)\Z")
+
+BOOLEANS = {"true": True, "false": False}
+
+
+class PropertyFile(object):
+    """Each ``take`` method marks its properties as used. An empty value counts as absent."""
+
+    def __init__(self, path):
+        # type: (Any) -> None
+        try:
+            with open(os.path.expanduser(path), "rb") as source:
+                data = source.read()
+        except (EnvironmentError, AttributeError, TypeError, ValueError) as error:
+            reason = getattr(error, "strerror", None) or "expected a path"
+            six.raise_from(ConfigurationError("cannot read the file: %s" % reason), None)
+        if b"\0" in data:
+            raise ConfigurationError("this is not a text file in UTF-8 or ISO 8859-1")
+        try:
+            text = data.decode("utf-8-sig")
+        except UnicodeError:
+            text = data.decode("latin-1")
+        try:
+            parsed = javaproperties.loads(_LITERAL_LINE.sub(lambda line: line.group().replace("\\", "\\\\"), text))
+        except ValueError:
+            six.raise_from(ConfigurationError("invalid \\u escape; write a backslash as \\\\"), None)
+        self.unused = {name: value.strip() for name, value in parsed.items()}  # type: Dict[str, str]
+
+    def take(self, *names):
+        # type: (*str) -> Optional[str]
+        """Return the value of the first of the equivalent `names` that has one."""
+        values = [self.unused.pop(name, None) for name in names]
+        return next((value for value in values if value), None)
+
+    def take_choice(self, choices, *names):
+        # type: (Dict[str, Any], *str) -> Any
+        """Look the value up in `choices`, ignoring letter case."""
+        value = self.take(*names)
+        if value is None:
+            return None
+        spellings = {choice.lower(): choice for choice in choices}
+        return choices[settings.one_of(names[0], spellings.get(value.lower(), value), sorted(choices))]
+
+    def take_number(self, *names):
+        # type: (*str) -> Optional[float]
+        value = self.take(*names)
+        if value is None:
+            return None
+        if not re.match(r"-?[0-9]{1,20}(\.[0-9]+)?\Z", value):
+            raise ConfigurationError("%s must be a number" % " or ".join(names))
+        return float(value) if "." in value else int(value)
+
+    def discard(self, prefix):
+        # type: (str) -> None
+        self.take(*[name for name in self.unused if name.startswith(prefix)])
+
+    def refuse(self, name, advice):
+        # type: (str, str) -> None
+        """Raise ConfigurationError if the property is set."""
+        if self.take(name):
+            raise ConfigurationError("%s is not supported; %s" % (name, advice))
+
+    def unused_names(self):
+        # type: () -> List[str]
+        """Return the unused properties' names in a form that is safe to log."""
+        names = sorted(name for name, value in self.unused.items() if value and _PROPERTY_NAME.match(name))
+        malformed = sum(not _PROPERTY_NAME.match(name) for name in self.unused)
+        return names + (["%d unrecognized line(s)" % malformed] if malformed else [])
