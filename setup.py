@@ -60,6 +60,7 @@ setup(
     python_requires=">=2.7,!=3.0.*,!=3.1.*,!=3.2.*,!=3.3.*,!=3.4.*,!=3.5.*,!=3.6.*,!=3.7.*",
     install_requires=[
         "six",
+        "javaproperties>=0.7",
         "tornado>=5.1; python_version >= '3'",
         "tornado>=5.1,<6; python_version < '3'",
         "kazoo>=2.8; python_version >= '3'",
@@ -76,6 +77,7 @@ setup(
         "zstd": ["zstandard; python_version < '3'"],
         # Kerberos; built from source on Linux, for which the headers of its library have to be there (libkrb5-dev).
         "gssapi": ["gssapi; python_version >= '3'", "gssapi<1.7; python_version < '3'"],
+        "msk": ["aws-msk-iam-sasl-signer-python>=1.0.2; python_version >= '3'"],
         # JSON is read faster by it, see docs/performance.rst.
         "fast": ["orjson>=3.10; python_version >= '3'"],
         # For what kiel.web.MetricsHandler gives, and for applications that measure and trace by OpenTelemetry.
