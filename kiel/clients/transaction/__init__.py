@@ -35,10 +35,10 @@ class Transaction(object):
     ``async with`` begins the transaction and commits it when the block ends. An exception or a cancellation aborts it.
     """
 
-    def __init__(self, slot, consumer, topics=None):
+    def __init__(self, turn, consumer, topics=None):
         # type: (TransactionSlot, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
-        self._slot, self._transactor = slot, slot.transactor
-        self._consumer, self._consumers = consumer, TransactionConsumers(slot.transactor, consumer, topics)
+        self._slot, self._transactor = turn, turn.transactor
+        self._consumer, self._consumers = consumer, TransactionConsumers(turn.transactor, consumer, topics)
         self._block = None  # type: Optional[Block]
         # Futures of the produce_many() calls that are still reading their iterables
         self._reading = set()  # type: Set[Any]
