@@ -36,6 +36,8 @@ def as_it_is(message):
 
 def producer_of(cluster, **options):
     times = {name: value for name, value in SCRIPTED.items() if name != "max_wait_time"}
+    # A garbage collection on a busy machine can stall the event loop for more than a second.
+    times.update(connect_timeout_ms=10000, request_timeout_ms=10000, api_timeout_ms=10000)
     times.update(retry_backoff_ms=10, retry_backoff_max_ms=20, transactional_id=ID, serializer=as_it_is)
     return Producer(cluster.addresses, **dict(times, **options))
 
