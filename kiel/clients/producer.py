@@ -62,11 +62,12 @@ class Producer(Client):
     :param key_maker: ``key_maker(message)`` returns the key for a record produced without one
     :param partitioner: ``partitioner(key, sorted partition ids)`` returns the partition for a record produced without
         one. It receives integer and UUID keys unchanged and string keys as bytes. The default hashes keys like the
-        Java client and spreads batches without keys evenly by bytes
+        Java client and spreads batches without keys evenly by bytes. "consistent_random" hashes keys like librdkafka's
+        default instead; "murmur2_random" names kiel's default
     :param batch_size: maximum records per batch; 0 and None mean 1, which sends each record without waiting
     :param batch_bytes: maximum bytes per batch before compression; a larger record gets its own batch
-    :param linger_ms: how long a batch waits for more records. With 0, it is sent once its partition has no batch in
-        flight and the connection can take a request
+    :param linger_ms: how long a batch waits for more records. With 0, it collects records only while it waits for
+        earlier requests
     :param compression: None, "gzip", "snappy", "lz4" or "zstd" (Kafka 2.1 and later), or ``kiel.constants.GZIP`` or
         ``SNAPPY``
     :param compression_level: the codec's level, or None for its default
@@ -84,6 +85,8 @@ class Producer(Client):
     :param transactional_id: makes the producer transactional (:meth:`transaction`, Kafka 0.11 and later). Connecting
         fences the previous producer with this id and aborts its open transaction
     :param transaction_timeout_ms: how long a transaction may stay open before it is aborted
+    :param max_in_flight_requests: maximum unacknowledged produce requests per broker. A partition uses up to five of
+        them with idempotence and one without, so every value preserves order
     """
 
     def __init__(
@@ -107,11 +110,16 @@ class Producer(Client):
         partitioner_availability_timeout_ms=100,
         transactional_id=None,
         transaction_timeout_ms=60000,
+        max_in_flight_requests=5,
         **client_settings
     ):
         super(Producer, self).__init__(brokers, **client_settings)
         self.serializer = settings.function("serializer", serializer) or to_json
         self.key_maker = settings.function("key_maker", key_maker)
+        by_key = partitioning.keyed
+        if isinstance(partitioner, six.string_types):
+            by_key = partitioning.BUILT_IN[settings.one_of("partitioner", partitioner, sorted(partitioning.BUILT_IN))]
+            partitioner = None
         self.partitioner = settings.function("partitioner", partitioner)
         self.batch_size = 1 if batch_size is None else max(1, settings.whole("batch_size", batch_size))
         self.batch_bytes = settings.whole("batch_bytes", batch_bytes, 1)
@@ -129,6 +137,7 @@ class Producer(Client):
         self.partitioner_availability_timeout_ms = settings.number(
             "partitioner_availability_timeout_ms", partitioner_availability_timeout_ms
         )
+        self.max_in_flight_requests = settings.whole("max_in_flight_requests", max_in_flight_requests, 1)
         if enable_idempotence and self.required_acks != -1:
             raise ConfigurationError(
                 'enable_idempotence=True requires required_acks "all", not %r' % (required_acks,)
@@ -142,7 +151,7 @@ class Producer(Client):
         self._accumulator = batching.Accumulator(
             self._new_builder, self.batch_size, self.batch_bytes, self.linger_ms / 1000.0,
             min(self.max_request_bytes, _SHARED_REQUEST_BYTES), self._tasks.backoff,
-            self._numbering(),
+            self._numbering(), self.max_in_flight_requests,
         )  # fmt: skip
         self._close_timeout_ms = None
         # {Tally: Future} of the produce_many() calls that are still reading a sized collection
@@ -153,7 +162,7 @@ class Producer(Client):
         )  # fmt: skip
         self._sent_counts = ProducerCounts()
         self._outcomes = Outcomes(self, RecordMetadata, self._sent_counts)
-        self._intake = Intake(self, self._tasks, self._accumulator, self._turns, self._outcomes)
+        self._intake = Intake(self, self._tasks, self._accumulator, self._turns, self._outcomes, by_key)
         self._intake.sender = self._sender = sender.Sender(
             self, self._tasks, self._accumulator, self._outcomes.settle, self._intake.tend, self.required_acks,
             int(min(self.ack_timeout, self.request_timeout_ms)), self._accumulator.numbering.is_needed, self._turns,
@@ -161,7 +170,7 @@ class Producer(Client):
         )  # fmt: skip
         self._transactor = self._slot = None
         if transactional_id is not None:
-            self._transactor = self._sender.transactor = TransactionManager(
+            self._transactor = self._sender.transactions = TransactionManager(
                 self, self._tasks, self._accumulator.numbering, self._sender, lambda: self._flush_records(None),
                 transactional_id, transaction_timeout_ms,
             )  # fmt: skip
@@ -240,7 +249,9 @@ class Producer(Client):
         """Like ``produce``, but raise BufferFullError instead of waiting for buffer space."""
         self.check_usable()
         if self._intake.is_full:
-            raise BufferFullError(self.buffer_bytes, self.unsent_count)
+            error = BufferFullError(self.buffer_bytes, self.unsent_count)
+            self._outcomes.count_refused(1, error)
+            raise error
         return self.produce(topic, message, key, partition, timestamp, headers)
 
     def produce_many(self, topic, messages, key=None, partition=None):

@@ -44,12 +44,16 @@ class Batch(object):
     the uncompressed size; ``sent_bytes`` is the size that `build` returned. ``sent_at`` is the time of the first
     attempt, and ``was_sent`` is whether any attempt reached a connection. ``counted_bytes`` is how much the sticky
     partitioner has accounted for.
+
+    ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
+    followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, and ``was_unconfirmed``
+    that the first one probably was. completion.py explains ``is_pinned``.
     """
 
     __slots__ = (
         "topic", "partition", "builder", "waiters", "timestamps", "cost", "generation", "created", "deadline",
         "most_bytes", "is_full", "sent_bytes", "sent_at", "broker_id", "attempts", "retry_at", "failure", "identity",
-        "sequence", "in_doubt", "counted_bytes", "was_sent",
+        "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_pinned", "was_unconfirmed",
     )  # fmt: skip
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -62,7 +66,8 @@ class Batch(object):
         self.broker_id, self.failure = None, None  # type: Optional[int], Optional[KielError]
         self.attempts, self.retry_at = 0, 0  # type: int, float
         self.identity, self.sequence, self.in_doubt = NO_IDENTITY, NO_SEQUENCE, False
-        self.was_sent = False
+        self.was_sent = self.is_pipelined = self.is_pinned = self.was_unconfirmed = False
+        self.result = None  # type: Any
 
     def __repr__(self):
         # type: () -> str
@@ -116,6 +121,24 @@ class Batch(object):
                 builders[-1].append(*content[index])
         yield builders
 
+    def part(self, indexes, builder):
+        # type: (Sequence[int], Any) -> Batch
+        """Return a batch of the records at `indexes`, with their builder from `regroup`."""
+        part = Batch(self.topic, self.partition, builder, self.generation, self.created, self.deadline)
+        part.waiters = [self.waiters[index] for index in indexes]
+        part.timestamps = [self.timestamps[index] for index in indexes]
+        # Rounded so that the costs of all records add up to the batch's.
+        cost, count = self.cost, self.builder.count
+        part.cost = sum(cost * (index + 1) // count - cost * index // count for index in indexes)
+        part.is_full, part.failure = True, self.failure
+        return part
+
+    def clear_sequence(self):
+        # type: () -> None
+        """Make the next attempt take a new producer id and sequence number."""
+        self.identity, self.sequence = NO_IDENTITY, NO_SEQUENCE
+        self.in_doubt = self.was_unconfirmed = False
+
     def build(self, is_transactional=False):
         # type: (bool) -> bytes
         """Return the encoded batch."""
@@ -131,16 +154,37 @@ class Batch(object):
 
 
 class Queue(object):
-    """A partition's waiting and in-flight batches. ``sequence`` is the next sequence number for ``identity``."""
+    """A partition's batches, oldest first: ``unresolved`` (see completion.py), ``in_flight`` and ``waiting``.
 
-    __slots__ = ("topic", "partition", "waiting", "flying", "identity", "sequence", "was_sent_to", "takes_numbers")
+    ``sequence`` is the next sequence number for ``identity``. The last acknowledged batch ended before ``end_offset``.
+    ``confirmed`` is its (identity, broker id), or None after a failure.
+    """
+
+    __slots__ = (
+        "topic", "partition", "waiting", "in_flight", "unresolved", "identity", "sequence", "was_sent_to",
+        "takes_numbers", "confirmed", "confirmed_at", "end_offset",
+    )  # fmt: skip
 
     def __init__(self, topic, partition):
         # type: (str, int) -> None
         self.topic, self.partition = topic, partition
-        self.waiting, self.flying = collections.deque(), None  # type: Deque[Batch], Optional[Batch]
+        self.waiting = collections.deque()  # type: Deque[Batch]
+        self.in_flight, self.unresolved = [], []  # type: List[Batch], List[Batch]
         self.identity, self.sequence = None, 0  # type: Optional[Identity], int
         self.was_sent_to, self.takes_numbers = False, True
+        self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
+        self.confirmed_at, self.end_offset = 0.0, 0
+
+    def batches(self):
+        # type: () -> Iterator[Batch]
+        """Iterate over the batches whose records have no outcome yet, oldest first."""
+        return (batch for batch in itertools.chain(self.unresolved, self.in_flight, self.waiting) if batch.waiters)
+
+    def successors(self, batch):
+        # type: (Batch) -> List[Batch]
+        """Return the waiting batches that were pipelined behind `batch`, which has left the queue."""
+        sent = itertools.takewhile(lambda each: each.attempts, self.waiting)
+        return [each for each in sent if each.identity == batch.identity]
 
     def open_batch(self, size, generation):
         # type: (int, int) -> Optional[Batch]
@@ -149,16 +193,16 @@ class Queue(object):
 
     def unacknowledged(self):
         # type: () -> Tuple[Optional[float], int]
-        """Return (first send time of the in-flight or retried batch or None, total bytes).
+        """Return (first send time of the oldest in-flight or retried batch or None, total bytes).
 
         The total is extrapolated from the first few waiting batches.
         """
         sent_at, size = None, 0
-        if self.flying is not None:
-            sent_at, size = self.flying.sent_at, self.flying.builder.size
+        if self.in_flight:
+            sent_at, size = self.in_flight[0].sent_at, sum(batch.builder.size for batch in self.in_flight)
         if not self.waiting:
             return sent_at, size
-        if self.flying is None:
+        if not self.in_flight:
             sent_at = self.waiting[0].sent_at
         measured = sum(batch.builder.size for batch in itertools.islice(self.waiting, _MEASURED))
         return sent_at, size + measured * max(len(self.waiting), _MEASURED) // _MEASURED

@@ -1,80 +1,27 @@
-"""What waits to be produced: records in batches, a queue of batches a partition, and what each answer means.
+"""The record accumulator: collects records in per-partition batches, and decides which batches to send.
 
-Nothing here knows of a loop, a socket, a clock or chance: `now` (seconds) is handed in, and what has become
-of records is given back as a list of Outcomes. What holds at any time:
-
-- A partition has at most one batch in flight, so its order is kept whatever has to be sent again.
-- A batch gets its sequence number when it is first sent (``numbering.py``). One that fails for good with its outcome
-  unknown would leave a gap in the sequence: the partition's next batch starts at 0 under a new producer id.
+It has no I/O, clock or randomness. Callers pass the time in seconds, and receive finished records as Outcomes.
+A batch gets its sequence number when it is first sent (sequences.py). pipelining.py decides whether it may follow
+in-flight batches, and completion.py handles its result.
 """
 import collections
 import itertools
-import logging
 
 import six
 
-from kiel.exc import (
-    BrokerConnectionError,
-    BrokerError,
-    DeadlineError,
-    NoBrokersError,
-    ProtocolError,
-    RecordTooLargeError,
-)
-from kiel.producing.batch import NO_SEQUENCE, Batch, Queue, needed, parted
+from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, NoBrokersError, ProtocolError
+from kiel.producing import completion, pipelining
+from kiel.producing.batch import Batch, Queue, needed
 from kiel.producing.size_limits import SizeLimit
 from kiel.protocol import errors, records
-from kiel.protocol.incremental import finish
 
-log = logging.getLogger(__name__)
-
-MAX_IN_FLIGHT = 5
-
-NO_TIMESTAMP = -1
 # When nothing is due.
 NEVER = float("inf")
 
-# Errors for which nothing of a batch was appended, and that a part of it may not meet again.
-_TOO_LARGE = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE")
-
-# What a broker says of numbers where the topic is kept in a message format that has none.
-_OLD_FORMAT = "UNSUPPORTED_FOR_MESSAGE_FORMAT"
-
 _NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
-
-# Errors that don't say that nothing was appended, though no trying mends them
-_UNCLEAR = ("UNKNOWN_SERVER_ERROR", "UNKNOWN_CODE")
 
 # After these a batch may be in the log or not; whatever else ends a request did so before it was sent.
 _UNANSWERED = (BrokerConnectionError, ProtocolError, NoBrokersError, DeadlineError)
-
-
-class Outcome(
-    collections.namedtuple(
-        "Outcome",
-        (
-            "topic", "partition", "generation", "waiters", "timestamps", "offset", "append_time", "error",
-            "is_record_at_fault",
-        ),
-    )  # fmt: skip
-):
-    """The end of some records: acknowledged, or failed with ``error``.
-
-    ``waiters`` and ``timestamps`` have an item a record, in order; ``offset`` is that of the first (-1: not
-    known) and ``append_time`` the broker's time in milliseconds (-1: the records' own timestamps stand).
-    ``is_record_at_fault``: another record might have gone through in its place.
-    """
-
-    __slots__ = ()
-
-    def split(self, count):
-        """(Outcome of the first `count` records, Outcome of the others)"""
-        first = self._replace(waiters=self.waiters[:count], timestamps=self.timestamps[:count])
-        others = self._replace(
-            waiters=self.waiters[count:], timestamps=self.timestamps[count:],
-            offset=self.offset + count if self.offset >= 0 else -1,
-        )  # fmt: skip
-        return first, others
 
 
 class Accumulator(object):
@@ -86,27 +33,30 @@ class Accumulator(object):
     :param linger: seconds that a batch waits for more records
     :param max_request_bytes: the most bytes of the batches in a request (a larger batch gets its own request)
     :param backoff: attempt (from 0) -> seconds until a batch is sent again to the same broker
-    :param numbering: a Numbering
+    :param numbering: the producer's Sequences
+    :param max_in_flight: the maximum number of in-flight requests per broker
 
     ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` says whether batches
-    wait for one. ``generation`` counts flushes. No batch lingers while ``is_room_wanted``.
+    wait for one. ``generation`` counts flushes. No batch lingers while ``is_room_wanted``. ``windows`` is
+    {broker id: its latest PipelineWindow estimate}.
     """
 
     def __init__(
         self, new_builder, batch_size, batch_bytes, linger, max_request_bytes, backoff, numbering,
-        max_in_flight=MAX_IN_FLIGHT
+        max_in_flight=pipelining.MAX_IN_FLIGHT
     ):  # fmt: skip
         self._new_builder, self._batch_size, self._batch_bytes = new_builder, batch_size, batch_bytes
         self._linger, self._max_request_bytes, self._max_in_flight = linger, max_request_bytes, max_in_flight
-        self._backoff, self.numbering = backoff, numbering
+        self.numbering, self.windows = numbering, {}
+        self._completion = completion.BatchCompletion(numbering, backoff, self._release)
         self.used_bytes = 0
         self.generation = 0
         self.lacks_leader = self.is_room_wanted = False
         self._queues = {}
         # {topic: SizeLimit}, where a batch was too large
         self._limits = {}
-        # The queues that have batches and none in flight; the longest waiting first.
-        self._idle = collections.OrderedDict()
+        # The queues whose next batch need not wait for a response; the longest waiting first.
+        self._sendable = collections.OrderedDict()
         self._in_flight = collections.Counter()
         self._next_due = self._next_deadline = NEVER
 
@@ -143,7 +93,10 @@ class Accumulator(object):
             self._enqueue(queue, batch)
         if self._is_filled(batch):
             batch.is_full = True
-        return is_new or batch.is_full
+        elif not is_new:
+            return False
+        self._update(queue)
+        return True
 
     def join(self, batch, timestamp, value, size, cost, waiter):
         """Do what `append` does where a record of nothing but a value neither begins a batch nor fills it.
@@ -180,13 +133,15 @@ class Accumulator(object):
         is_news = self.append(
             topic, partition, timestamp, None, values[0], None, cost, cost, waiter, now, deadline, generation
         )  # fmt: skip
-        batch = self._queues[topic, partition].waiting[-1]
+        queue = self._queues[topic, partition]
+        batch = queue.waiting[-1]
         add = batch.builder.append
         for value in itertools.islice(values, 1, None):
             add(timestamp, None, value)
         batch.waiters.extend([waiter] * (len(values) - 1))
         batch.timestamps.extend([timestamp] * (len(values) - 1))
         batch.is_full = batch.is_full or self._is_filled(batch)
+        self._update(queue)
         return is_news or batch.is_full
 
     def unacknowledged(self, topic, partition):
@@ -204,8 +159,18 @@ class Accumulator(object):
             queue.waiting[-1].is_full = True
         queue.waiting.append(batch)
         self._next_deadline = min(self._next_deadline, batch.deadline)
-        if queue.flying is None:
-            self._idle[queue.topic, queue.partition] = queue
+
+    def _update(self, queue):
+        """Track whether the queue is sendable, so that `ready` does not scan those that wait for a response."""
+        if queue.waiting and (not queue.in_flight or self._may_pipeline(queue, 1)):
+            self._sendable[queue.topic, queue.partition] = queue
+        else:
+            self._sendable.pop((queue.topic, queue.partition), None)
+
+    def _may_pipeline(self, queue, requests):
+        """Whether the next batch may follow those in flight, if their broker has that many `requests` in flight."""
+        is_useful = queue.waiting[0].is_full or requests < self.windows.get(queue.in_flight[-1].broker_id, 1)
+        return is_useful and self.numbering.continues(queue) and pipelining.is_safe(queue)
 
     def _is_filled(self, batch):
         return batch.builder.count >= self._batch_size or batch.builder.size >= batch.most_bytes
@@ -219,8 +184,8 @@ class Accumulator(object):
 
     @property
     def are_waiting(self):
-        """Whether there are batches that aren't in flight, nor behind one that is."""
-        return bool(self._idle)
+        """Whether any partition is sendable."""
+        return bool(self._sendable)
 
     def ready(self, now, leader):
         """{broker_id: [Batch]} to be sent now, each list in a request; they count as in flight from here on.
@@ -231,7 +196,7 @@ class Accumulator(object):
         requests, sizes = {}, {}
         self.lacks_leader, self._next_due = False, NEVER
         self.numbering.begin_round()
-        for tp, queue in list(self._idle.items()):
+        for tp, queue in list(self._sendable.items()):
             batch = queue.waiting[0]
             due = self._due(queue, batch)
             if due > now and not batch.attempts:
@@ -244,7 +209,12 @@ class Accumulator(object):
             if due > now and broker_id == batch.broker_id:
                 self._next_due = min(self._next_due, due)
                 continue
-            if broker_id not in requests and self._in_flight[broker_id] >= self._max_in_flight:
+            earlier = self._in_flight[broker_id] - (broker_id in requests)
+            if earlier >= self._max_in_flight:
+                continue
+            if queue.in_flight and not (
+                broker_id == queue.in_flight[-1].broker_id and self._may_pipeline(queue, earlier)
+            ):
                 continue
             size = sizes.get(broker_id, 0) + batch.builder.size
             if broker_id in requests and size > self._max_request_bytes:
@@ -255,7 +225,7 @@ class Accumulator(object):
                 requests[broker_id] = []
                 self._in_flight[broker_id] += 1
             sizes[broker_id] = size
-            requests[broker_id].append(self._take_off(queue, broker_id, now))
+            requests[broker_id].append(self._start_attempt(queue, broker_id, now))
         return requests
 
     def _due(self, queue, batch):
@@ -271,15 +241,24 @@ class Accumulator(object):
         if batch.failure is None:
             batch.failure = errors.exception(_NO_LEADER, about=batch.partition_name)
 
-    def _take_off(self, queue, broker_id, now):
-        batch = queue.flying = queue.waiting.popleft()
-        batch.is_full = True
+    def _start_attempt(self, queue, broker_id, now):
+        batch = queue.waiting.popleft()
+        batch.is_full, batch.is_pipelined = True, bool(queue.in_flight)
+        queue.in_flight.append(batch)
         batch.broker_id = broker_id
         batch.sent_at = now if batch.sent_at is None else batch.sent_at
         batch.attempts += 1
         queue.was_sent_to = True
-        del self._idle[queue.topic, queue.partition]
+        del self._sendable[queue.topic, queue.partition]
         return batch
+
+    def sent(self, batches):
+        """Record that batches from `ready` were passed to their connection, so that others can follow them."""
+        for batch in batches:
+            batch.was_sent = True
+            queue = self._queues[batch.topic, batch.partition]
+            if queue.waiting:
+                self._update(queue)
 
     def note_failure(self, error, topic, partition):
         """Remember what keeps the batches that wait there from being sent, for the time when they are overdue."""
@@ -287,7 +266,7 @@ class Accumulator(object):
 
     def note_no_identity(self, error):
         """Remember why there is no producer id, for batches that have failed by nothing else."""
-        for queue in six.itervalues(self._idle):
+        for queue in six.itervalues(self._sendable):
             queue.waiting[0].failure = queue.waiting[0].failure or error
 
     def wake_at(self):
@@ -298,90 +277,40 @@ class Accumulator(object):
 
     def is_to_try(self, broker_id):
         """Whether a batch waits that was sent to this broker last."""
-        return any(queue.waiting[0].broker_id == broker_id for queue in six.itervalues(self._idle))
+        return any(queue.waiting[0].broker_id == broker_id for queue in six.itervalues(self._sendable))
 
     def request_ended(self, broker_id):
         """The broker has room for another request."""
         self._in_flight[broker_id] -= 1
 
     def answered(self, batch, answer, now):
-        """[Outcome] for a batch's part of a ProduceResponse (`error_code`, `base_offset`, ...)."""
-        row = errors.lookup(answer.error_code)
-        if row.reaction == errors.NONE:
-            self._note_accepted(batch, now)
-            return self.acknowledged(batch, answer.base_offset, answer.log_append_time_ms)
-        error = errors.exception(row.code, about=batch.partition_name, text=answer.error_message)
-        if batch.waiters:
-            if row.name in _TOO_LARGE:
-                return self.too_large(batch, error, now, "max.message.bytes")
-            bad = {each.batch_index: each for each in answer.record_errors or ()}
-            if any(0 <= index < batch.builder.count for index in bad):
-                return self._bad_records(batch, bad, row, error)
-            if row.name == _OLD_FORMAT and batch.sequence != NO_SEQUENCE and not self.numbering.is_needed:
-                text = "%s: producing without idempotence, so retries may create duplicates: %s"
-                log.info(text, batch.partition_name, error)
-                self._land(batch).takes_numbers = False
-                self.numbering.forget(batch)
-                self._again(batch, error, now)
-                return []
-            if row.reaction == errors.NEW_PRODUCER_ID:
-                if not self.numbering.may_begin_anew(self._queue(batch), batch, row.name):
-                    return self.failed(batch, error)
-                self._land(batch)
-                self._again(batch, error, now)
-                return []
-            if row.retriable:
-                self._land(batch)
-                batch.in_doubt = True
-                self._again(batch, error, now)
-                return []
-        return self.failed(batch, error, row.reaction == errors.GIVE_UP and row.name not in _UNCLEAR)
+        """Return the Outcomes that follow from a batch's PartitionProduceResponse."""
+        return self.complete(batch, completion.read_result(batch, answer), now)
 
     def unanswered(self, batch, error, now):
-        """[Outcome] for a batch whose request ended with `error` and no answer."""
-        if not batch.waiters or not may_pass(error):
-            return self.failed(batch, error)
-        self._land(batch)
-        batch.in_doubt = True
-        self._again(batch, error, now)
-        return []
+        """Return the Outcomes that follow when a batch's request fails without a response."""
+        kind = completion.UNCONFIRMED if may_pass(error) else completion.FAILED
+        return self.complete(batch, completion.Result(kind, error, None), now)
 
-    def acknowledged(self, batch, offset=-1, append_time=-1):
-        """[Outcome] for a batch in flight that is in the log from `offset` on."""
-        self._land(batch)
-        return self._end(batch, None, offset, append_time)
+    def complete(self, batch, result, now):
+        """Return the Outcomes that follow from an in-flight batch's Result. They may be those of other batches."""
+        if batch.sent_bytes and (self._limits or result.kind == completion.TOO_LARGE):
+            self._update_size_limit(batch, result.kind, now)
+        queue = self._queues[batch.topic, batch.partition]
+        outcomes = self._completion.complete(queue, batch, result, now)
+        self._update(queue)
+        return outcomes
 
-    def failed(self, batch, error, is_refused=False):
-        """[Outcome] for a batch in flight that fails for good, perhaps after it was appended unless it `is_refused`."""
-        queue = self._land(batch)
-        if batch.sequence != NO_SEQUENCE:
-            self.numbering.gave_up(queue, batch, is_refused)
-        return self._end(batch, error)
+    def _release(self, cost):
+        self.used_bytes -= cost
 
-    def _queue(self, batch):
-        return self._queues[batch.topic, batch.partition]
-
-    def _land(self, batch):
-        queue = self._queue(batch)
-        queue.flying = None
-        if queue.waiting:
-            self._idle[batch.topic, batch.partition] = queue
-        return queue
-
-    def _again(self, batch, error, now):
-        batch.failure = error
-        batch.retry_at = now + self._backoff(batch.attempts - 1)
-        self._put_first([batch])
-
-    def _put_first(self, batches):
-        tp = batches[0].topic, batches[0].partition
-        queue = self._queues[tp]
-        queue.waiting.extendleft(reversed(batches))
-        self._idle[tp] = queue
-
-    def _note_accepted(self, batch, now):
-        limit = self._limits.get(batch.topic)
-        if limit is not None and batch.sent_bytes:
+    def _update_size_limit(self, batch, kind, now):
+        # In an uncompressed message set, the limit applies to each message.
+        if kind == completion.TOO_LARGE and (batch.builder.magic == 2 or batch.builder.codec):
+            limit = self._limits.setdefault(batch.topic, SizeLimit(self._batch_bytes))
+            limit.refuse(batch.builder.size, batch.sent_bytes, now)
+        elif kind == completion.ACKNOWLEDGED and batch.topic in self._limits:
+            limit = self._limits[batch.topic]
             limit.accept(batch.builder.size, batch.sent_bytes, now)
             if limit.is_over:
                 del self._limits[batch.topic]
@@ -390,110 +319,27 @@ class Accumulator(object):
         """Let batches share a request only up to this size."""
         self._max_request_bytes = min(self._max_request_bytes, most_bytes)
 
-    def too_large(self, batch, error, now, setting):
-        """Split the batch, until the record that is too large is alone, and make smaller ones for the topic."""
-        if batch.sent_bytes and (batch.builder.magic == 2 or batch.builder.codec):
-            # (In a message set that isn't compressed, it is one message that is too large.)
-            limit = self._limits.setdefault(batch.topic, SizeLimit(self._batch_bytes))
-            limit.refuse(batch.builder.size, batch.sent_bytes, now)
-        if batch.builder.count > 1:
-            groups = parted(batch.builder.count, 2)
-            self.split(batch, groups, finish(batch.regroup(groups)))
-            return []
-        self._refused(batch)
-        size = "%d bytes" % batch.builder.size
-        if batch.builder.codec:
-            size += " (%d compressed)" % batch.sent_bytes
-        text = "a record of %s for %s exceeds the broker's size limit (%s): %s"
-        error = RecordTooLargeError(text % (size, batch.partition_name, setting, error))
-        return self._end(batch, error, is_record_at_fault=True)
-
     def parts(self, batch):
-        """The number of batches into which to `split` one that was built, so that the broker takes it; 1 if it does."""
+        """Return how many batches a built batch must be split into for the broker to accept it."""
         limit = self._limits.get(batch.topic)
-        if limit is None or batch.in_doubt:
+        if limit is None or batch.in_doubt or batch.is_pinned:
             return 1
         return min(limit.parts(batch.sent_bytes), batch.builder.count)
 
-    def split(self, batch, groups, builders):
-        """Have others go in place of a batch in flight of which nothing was appended: what Batch.regroup has made."""
-        self._refused(batch)
-        self._put_first(self._parts(batch, groups, builders))
-
-    def _bad_records(self, batch, bad, row, error):
-        """Fail the records that the broker names (KIP-467), each with its text, and send the others again."""
-        own = {}
-        for index in bad:
-            text = bad[index].batch_index_error_message
-            own[index] = errors.exception(row.code, about=batch.partition_name, text=text) if text else error
-        return self.fail_some(batch, own)
-
-    def fail_some(self, batch, bad):
-        """[Outcome] for the records of a batch in flight at the indexes in `bad`, {index: KielError}.
-
-        Nothing of the batch was appended. The others are sent again. Records with the same error share an Outcome.
-        """
-        self._refused(batch)
-        good = [index for index in range(batch.builder.count) if index not in bad]
-        if good:
-            parts = self._parts(batch, [good], finish(batch.regroup([good])))
-            batch.cost -= parts[0].cost
-            self._put_first(parts)
-        waiters, timestamps = batch.waiters, batch.timestamps
-        self._end(batch, None)
-        told = collections.OrderedDict()
-        for index in sorted(bad):
-            if 0 <= index < len(waiters):
-                told.setdefault(id(bad[index]), []).append(index)
-        outcomes = []
-        for indexes in told.values():
-            own = [waiters[index] for index in indexes], [timestamps[index] for index in indexes]
-            outcomes.append(_outcome(batch, own[0], own[1], bad[indexes[0]], is_record_at_fault=True))
-        return outcomes
-
-    def _refused(self, batch):
-        """The broker didn't append the batch; unless it may have before, its numbers are free again."""
-        self.numbering.was_refused(self._land(batch), batch)
-
-    def _parts(self, batch, groups, builders):
-        """A batch of the records at each group of indexes, with its builder."""
-        count, parts = batch.builder.count, []
-        for indexes, builder in zip(groups, builders):
-            part = Batch(batch.topic, batch.partition, builder, batch.generation, batch.created, batch.deadline)
-            part.waiters = [batch.waiters[index] for index in indexes]
-            part.timestamps = [batch.timestamps[index] for index in indexes]
-            # Such that the costs of all records add up to the batch's.
-            cost = batch.cost
-            part.cost = sum(cost * (index + 1) // count - cost * index // count for index in indexes)
-            part.is_full = True
-            part.failure = batch.failure
-            parts.append(part)
-        return parts
-
-    def _end(self, batch, error, offset=-1, append_time=-1, is_record_at_fault=False):
-        waiters, timestamps = batch.waiters, batch.timestamps
-        if batch.builder.magic == 0:
-            timestamps = [NO_TIMESTAMP] * len(timestamps)
-        self.used_bytes -= batch.cost
-        batch.waiters, batch.timestamps, batch.cost = [], [], 0
-        if not waiters:
-            return []
-        return [_outcome(batch, waiters, timestamps, error, offset, append_time, is_record_at_fault)]
-
     def topics(self):
         """A set of the topics that have batches."""
-        return {topic for (topic, _), queue in six.iteritems(self._queues) if queue.flying or queue.waiting}
+        return {topic for (topic, _), queue in six.iteritems(self._queues) if queue.in_flight or queue.waiting}
 
     def forget(self, topics):
         """Drop what is known of the topics in this set, but for those that have batches: gives a set of these.
 
-        Which numbers a partition has when it comes back, the numbering says (``let_go``).
+        Which numbers a partition has when it comes back, the numbering says (``forget``).
         """
         tps = [tp for tp in self._queues if tp[0] in topics]
         busy = self.topics() & topics
         for tp in tps:
             if tp[0] not in busy:
-                self.numbering.let_go(self._queues.pop(tp))
+                self.numbering.forget(self._queues.pop(tp))
         for topic in topics - busy:
             self._limits.pop(topic, None)
         return busy
@@ -507,49 +353,39 @@ class Accumulator(object):
         outcomes = []
         self._next_deadline = NEVER
         for queue in six.itervalues(self._queues):
-            batches = self._batches(queue)
-            for batch in batches:
+            expired = []
+            for batch in queue.batches():
                 if batch.deadline > now:
                     self._next_deadline = min(self._next_deadline, batch.deadline)
                     break
-                outcomes += self._drop(queue, batch, self._overdue(batch))
+                expired.append((batch, self._overdue(batch)))
+            if expired:
+                outcomes += self._drop(queue, expired)
         return outcomes
 
     def fail_waiting(self, error, tps=None):
-        """[Outcome] of every batch that isn't in flight, or those at (topic, partition)s in `tps`."""
+        """Fail the batches that are not in flight, in `tps` or else in all sendable partitions. Return the Outcomes."""
         outcomes = []
-        for tp in list(self._idle) if tps is None else tps:
+        for tp in list(self._sendable) if tps is None else tps:
             queue = self._queues[tp]
-            for batch in list(queue.waiting):
-                outcomes += self._drop(queue, batch, error)
+            outcomes += self._drop(queue, [(batch, error) for batch in queue.batches() if batch not in queue.in_flight])
         return outcomes
 
     def fail_all(self, error):
-        """[Outcome] of every batch, in flight or not."""
+        """Fail every batch, including those in flight. Return the Outcomes."""
         outcomes = []
         for queue in six.itervalues(self._queues):
-            for batch in self._batches(queue):
-                outcomes += self._drop(queue, batch, error)
+            outcomes += self._drop(queue, [(batch, error) for batch in queue.batches()])
         return outcomes
 
     def waiting_tps(self):
-        """[(topic, partition, whether anything was ever sent there)] where batches wait, and none flies."""
-        return [(queue.topic, queue.partition, queue.was_sent_to) for queue in six.itervalues(self._idle)]
+        """Return [(topic, partition, whether anything was ever sent there)] of the sendable partitions."""
+        return [(queue.topic, queue.partition, queue.was_sent_to) for queue in six.itervalues(self._sendable)]
 
-    def _batches(self, queue):
-        flying = [queue.flying] if queue.flying is not None and queue.flying.waiters else []
-        return flying + list(queue.waiting)
-
-    def _drop(self, queue, batch, error):
-        """Fail a batch; one in flight stays there, with nobody waiting, until its request ends."""
-        if batch is not queue.flying:
-            queue.waiting.remove(batch)
-            batch.is_full = True
-            if batch.sequence != NO_SEQUENCE:
-                self.numbering.renew(queue)
-            if not queue.waiting:
-                self._idle.pop((queue.topic, queue.partition), None)
-        return self._end(batch, error)
+    def _drop(self, queue, failures):
+        outcomes = self._completion.drop(queue, failures)
+        self._update(queue)
+        return outcomes
 
     def _overdue(self, batch):
         return DeadlineError(
@@ -566,10 +402,3 @@ def may_pass(error):
     if isinstance(error, BrokerError):
         return error.retriable
     return isinstance(error, _UNANSWERED) and not error.permanent
-
-
-def _outcome(batch, waiters, timestamps, error, offset=-1, append_time=-1, is_record_at_fault=False):
-    return Outcome(
-        batch.topic, batch.partition, batch.generation, waiters, timestamps, offset, append_time, error,
-        is_record_at_fault,
-    )  # fmt: skip

@@ -6,7 +6,7 @@ from tornado import gen
 
 from kiel import callbacks, clock, constants
 from kiel.exc import DeadlineError, KielError, RecordTooLargeError
-from kiel.producing import batching, partitioner
+from kiel.producing import batching
 from kiel.producing.sticky_partitioner import StickyState
 
 
@@ -50,12 +50,13 @@ class Intake(object):
     :param accumulator: where records go
     :param turns: the StickyPartitioner that chooses partitions for records without a key
     :param outcomes: the Outcomes that hear of those that fail here
+    :param by_key: a function from partitioner.BUILT_IN
     """
 
-    def __init__(self, client, tasks, accumulator, turns, outcomes):
+    def __init__(self, client, tasks, accumulator, turns, outcomes, by_key):
         self.topics, self.sender, self.waiting_bytes = {}, None, 0
         self._client, self._tasks, self._accumulator = client, tasks, accumulator
-        self._turns, self._outcomes = turns, outcomes
+        self._turns, self._outcomes, self._by_key = turns, outcomes, by_key
         self._line = collections.deque()
         outcomes.on_told.append(self.admit_line)
 
@@ -117,14 +118,18 @@ class Intake(object):
         partitioner_key,
     ):  # fmt: skip
         """Put a record into the accumulator."""
-        is_in_turn = partition is None and key is None and self._client.partitioner is None
+        now = clock.now()
         try:
-            if partition is None:
-                partition = self._choose(topic, key, size, generation, partitioner_key)
+            if partition is None and self._client.partitioner is not None:
+                partition = self._custom_partition(topic, partitioner_key)
+            elif partition is None and key is not None:
+                partition = self._by_key(key, topic.partitions)
+            is_in_turn = partition is None
+            if is_in_turn:
+                partition = self._turns.choose(topic, size, generation, now)
             is_news = self._accumulator.append(
-                topic.name, partition, timestamp, key, value, headers, size, cost, waiter, clock.now(),
-                deadline, generation,
-            )  # fmt: skip
+                topic.name, partition, timestamp, key, value, headers, size, cost, waiter, now, deadline, generation
+            )
         except Exception as error:  # the partitioner is the application's: any error of its may come
             self._outcomes.count_off(generation, 1)
             self._outcomes.refuse([waiter], topic.name, partition, error, True)
@@ -158,21 +163,17 @@ class Intake(object):
         """(partition for records without keys, the accumulator's generation, most records, most bytes that go there)"""
         client, accumulator = self._client, self._accumulator
         generation = accumulator.generation
-        chosen = self._choose(topic, None, 0, generation) if partition is None else partition
+        chosen = self._turns.choose(topic, 0, generation, clock.now()) if partition is None else partition
         most, room = accumulator.room(topic.name, chosen, generation)
         room = min(room, client.buffer_bytes - accumulator.used_bytes, client.max_request_bytes)
         return chosen, generation, most, room
 
-    def _choose(self, topic, key, size, generation, partitioner_key=None):
-        if self._client.partitioner is not None:
-            partition = self._client.partitioner(partitioner_key, list(topic.partitions))
-            if partition not in topic.partitions:
-                callbacks.refuse_awaitable("partitioner", partition)
-                raise ValueError("partitioner chose %r; it must return one of %r" % (partition, topic.partitions))
-            return partition
-        if key is not None:
-            return partitioner.keyed(key, topic.partitions)
-        return self._turns.choose(topic, size, generation, clock.now())
+    def _custom_partition(self, topic, key):
+        partition = self._client.partitioner(key, list(topic.partitions))
+        if partition not in topic.partitions:
+            callbacks.refuse_awaitable("partitioner", partition)
+            raise ValueError("partitioner chose %r; it must return one of %r" % (partition, topic.partitions))
+        return partition
 
     @gen.coroutine
     def _look_up(self, topic):

@@ -50,7 +50,7 @@ class Outcomes(object):
         self._client, self._metadata, self._counts = client, metadata, counts
         # {(partition's name, failure): (when it may be said again, records since)}, the oldest first
         self._said = collections.OrderedDict()
-        # batching.Outcomes of records whose Futures don't know of it yet.
+        # Outcomes of records whose Futures don't know of it yet.
         self._ended = collections.deque()
 
     def settle(self, outcomes):

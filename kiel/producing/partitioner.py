@@ -1,14 +1,12 @@
-"""Which partition a record with a key goes to: the one that the Java client would choose.
-
-Nothing here knows of a cluster; partitions are handed in as sorted lists of ids.
-"""
+"""Encodes keys, and maps them to partitions like the Java client or librdkafka."""
 import numbers
 import uuid
+import zlib
 
 from kiel.protocol.records.chosen import murmur2 as hashed
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Tuple  # noqa: F401
+    from typing import Any, List, Optional, Tuple  # noqa: F401
 
 _POSITIVE = 0x7FFFFFFF
 _STRINGS = (bytes, type(u""), bytearray, memoryview)
@@ -54,3 +52,13 @@ def keyed(key, partitions):
     partition whoever wrote them.
     """
     return partitions[(murmur2(key) & _POSITIVE) % len(partitions)]
+
+
+def keyed_by_crc32(key, partitions):
+    # type: (bytes, List[int]) -> Optional[int]
+    """Return the partition that librdkafka chooses by default, or None for an empty key, which it does not hash."""
+    return partitions[(zlib.crc32(key) & 0xFFFFFFFF) % len(partitions)] if key else None
+
+
+# The names are librdkafka's.
+BUILT_IN = {"murmur2_random": keyed, "consistent_random": keyed_by_crc32}

@@ -13,9 +13,10 @@ from tornado import gen, locks
 
 from kiel import clock, constants
 from kiel.exc import BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
-from kiel.producing import batching
+from kiel.producing import batching, completion
 from kiel.producing.batch import Identity, Unfit, parted
 from kiel.producing.leader_checks import LeaderChecks
+from kiel.producing.pipelining import PipelineWindow
 from kiel.producing.request_limits import RequestLimits
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
@@ -34,16 +35,16 @@ class Sender(object):
     """Sends what an Accumulator has ready, by `client`'s ``send``.
 
     :param tasks: the client's Tasks
-    :param settle: called with a list of batching.Outcome whenever records have ended
+    :param settle: called with a list of Outcomes whenever records have ended
     :param tend: called with the time by each pump; gives when it is to be called again at the latest
     :param acks: -1, 0 or 1
     :param ack_timeout_ms: how long a broker may wait for replicas
     :param is_idempotence_wanted: whether batches that can't be numbered fail; else they then go without numbers
     :param turns: what chooses partitions by what is told here
-    :param counts: a SentCounts
+    :param counts: a ProducerCounts
 
-    ``transactor`` is the Transactor of a producer that has one, and ``dropping`` the error that all batches fail with
-    that aren't in flight; None: they don't.
+    ``transactions`` is the TransactionManager or None. Unless ``dropping`` is None, all batches that are not in flight
+    fail with that error.
     """
 
     def __init__(
@@ -55,9 +56,11 @@ class Sender(object):
         self._counts = counts
         self._acks, self._ack_timeout_ms = acks, ack_timeout_ms
         self._is_idempotence_wanted = is_idempotence_wanted
-        self.is_over, self.transactor, self.dropping = False, None, None
-        # {id of the request: (broker_id, [Batch])}
-        self._flights = {}
+        self.is_over, self.transactions, self.dropping = False, None, None
+        # {id of the request: (broker_id, [Batch], when it was sent or None)}
+        self._requests = {}
+        # {broker_id: (connection, its PipelineWindow)}
+        self._windows = {}
         self._checks, self._limits = LeaderChecks(), RequestLimits(client, tasks)
         self._loading, self._slice_started = locks.Lock(), 0
         self._is_scheduled = self._is_healing = self._is_asking = False
@@ -106,13 +109,13 @@ class Sender(object):
             ready = self._accumulator.ready(now, self._client.cluster.leader)
             for broker_id, batches in six.iteritems(ready):
                 self._availability.sent(broker_id, now)
-                self._fly(broker_id, batches)
+                self._send(broker_id, batches)
             if not (ready and self._accumulator.are_waiting):
                 break
         if self._accumulator.lacks_leader and not self._is_healing:
             self._tasks.spawn(self._find_leaders())
-        if self.transactor is not None:
-            self.transactor.tend()
+        if self.transactions is not None:
+            self.transactions.tend()
         elif self._accumulator.numbering.lacks_identity and not self._is_asking:
             if self._ask_identity_at <= now:
                 self._tasks.spawn(self._ask_identity())
@@ -139,12 +142,12 @@ class Sender(object):
 
     # -- produce requests
 
-    def _fly(self, broker_id, batches):
+    def _send(self, broker_id, batches):
         """Send one request: at once if there is a connection and little to be done for it, as nearly always."""
         request = ProduceRequest(acks=self._acks, timeout_ms=self._ack_timeout_ms)
-        if self.transactor is not None:
-            self.transactor.mark(request)
-        self._flights[id(request)] = broker_id, batches
+        if self.transactions is not None:
+            self.transactions.mark(request)
+        self._requests[id(request)] = broker_id, batches, None
         connection, steps = self._client.cluster.connected(broker_id), None
         try:
             if connection is not None:
@@ -153,46 +156,51 @@ class Sender(object):
                     if self._is_slice_over():
                         break
                 else:
-                    self._launch(request)
+                    self._transmit(request)
                     return
         except Exception as error:
-            self._fell(request, error)
+            self._send_failed(request, error)
             return
-        self._tasks.spawn(self._fly_later(request, steps))
+        self._tasks.spawn(self._send_later(request, steps))
 
     @gen.coroutine
-    def _fly_later(self, request, steps):
-        """What `_fly` has begun; `steps` are those that are left, None if there was no connection."""
-        broker_id, batches = self._flights[id(request)]
+    def _send_later(self, request, steps):
+        """What `_send` has begun; `steps` are those that are left, None if there was no connection."""
+        broker_id, batches, _ = self._requests[id(request)]
         try:
             if steps is None:
                 connection = yield self._connection(broker_id)
                 steps = self._load(request, batches, self._magic_of(connection))
-            yield self._go_on(steps)
-            self._launch(request)
+            yield self._finish_loading(steps)
+            self._transmit(request)
         except Exception as error:
-            self._fell(request, error)
+            self._send_failed(request, error)
+        if self._accumulator.are_waiting:
+            self.schedule()
 
-    def _launch(self, request):
-        broker_id, batches = self._flights[id(request)]
+    def _transmit(self, request):
+        broker_id, batches, _ = self._requests[id(request)]
         if not batches or self.is_over:
-            self._landed(request, _NO_ANSWER)
+            self._end_without_response(request, _NO_ANSWER)
             return
         if self._acks == 0:
             tps = [(batch.topic, batch.partition) for batch in batches]
             request.acks = self._checks.acks(broker_id, self._client.cluster.connected(broker_id), tps)
-        self._counts.sent(batches, clock.now())
+        now = clock.now()
+        self._requests[id(request)] = broker_id, batches, now
+        self._counts.sent(batches, now)
+        self._accumulator.sent(batches)
         sending = self._client.send({broker_id: request})
-        if self.transactor is not None:
-            self.transactor.note(sending)
+        if self.transactions is not None:
+            self.transactions.note(sending)
         sending.add_done_callback(functools.partial(self._sent, request))
 
-    def _fell(self, request, error):
+    def _send_failed(self, request, error):
         """It couldn't be sent. Whatever went wrong, nobody is left waiting."""
         if not isinstance(error, KielError):
             self._tasks.tell_of(error)
             error = _NO_ANSWER
-        self._landed(request, error)
+        self._end_without_response(request, error)
 
     def _sent(self, request, sending):
         """See to the batches if there was no response (with acks=0 there is none)."""
@@ -203,7 +211,7 @@ class Sender(object):
             # It is no answer that anybody could use, but shows in the log.
             self._tasks.spawn(sending)
             failure = _NO_ANSWER
-        self._landed(request, failure)
+        self._end_without_response(request, failure)
 
     @gen.coroutine
     def _connection(self, broker_id):
@@ -215,11 +223,11 @@ class Sender(object):
             raise error
         raise gen.Return(connection)
 
-    def _landed(self, request, failure):
+    def _end_without_response(self, request, failure):
         """There will be no response for this request: `failure` says why, or is None where Kafka sends none."""
-        if id(request) not in self._flights:
+        if id(request) not in self._requests:
             return
-        broker_id, batches = self._flights.pop(id(request))
+        broker_id, batches, _ = self._requests.pop(id(request))
         self._accumulator.request_ended(broker_id)
         now = clock.now()
         if failure is None:
@@ -232,18 +240,21 @@ class Sender(object):
             self._accumulator.limit_requests(sum(batch.sent_bytes for batch in batches) // 2)
         for batch in batches:
             if failure is None:
-                self._settle(self._accumulator.acknowledged(batch))
+                self._complete(batch, completion.ACKNOWLEDGED, None, (-1, -1))
             elif is_oversized and len(batches) == 1 and batch.waiters:
-                self._settle(self._accumulator.too_large(batch, failure, now, "socket.request.max.bytes"))
+                self._complete(batch, completion.TOO_LARGE, failure, "socket.request.max.bytes")
             else:
                 self._settle(self._accumulator.unanswered(batch, failure, now))
         self.schedule()
+
+    def _complete(self, batch, kind, error, detail):
+        self._settle(self._accumulator.complete(batch, completion.Result(kind, error, detail), clock.now()))
 
     def _is_slice_over(self):
         return clock.now() - self._slice_started > constants.SLICE_SECONDS
 
     @gen.coroutine
-    def _go_on(self, steps):
+    def _finish_loading(self, steps):
         """Take the rest of the steps, with the loop free in between: those of one request at a time."""
         with (yield self._loading.acquire()):
             yield gen.moment
@@ -288,26 +299,27 @@ class Sender(object):
                     yield
             batches.remove(batch)
             if batch.waiters and not unfit:
-                self._accumulator.split(batch, groups, builders)
+                self._complete(batch, completion.SPLIT, None, (groups, builders))
             elif batch.waiters:
-                self._settle(self._accumulator.fail_some(batch, unfit))
+                self._complete(batch, completion.BAD_RECORDS, unfit[min(unfit)], unfit)
             else:
                 # Its time was over before it was written.
-                self._accumulator.failed(batch, None)
+                self._complete(batch, completion.FAILED, _NO_ANSWER, None)
         request.topic_data = [TopicProduceData(name=name, partition_data=data) for name, data in topics.items()]
 
     def take_produce_response(self, response):
         """Give each batch its answer: it is acknowledged, has failed, or is to be sent again."""
-        broker_id, batches = self._flights.pop(id(response.request), (None, ()))
+        broker_id, batches, sent_at = self._requests.pop(id(response.request), (None, (), None))
         if broker_id is None:
             return
         self._accumulator.request_ended(broker_id)
         now, cluster, leaders = clock.now(), self._client.cluster, {}
         self._availability.answered(broker_id, now)
-        flying = {(batch.topic, batch.partition): batch for batch in batches}
+        self._update_window(broker_id, now - sent_at)
+        pending = {(batch.topic, batch.partition): batch for batch in batches}
         for topic in response.responses:
             for answer in topic.partition_responses:
-                batch = flying.pop((topic.name, answer.index), None)
+                batch = pending.pop((topic.name, answer.index), None)
                 if batch is None:
                     continue
                 if self._acks == 0:
@@ -315,7 +327,7 @@ class Sender(object):
                 if answer.error_code and errors.lookup(answer.error_code).reaction == errors.REFRESH_METADATA:
                     leaders[topic.name, answer.index] = answer.current_leader
                 self._settle(self._accumulator.answered(batch, answer, now))
-        for batch in six.itervalues(flying):
+        for batch in six.itervalues(pending):
             missing = ProtocolError("the response omits %s" % batch.partition_name, "produce")
             self._settle(self._accumulator.unanswered(batch, missing, now))
         if leaders:
@@ -324,6 +336,16 @@ class Sender(object):
                 self._client.heal_cluster = True
         if self._accumulator.are_waiting:
             self.schedule()
+
+    def _update_window(self, broker_id, round_trip):
+        connection = self._client.cluster.connected(broker_id)
+        if connection is None:
+            return
+        measured, window = self._windows.get(broker_id, (None, None))
+        if measured is not connection:
+            window = PipelineWindow(connection.since["authenticating"] - connection.since["handshaking"])
+            self._windows[broker_id] = connection, window
+        self._accumulator.windows[broker_id] = window.update(round_trip)
 
     def _note_check(self, broker_id, batch, answer):
         """A broker has answered though acks=0: it leads the partition or not. What it says of offsets isn't told."""

@@ -3,7 +3,7 @@
 A batch keeps its sequence number and producer id while an earlier attempt may have been appended. If the broker
 rejected it without appending anything, the next batch reuses its numbers.
 """
-from kiel.producing.batch import NO_IDENTITY, NO_SEQUENCE
+from kiel.producing.batch import NO_SEQUENCE
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Dict, Optional, Set, Tuple  # noqa: F401
@@ -14,6 +14,7 @@ _MASK = 0x7FFFFFFF
 
 # The broker has no state for the producer, and appended nothing.
 _FORGOTTEN = "UNKNOWN_PRODUCER_ID"
+_OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
 
 
 class Sequences(object):
@@ -55,42 +56,72 @@ class Sequences(object):
         """Whether the queue's producer id is valid for its next batch."""
         return queue.identity is not None
 
-    def was_refused(self, queue, batch):
+    def continues(self, queue):
+        # type: (Queue) -> bool
+        """Whether the queue's next batch will continue its current sequence."""
+        return self.is_on and queue.takes_numbers and self._is_current(queue)
+
+    def release(self, queue, batch):
         # type: (Queue, Batch) -> None
-        """Release a rejected batch's sequence numbers, unless an earlier attempt may have been appended."""
-        if batch.in_doubt:
-            self.renew(queue)
-        elif batch.sequence != NO_SEQUENCE:
-            queue.sequence = batch.sequence
+        """Reuse a rejected batch's sequence numbers, or else end the sequence."""
+        if not self._rewind(queue, batch, batch.sequence):
+            self.renew(queue, batch)
 
-    def gave_up(self, queue, batch, is_refused):
-        # type: (Queue, Batch, bool) -> None
-        """Handle a permanent failure. `is_refused` means that the last attempt appended nothing."""
-        self.renew(queue)
-
-    def may_begin_anew(self, queue, batch, name):
-        # type: (Queue, Batch, str) -> bool
-        """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
-        self.renew(queue)
-        self.forget(batch)
+    def _rewind(self, queue, batch, sequence):
+        # type: (Queue, Batch, int) -> bool
+        """Renumber a batch and its successors from `sequence`. Return False if any may have been appended."""
+        batches = [batch] + queue.successors(batch)
+        if batch.identity != queue.identity or any(each.in_doubt for each in batches):
+            return False
+        queue.sequence = sequence
+        for each in batches:
+            each.clear_sequence()
         return True
 
-    def renew(self, queue):
+    def abandon(self, queue, batch, is_rejected):
+        # type: (Queue, Batch, bool) -> None
+        """Handle a permanent failure. `is_rejected` means that it was a result other than a sequence error."""
+        if batch.sequence == NO_SEQUENCE:
+            return
+        if batch.in_doubt:
+            # Delayed requests could still append this batch and then its successors.
+            for each in queue.unresolved + queue.in_flight + queue.successors(batch):
+                each.is_pinned = each.is_pinned or each.in_doubt
+        self.renew(queue, batch)
+
+    def may_be_duplicate(self, queue, batch, name):
+        # type: (Queue, Batch, str) -> bool
+        """Whether the sequence error `name` can mean that the broker has this batch and a later one."""
+        is_in_sequence = name == _OUT_OF_ORDER and batch.identity == queue.identity
+        return is_in_sequence and any(each.in_doubt for each in queue.successors(batch))
+
+    def restart(self, queue, batch, name):
+        # type: (Queue, Batch, str) -> bool
+        """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
+        self.renew(queue, batch)
+        batch.clear_sequence()
+        return True
+
+    def renew(self, queue, batch):
+        # type: (Queue, Batch) -> None
+        """End the sequence that `batch` belongs to. Successors that may have been appended keep their numbers."""
+        for each in queue.successors(batch):
+            if not (each.in_doubt or each.is_pinned):
+                each.clear_sequence()
+        if batch.identity == queue.identity:
+            self._retire(queue)
+
+    def _retire(self, queue):
         # type: (Queue) -> None
         """Restart the partition's new batches at sequence 0, under a producer id that it has not used."""
-        if queue.identity is not None and queue.identity == self.identity:
+        if queue.identity == self.identity:
             self.identity = None
         queue.identity = None
 
-    def let_go(self, queue):
+    def forget(self, queue):
         # type: (Queue) -> None
-        """Handle a dropped queue: its replacement starts at sequence 0, under a producer id that it has not used."""
-        self.renew(queue)
-
-    def forget(self, batch):
-        # type: (Batch) -> None
-        """Clear the batch's producer id and sequence number."""
-        batch.identity, batch.sequence, batch.in_doubt = NO_IDENTITY, NO_SEQUENCE, False
+        """Handle the removal of an idle queue."""
+        self._retire(queue)
 
 
 class TransactionalSequences(Sequences):
@@ -114,7 +145,7 @@ class TransactionalSequences(Sequences):
         """Start a transaction. `adds_partitions` is whether the producer must send AddPartitionsToTxn."""
         self.partitions, self.unknown, self.is_held = set() if adds_partitions else None, set(), is_held
 
-    def go_on(self):
+    def resume(self):
         # type: () -> None
         """Release held batches once the previous transaction has completed."""
         self.unknown, self.is_held = set(), False
@@ -133,24 +164,18 @@ class TransactionalSequences(Sequences):
         # type: (Queue) -> bool
         return self.identity is not None and queue.identity == self.identity
 
-    def let_go(self, queue):
+    def forget(self, queue):
         # type: (Queue) -> None
         if queue.identity is not None and queue.identity == self.identity:
             self._dropped[queue.topic, queue.partition] = queue.identity, queue.sequence
 
-    def gave_up(self, queue, batch, is_refused):
+    def abandon(self, queue, batch, is_rejected):
         # type: (Queue, Batch, bool) -> None
         # Keep the epoch if possible: Kafka before 2.5 cannot bump it.
-        if is_refused:
-            self.was_refused(queue, batch)
-        else:
-            self.renew(queue)
+        if not is_rejected or queue.unresolved or not self._rewind(queue, batch, batch.sequence):
+            super(TransactionalSequences, self).abandon(queue, batch, is_rejected)
 
-    def may_begin_anew(self, queue, batch, name):
+    def restart(self, queue, batch, name):
         # type: (Queue, Batch, str) -> bool
         # Before Kafka 2.5, brokers lose a producer's state when its records are deleted.
-        if name != _FORGOTTEN or batch.in_doubt:
-            return False
-        self.forget(batch)
-        queue.sequence = 0
-        return True
+        return name == _FORGOTTEN and self._rewind(queue, batch, 0)

@@ -229,7 +229,7 @@ class TransactionManager(object):
         # type: () -> None
         """Unblock waiting batches: add their partitions, or wait for the previous transaction to complete."""
         if self._sequences.lacks_identity and self._may_send():
-            self.fail(KielError("cannot split an oversized batch that may have been written; retry the transaction"))
+            self.fail(KielError("a batch with an unknown outcome was rejected on retry; retry the transaction"))
         if self._sequences.unknown and self._adding is None and self._may_send():
             is_held = self._sequences.is_held
             self._adding = self.note(self._await_completion() if is_held else self._add_partitions())
@@ -317,7 +317,7 @@ class TransactionManager(object):
         except KielError as error:
             # If the error matters, the produce response reports it too.
             log.debug("transactional id %s: cannot check whether the last transaction completed: %s", self._id, error)
-        self._sequences.go_on()
+        self._sequences.resume()
 
     def _may_send(self):
         # type: () -> bool

@@ -1,5 +1,4 @@
 import pytest
-from hypothesis import given, settings, strategies
 
 from kiel.exc import (
     BrokerConnectionError,
@@ -92,7 +91,7 @@ def test_records_of_one_partition_share_a_batch_and_one_acknowledgement():
     assert box.used_bytes == 0 and box.ready(0, leader_is(1)) == {}
 
 
-def test_a_partition_has_one_batch_in_flight_and_the_next_goes_on_in_sequence():
+def test_first_batch_is_sent_alone_and_next_continues_sequence():
     box = accumulator()
     put(box, b"a", b"b")
     first = only_batch(box)
@@ -549,79 +548,3 @@ def test_what_waits_can_be_failed_by_partition():
     assert outcome.waiters == [b"b"]
     assert only_batch(box).waiters == [b"a"]
     assert box.fail_waiting(HUNG_UP) == []
-
-
-class Log(object):
-    """A partition's leader: numbers are checked as Kafka does it, and a batch may be lost before or after."""
-
-    def __init__(self):
-        self.values, self.last = [], {}
-
-    def take(self, batch):
-        (producer_id, _, sequence), values = content(batch)
-        following, known = self.last.get(producer_id, (0, None))
-        if known == (sequence, values):
-            return "DUPLICATE_SEQUENCE_NUMBER"
-        if sequence != following:
-            return "OUT_OF_ORDER_SEQUENCE_NUMBER"
-        self.values += values
-        self.last[producer_id] = sequence + len(values), (sequence, values)
-        return "NONE"
-
-
-STEPS = (
-    "append", "append", "send", "send", "lose the request", "lose the answer", "refuse", "too large",
-    "forget", "wait",
-)  # fmt: skip
-
-
-@settings(deadline=None, max_examples=200)
-@given(strategies.lists(strategies.tuples(strategies.sampled_from(STEPS), strategies.integers(0, 2))))
-def test_whatever_happens_each_acknowledged_record_is_in_the_log_once_and_in_order(steps):
-    """Invariant: acknowledged records are in their log once, in the order of the calls; every record ends."""
-    box = accumulator(batch_size=4)
-    logs = {partition: Log() for partition in range(3)}
-    acknowledged, ended, number, now, ids = {0: [], 1: [], 2: []}, [], 0, 0.0, 8
-
-    def note(outcomes):
-        for each in outcomes:
-            ended.extend(each.waiters)
-            if each.error is None:
-                acknowledged[each.partition] += each.waiters
-
-    for step, partition in steps + [("send", 0)] * 60:
-        now += 0.5
-        if step == "append":
-            put(box, b"%d" % number, partition=partition, now=now, deadline=now + 20)
-            number += 1
-            continue
-        if step == "wait":
-            now += 15
-        note(box.expire(now))
-        if box.numbering.identity is None:
-            box.numbering.identity, ids = Identity(ids, 0), ids + 1
-        for batch in box.ready(now, leader_is(1)).get(1, []):
-            if batch.partition != partition and step not in ("send", "wait"):
-                outcome = logs[batch.partition].take(batch)
-                note(box.answered(batch, answer(outcome), now))
-            elif step == "lose the request":
-                note(box.unanswered(batch, HUNG_UP, now))
-            elif step == "lose the answer":
-                logs[batch.partition].take(batch)
-                note(box.unanswered(batch, HUNG_UP, now))
-            elif step == "refuse":
-                note(box.answered(batch, answer("NOT_LEADER_OR_FOLLOWER"), now))
-            elif step == "too large" and not batch.in_doubt:
-                note(box.answered(batch, answer("MESSAGE_TOO_LARGE"), now))
-            elif step == "forget" and not batch.in_doubt:
-                note(box.answered(batch, answer("UNKNOWN_PRODUCER_ID"), now))
-            else:
-                note(box.answered(batch, answer(logs[batch.partition].take(batch)), now))
-        box.request_ended(1)
-        box._in_flight.clear()
-    assert sorted(map(int, ended)) == list(range(number))
-    for partition, log in logs.items():
-        kept = set(acknowledged[partition])
-        assert [value for value in log.values if value in kept] == acknowledged[partition]
-        assert log.values == sorted(log.values, key=int)
-    assert box.used_bytes == 0

@@ -5,8 +5,11 @@ import sys
 import pytest
 from hypothesis import given, strategies
 
+from kiel import ConfigurationError, Producer
 from kiel.producing import partitioner
 from kiel.protocol.records import pure
+from tests.producing.test_sender import connected, one_topic
+from tests.support.loop import on_loop
 
 # What org.apache.kafka.common.utils.Utils.murmur2 gives, as signed 32-bit numbers (from Kafka's UtilsTest).
 JAVA = {
@@ -76,3 +79,22 @@ def test_what_becomes_bytes():
     for given_key in (u"key", b"key", bytearray(b"key"), memoryview(b"key")):
         assert partitioner.to_bytes(given_key) == b"key"
         assert type(partitioner.to_bytes(given_key)) is bytes
+
+
+def test_crc32_is_unsigned():
+    assert partitioner.keyed_by_crc32(b"123456789", list(range(1000))) == 0xCBF43926 % 1000
+
+
+@pytest.mark.parametrize("key", [None, b""])
+@on_loop()
+def test_consistent_random_spreads_empty_keys(key):
+    with one_topic(partitions=3) as cluster:
+        producer = yield connected(cluster, partitioner="consistent_random", batch_size=1)
+        sent = yield [producer.produce("t", b"x", key=key) for _ in range(30)]
+        assert len({each.partition for each in sent}) > 1
+        yield producer.close()
+
+
+def test_unknown_partitioner_name_lists_choices():
+    with pytest.raises(ConfigurationError, match="consistent_random"):
+        Producer("127.0.0.1:9092", partitioner="crc")

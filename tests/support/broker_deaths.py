@@ -28,7 +28,7 @@ def one_after_another(servers, victims, chance, topic, groups=()):
         deaths.append(Death(victim, time.time(), coordinated))
         yield gen.sleep(chance.uniform(8, 14))
         yield aside(servers.start_broker, victim)
-        yield aside(_wait_until_in_sync, servers, topic, 3)
+        yield aside(wait_until_in_sync, servers, topic, 3)
     raise gen.Return(deaths)
 
 
@@ -36,7 +36,7 @@ def _coordinators(port, groups):
     return {group: admin.coordinator_of(port, group) for group in groups}
 
 
-def _wait_until_in_sync(servers, topic, count):
+def wait_until_in_sync(servers, topic, count):
     """Until every partition of the topic has so many replicas in sync, as a broker of the cluster sees it."""
     end = time.time() + IN_SYNC_SECONDS
     while True:

@@ -1,5 +1,5 @@
 """A relay that stands before a server, counts who comes, and can be cut like a cable."""
-from tornado import gen, iostream, locks, tcpclient, tcpserver
+from tornado import gen, iostream, locks, queues, tcpclient, tcpserver
 
 from kiel import clock
 from tests.support.kafka import free_ports
@@ -66,7 +66,7 @@ class Relay(tcpserver.TCPServer):
         self._streams.add(onward)
         try:
             yield self._begin(stream, onward)
-            yield [self._pass(stream, onward), self._pass(onward, stream)]
+            yield [self._pass(stream, onward, False), self._pass(onward, stream, True)]
         finally:
             onward.close()
             self._streams.discard(onward)
@@ -88,7 +88,7 @@ class Relay(tcpserver.TCPServer):
         """What comes before all is passed on as it is."""
 
     @gen.coroutine
-    def _pass(self, source, target):
+    def _pass(self, source, target, is_response):
         """Until one of the two is closed, and then both are."""
         try:
             while True:
@@ -100,3 +100,36 @@ class Relay(tcpserver.TCPServer):
             yield self._whole.wait()
             source.close()
             target.close()
+
+
+class DelayedRelay(Relay):
+    """Delays each direction by `seconds` without limiting throughput. ``drops_responses`` discards what comes back."""
+
+    def __init__(self, target, port, seconds):
+        super(DelayedRelay, self).__init__(target, port)
+        self.drops_responses, self._seconds = False, seconds
+
+    @gen.coroutine
+    def _pass(self, source, target, is_response):
+        link = queues.Queue()
+        delivering = self._deliver(link, target)
+        try:
+            while True:
+                data = yield source.read_bytes(65536, partial=True)
+                if not (is_response and self.drops_responses):
+                    link.put_nowait((clock.now() + self._seconds, data))
+        except iostream.StreamClosedError:
+            link.put_nowait((0, None))
+        yield delivering
+
+    @gen.coroutine
+    def _deliver(self, link, target):
+        target.set_nodelay(True)
+        while not target.closed():
+            due, data = yield link.get()
+            yield gen.sleep(max(0, due - clock.now()))
+            yield self._whole.wait()
+            if data is None or target.closed():
+                target.close()
+            else:
+                target.write(data)

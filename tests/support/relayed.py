@@ -1,6 +1,6 @@
 """Brokers that can be reached by way of relays as well, so that one client can be cut off from one of them."""
 from tests.support.kafka import KafkaServers, free_ports
-from tests.support.relay import Relay
+from tests.support.relay import DelayedRelay, Relay
 
 
 class RelayedServers(KafkaServers):
@@ -20,8 +20,10 @@ class RelayedServers(KafkaServers):
     def relayed(self):
         return ["127.0.0.1:%d" % port for _, port in self._relayed.values()]
 
-    def relays(self):
+    def relays(self, one_way_seconds=0):
         """{broker's id: its Relay}, on the current loop; to be stopped by who asks for them."""
+        if one_way_seconds:
+            return {node: DelayedRelay(*ports, seconds=one_way_seconds) for node, ports in self._relayed.items()}
         return {broker_id: Relay(port, advertised) for broker_id, (port, advertised) in self._relayed.items()}
 
     def _settings(self, broker_id):

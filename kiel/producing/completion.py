@@ -1,0 +1,321 @@
+"""Acknowledges, retries, splits or fails a partition's batches as their results arrive. It has no I/O or clock.
+
+Results take effect in the order of the batches. After a failure, the partition waits for the results of all its
+in-flight batches. Only the first failure is acted on, since it may have caused the others. The later batches return to
+the queue with their sequence numbers, and are retried one at a time.
+
+A restarted broker recognizes only a producer's last batch, and answers retries of the earlier ones with
+OUT_OF_ORDER_SEQUENCE_NUMBER. Renumbering those would duplicate them. They stay *unresolved* while their successors are
+retried: if the broker acknowledges one of these, it has the unresolved batches too.
+
+A batch is *pinned* if a new sequence number could duplicate or reorder it: a later batch was acknowledged, or a
+delayed request could still append it. It succeeds under its own sequence number, or fails.
+"""
+import collections
+import logging
+
+from kiel.exc import RecordTooLargeError
+from kiel.producing.batch import NO_SEQUENCE, parted
+from kiel.protocol import errors
+from kiel.protocol.incremental import finish
+
+if False:  # type checking only: Python 2.7 has no typing module
+    from typing import Any, Callable, Dict, List, Optional, Tuple  # noqa: F401
+
+    from kiel.exc import KielError  # noqa: F401
+    from kiel.producing.batch import Batch, Queue  # noqa: F401
+    from kiel.producing.sequences import Sequences  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+NO_TIMESTAMP = -1
+
+# The kinds of Result, and their ``detail``
+ACKNOWLEDGED = "acknowledged"  # (base offset, log append time)
+UNCONFIRMED = "unconfirmed"  # no response, or replication did not finish
+RETRIABLE = "retriable"  # any other retriable error
+FAILED = "failed"  # non-retriable, and the batch may have been appended
+REJECTED = "rejected"  # non-retriable; this and the following kinds appended nothing
+BAD_SEQUENCE = "bad sequence"
+OLD_FORMAT = "old format"  # the topic's message format has no sequence numbers
+TOO_LARGE = "too large"  # the name of the broker's setting
+SPLIT = "split"  # (groups of record indexes, their builders)
+BAD_RECORDS = "bad records"  # {record index: KielError}
+
+_MAY_HAVE_APPENDED = ACKNOWLEDGED, UNCONFIRMED, RETRIABLE, FAILED
+
+_KINDS = {
+    "MESSAGE_TOO_LARGE": TOO_LARGE,
+    "RECORD_LIST_TOO_LARGE": TOO_LARGE,
+    "UNSUPPORTED_FOR_MESSAGE_FORMAT": OLD_FORMAT,
+    "REQUEST_TIMED_OUT": UNCONFIRMED,
+    "NOT_ENOUGH_REPLICAS_AFTER_APPEND": UNCONFIRMED,
+    "UNKNOWN_SERVER_ERROR": FAILED,
+    "UNKNOWN_CODE": FAILED,
+}
+
+# How one attempt to send a batch ended
+Result = collections.namedtuple("Result", ("kind", "error", "detail"))
+
+
+class Outcome(
+    collections.namedtuple(
+        "Outcome",
+        (
+            "topic", "partition", "generation", "waiters", "timestamps", "offset", "append_time", "error",
+            "is_record_at_fault",
+        ),
+    )  # fmt: skip
+):
+    """Records that were acknowledged, or failed with ``error``.
+
+    ``waiters`` and ``timestamps`` have one item per record. ``offset`` is the first record's, or -1 if unknown.
+    ``append_time`` is the broker's timestamp in milliseconds, or -1 if the records keep their own.
+    ``is_record_at_fault`` means that another record might have succeeded.
+    """
+
+    __slots__ = ()
+
+    def split(self, count):
+        # type: (int) -> Tuple[Outcome, Outcome]
+        """Return the Outcomes of the first `count` records and of the others."""
+        first = self._replace(waiters=self.waiters[:count], timestamps=self.timestamps[:count])
+        others = self._replace(
+            waiters=self.waiters[count:], timestamps=self.timestamps[count:],
+            offset=self.offset + count if self.offset >= 0 else -1,
+        )  # fmt: skip
+        return first, others
+
+
+def read_result(batch, response):
+    # type: (Batch, Any) -> Result
+    """Classify the batch's PartitionProduceResponse."""
+    row = errors.lookup(response.error_code)
+    if row.reaction == errors.NONE:
+        return Result(ACKNOWLEDGED, None, (response.base_offset, response.log_append_time_ms))
+    error = errors.exception(row.code, about=batch.partition_name, text=response.error_message)
+    kind = _KINDS.get(row.name)
+    if kind == TOO_LARGE:
+        return Result(kind, error, "max.message.bytes")
+    bad = {}
+    for each in response.record_errors or ():  # KIP-467
+        text = each.batch_index_error_message
+        if 0 <= each.batch_index < batch.builder.count:
+            bad[each.batch_index] = errors.exception(row.code, about=batch.partition_name, text=text) if text else error
+    if bad:
+        return Result(BAD_RECORDS, error, bad)
+    if row.reaction == errors.NEW_PRODUCER_ID:
+        kind = BAD_SEQUENCE
+    elif kind is None:
+        kind = RETRIABLE if row.retriable else REJECTED if row.reaction == errors.GIVE_UP else FAILED
+    return Result(kind, error, None)
+
+
+class BatchCompletion(object):
+    """Applies results to partition queues. Its methods return the Outcomes of the records that finished.
+
+    :param backoff: returns the seconds to wait after an attempt, counted from 0
+    :param release: called with the number of buffer bytes that finished records free
+    """
+
+    def __init__(self, sequences, backoff, release):
+        # type: (Sequences, Callable[[int], float], Callable[[int], None]) -> None
+        self._sequences, self._backoff, self._release = sequences, backoff, release
+
+    def complete(self, queue, batch, result, now):
+        # type: (Queue, Batch, Result, float) -> List[Outcome]
+        """Handle the result of an in-flight batch."""
+        batch.result, batch.failure = result, result.error or batch.failure
+        in_flight, outcomes = queue.in_flight, []
+        while in_flight and _is_acknowledged(in_flight[0]):
+            first = in_flight.pop(0)
+            queue.confirmed, queue.confirmed_at = (first.identity, first.broker_id), now
+            outcomes += self._acknowledge(queue, first)
+        if in_flight and all(each.result for each in in_flight):
+            result = in_flight[0].result
+            _requeue(queue)
+            if queue.waiting[0].result is None:
+                outcomes += self._recover(queue, queue.waiting.popleft(), result, now)
+        return outcomes + self._advance(queue) if queue.waiting or queue.unresolved else outcomes
+
+    def drop(self, queue, failures):
+        # type: (Queue, List[Tuple[Batch, KielError]]) -> List[Outcome]
+        """Fail batches, oldest first. An in-flight one stays there without waiters until its request ends."""
+        outcomes = []
+        for batch, error in failures:
+            batch.is_full = True
+            if batch not in queue.in_flight:
+                (queue.unresolved if batch in queue.unresolved else queue.waiting).remove(batch)
+                self._sequences.abandon(queue, batch, is_rejected=False)
+            if _is_acknowledged(batch):
+                outcomes += self._finish(batch, None, *batch.result.detail)
+            else:
+                outcomes += self._finish(batch, error)
+        return outcomes + self._advance(queue)
+
+    def _advance(self, queue):
+        # type: (Queue) -> List[Outcome]
+        """Bring the next batch that must be sent to the front of the queue."""
+        outcomes = []  # type: List[Outcome]
+        while not queue.in_flight:
+            if queue.waiting and _is_acknowledged(queue.waiting[0]):
+                outcomes += self._acknowledge(queue, queue.waiting.popleft())
+            elif queue.waiting and (queue.waiting[0].result or not queue.waiting[0].waiters):
+                # It was overtaken, or it expired in flight.
+                batch = queue.waiting.popleft()
+                self._sequences.abandon(queue, batch, is_rejected=False)
+                outcomes += self._finish(batch, batch.failure)
+            elif queue.unresolved and queue.unresolved[0].identity != queue.identity:
+                # Their sequence has ended, so no successor can resolve them.
+                queue.waiting.extendleft(reversed(queue.unresolved))
+                queue.unresolved = []
+            else:
+                break
+        return outcomes
+
+    def _acknowledge(self, queue, batch):
+        # type: (Queue, Batch) -> List[Outcome]
+        offset, append_time = batch.result.detail
+        outcomes = self._resolve(queue, offset) if queue.unresolved else []
+        if offset >= 0:
+            queue.end_offset = offset + batch.builder.count
+        return outcomes + self._finish(batch, None, offset, append_time)
+
+    def _resolve(self, queue, next_offset):
+        # type: (Queue, int) -> List[Outcome]
+        """Finish the unresolved batches, whose successor was acknowledged at `next_offset`.
+
+        A broker that lost the producer's state accepts the successor alone. So they count as written only if their
+        first attempts were not rejected, and they fit into the log. Their offsets are known if they fit exactly.
+        """
+        batches, queue.unresolved = queue.unresolved, []
+        offset, outcomes = queue.end_offset, []
+        spare = next_offset - offset - sum(batch.builder.count for batch in batches)
+        for batch in batches:
+            if spare >= 0 and batch.was_unconfirmed:
+                outcomes += self._finish(batch, None, -1 if spare else offset)
+            else:
+                outcomes += self._finish(batch, batch.failure)
+            offset += batch.builder.count
+        return outcomes
+
+    def _recover(self, queue, batch, result, now):
+        # type: (Queue, Batch, Result, float) -> List[Outcome]
+        """Act on the partition's first failure. Nothing is in flight, and `batch` is not in the queue."""
+        kind, error, detail = result
+        if not batch.waiters or kind in (FAILED, REJECTED):
+            return self._fail(queue, batch, result)
+        if kind in (UNCONFIRMED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
+            # A pipelined batch may have overtaken its predecessor on a new connection.
+            return self._retry(queue, batch, now)
+        if kind == BAD_SEQUENCE and self._sequences.may_be_duplicate(queue, batch, error.name):
+            queue.unresolved.append(batch)
+            return []
+        if queue.unresolved:
+            # The broker has none of them. They go first, under a new producer id.
+            self._sequences.renew(queue, batch)
+            return self._retry(queue, batch, now)
+        if batch.is_pinned:
+            return self._fail(queue, batch, result)
+        if kind == TOO_LARGE:
+            return self._halve(queue, batch, error, detail)
+        if kind == SPLIT:
+            return self._split(queue, batch, *detail)
+        if kind == BAD_RECORDS:
+            return self._fail_records(queue, batch, detail)
+        if kind == BAD_SEQUENCE and self._sequences.restart(queue, batch, error.name):
+            return self._retry(queue, batch, now)
+        if kind == OLD_FORMAT and batch.sequence != NO_SEQUENCE and not self._sequences.is_needed:
+            text = "%s: producing without idempotence, so retries may create duplicates: %s"
+            log.info(text, batch.partition_name, error)
+            queue.takes_numbers = False
+            batch.clear_sequence()
+            return self._retry(queue, batch, now)
+        return self._fail(queue, batch, result)
+
+    def _retry(self, queue, batch, now):
+        # type: (Queue, Batch, float) -> List[Outcome]
+        batch.retry_at = now + self._backoff(batch.attempts - 1)
+        queue.waiting.appendleft(batch)
+        return []
+
+    def _fail(self, queue, batch, result):
+        # type: (Queue, Batch, Result) -> List[Outcome]
+        self._sequences.abandon(queue, batch, is_rejected=result.kind != BAD_SEQUENCE)
+        # Nothing can resolve these now.
+        batches, queue.unresolved = queue.unresolved + [batch], []
+        return [outcome for each in batches for outcome in self._finish(each, each.failure)]
+
+    def _halve(self, queue, batch, error, setting):
+        # type: (Queue, Batch, KielError, str) -> List[Outcome]
+        """Split an oversized batch, or fail its only record."""
+        if batch.builder.count > 1:
+            groups = parted(batch.builder.count, 2)
+            return self._split(queue, batch, groups, finish(batch.regroup(groups)))
+        size = "%d bytes" % batch.builder.size
+        if batch.builder.codec:
+            size += " (%d compressed)" % batch.sent_bytes
+        text = "a record of %s for %s exceeds the broker's size limit (%s): %s"
+        error = RecordTooLargeError(text % (size, batch.partition_name, setting, error))
+        return self._fail_records(queue, batch, {0: error})
+
+    def _split(self, queue, batch, groups, builders):
+        # type: (Queue, Batch, List[List[int]], List[Any]) -> List[Outcome]
+        """Replace a rejected batch with one batch per group of record indexes."""
+        self._sequences.release(queue, batch)
+        parts = [batch.part(indexes, builder) for indexes, builder in zip(groups, builders)]
+        queue.waiting.extendleft(reversed(parts))
+        self._release(batch.cost - sum(part.cost for part in parts))
+        return []
+
+    def _fail_records(self, queue, batch, bad):
+        # type: (Queue, Batch, Dict[int, KielError]) -> List[Outcome]
+        """Fail the records at the indexes in `bad`, with one Outcome per error, and retry the others."""
+        good = [index for index in range(batch.builder.count) if index not in bad]
+        self._split(queue, batch, [good], finish(batch.regroup([good])) if good else [])
+        outcomes = collections.OrderedDict()  # type: Dict[int, Outcome]
+        for index in sorted(bad):
+            empty = Outcome(batch.topic, batch.partition, batch.generation, [], [], -1, -1, bad[index], True)
+            outcome = outcomes.setdefault(id(bad[index]), empty)
+            outcome.waiters.append(batch.waiters[index])
+            outcome.timestamps.append(batch.timestamps[index])
+        return list(outcomes.values())
+
+    def _finish(self, batch, error, offset=-1, append_time=-1):
+        # type: (Batch, Optional[KielError], int, int) -> List[Outcome]
+        waiters, timestamps = batch.waiters, batch.timestamps
+        if not waiters:
+            return []
+        if batch.builder.magic == 0:
+            timestamps = [NO_TIMESTAMP] * len(timestamps)
+        self._release(batch.cost)
+        batch.waiters, batch.timestamps, batch.cost = [], [], 0
+        topic, partition = batch.topic, batch.partition
+        return [Outcome(topic, partition, batch.generation, waiters, timestamps, offset, append_time, error, False)]
+
+
+def _is_acknowledged(batch):
+    # type: (Batch) -> bool
+    return batch.result is not None and batch.result.kind == ACKNOWLEDGED
+
+
+def _requeue(queue):
+    # type: (Queue) -> None
+    """Return the in-flight batches to the queue. Those with a final result keep it, and finish in their turn.
+
+    A rejection is final if a later batch was acknowledged. The broker had lost the producer's state, and a retry would
+    reorder the records.
+    """
+    queue.confirmed, is_overtaken = None, False
+    while queue.in_flight:
+        batch = queue.in_flight.pop()
+        kind = batch.result.kind
+        batch.in_doubt = batch.in_doubt or kind in _MAY_HAVE_APPENDED
+        batch.is_pinned = batch.is_pinned or is_overtaken
+        if batch.attempts == 1:
+            batch.was_unconfirmed = kind == UNCONFIRMED
+        if kind == ACKNOWLEDGED:
+            is_overtaken = True
+        elif kind == UNCONFIRMED or not is_overtaken:
+            batch.result = None
+        queue.waiting.appendleft(batch)

@@ -1,0 +1,59 @@
+"""Decides when a batch may be sent while earlier batches of its partition are in flight.
+
+Pipelining relies on the leader to reject a batch whose predecessor is missing. Since Kafka 2.5, a leader that has no
+state for the producer accepts any sequence number instead. A partition therefore sends one batch at a time until its
+leader has acknowledged one under the current producer id and epoch, and again after a failure or an idle period.
+"""
+
+if False:  # type checking only: Python 2.7 has no typing module
+    from kiel.producing.batch import Queue  # noqa: F401
+
+# Brokers recognize duplicates of a producer's last five batches in each partition.
+MAX_IN_FLIGHT = 5
+
+# How long an acknowledgement is taken as proof that the leader has state for the producer.
+CONFIRMED_SECONDS = 10.0
+
+# Each additional request for partial batches must hide at least this much network latency.
+_MIN_SERVICE_SECONDS = 0.004
+
+# The weight of a new sample in the smoothed round-trip time.
+_SMOOTHING = 0.125
+
+
+def is_safe(queue):
+    # type: (Queue) -> bool
+    """Whether the first waiting batch can follow those in flight without risking order or deduplication."""
+    last = queue.in_flight[-1]
+    return (
+        len(queue.in_flight) < MAX_IN_FLIGHT
+        # A batch that is still being compressed, or waits for a connection, could be overtaken.
+        and last.was_sent and last.attempts == 1 and not queue.waiting[0].attempts
+        and last.builder.magic == 2 and last.identity == queue.identity
+        and queue.confirmed == (last.identity, last.broker_id)
+        and last.sent_at is not None and last.sent_at < queue.confirmed_at + CONFIRMED_SECONDS
+        and not any(batch.result for batch in queue.in_flight)
+    )  # fmt: skip
+
+
+class PipelineWindow(object):
+    """Estimates how many in-flight requests one connection needs to hide its network latency.
+
+    A broker handles a connection's requests one at a time. Further requests would only queue there, so a partial batch
+    does better to keep collecting records. A nearby or busy broker gets a window of 1.
+
+    :param round_trip: seconds that a request without replication took, such as the handshake
+    """
+
+    def __init__(self, round_trip):
+        # type: (float) -> None
+        self._network = self._smoothed = round_trip
+
+    def update(self, round_trip):
+        # type: (float) -> int
+        """Record the seconds that a produce request took, and return the new window."""
+        if self._network < _MIN_SERVICE_SECONDS:
+            return 1
+        self._network = min(self._network, round_trip)
+        self._smoothed += (round_trip - self._smoothed) * _SMOOTHING
+        return 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))

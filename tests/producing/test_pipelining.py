@@ -1,0 +1,129 @@
+"""Several batches of a partition in flight. test_simulation.py combines this with random faults."""
+import os
+
+import pytest
+from tornado.concurrent import Future
+
+from kiel import ConfigurationError, Producer, TransactionAbortedError
+from kiel.producing.pipelining import CONFIRMED_SECONDS, PipelineWindow
+from tests.producing.test_batching import accumulator, answered, hung_up, leader_is, put
+from tests.producing.test_sender import connected, one_topic
+from tests.support import transactional
+from tests.support.logs import numbers_in, values_in
+from tests.support.loop import on_loop
+from tests.support.scripted import Error, HangUp
+from tests.support.waiting import failure, until
+
+VALUES = [b"%d" % number for number in range(20)]
+NOT_LEADER, TOO_LARGE, UNAUTHORIZED = Error(6), Error(10), Error(29)
+
+
+def send_all(box, now=0, leader=1):
+    batches = box.ready(now, leader_is(leader)).get(leader, [])
+    box.sent(batches)
+    return batches and batches + send_all(box, now, leader)
+
+
+def confirmed(batch_size=1):
+    box = accumulator(batch_size=batch_size)
+    put(box, b"first")
+    answered(box, send_all(box)[0], "NONE", offset=0)
+    return box
+
+
+@pytest.mark.parametrize("now, leader, expected", [(0, 1, 5), (0, 2, 1), (CONFIRMED_SECONDS, 1, 1)])
+def test_pipelining_requires_recent_acknowledgement_from_leader(now, leader, expected):
+    box = confirmed()
+    put(box, *VALUES)
+    assert len(send_all(box, now, leader)) == expected
+
+
+@pytest.mark.parametrize("window", [1, 3])
+def test_partial_batch_keeps_filling_beyond_window(window):
+    box, batches = confirmed(batch_size=100), []
+    box.windows[1] = window
+    for value in VALUES:
+        put(box, value)
+        batches += send_all(box)
+    answered(box, batches[0], "NONE")
+    assert [batch.waiters for batch in send_all(box)] == [VALUES[window:]]
+
+
+@pytest.mark.parametrize(
+    "handshake_ms, produce_ms, expected", [(1, 1, 1), (1, 30, 1), (50, 1, 1), (18, 19, 5), (20, 35, 2), (20, 50, 1)]
+)
+def test_window_covers_network_latency_but_not_broker_time(handshake_ms, produce_ms, expected):
+    window = PipelineWindow(handshake_ms / 1000.0)
+    assert [window.update(produce_ms / 1000.0) for _ in range(50)][-1] == expected
+
+
+@pytest.mark.parametrize(
+    "last_offset, offset, is_written", [(2, 1, True), (9, -1, True), (1, -1, False)],
+    ids=["only producer", "other producers", "missing from log"],
+)  # fmt: skip
+def test_successor_resolves_batch_that_restarted_broker_rejects(last_offset, offset, is_written):
+    box = confirmed()
+    put(box, b"a", b"b")
+    for batch in send_all(box):
+        hung_up(box, batch)
+    assert answered(box, send_all(box, now=1)[0], "OUT_OF_ORDER_SEQUENCE_NUMBER") == []
+    first, last = answered(box, send_all(box, now=1)[0], "NONE", offset=last_offset)
+    assert (first.waiters, first.offset, first.error is None) == ([b"a"], offset, is_written)
+    assert (last.waiters, last.offset) == ([b"b"], last_offset)
+
+
+@pytest.mark.parametrize("value", [0, 1.5, "5", None])
+def test_invalid_max_in_flight_requests(value):
+    with pytest.raises(ConfigurationError, match="max_in_flight_requests"):
+        Producer("127.0.0.1:9092", max_in_flight_requests=value)
+
+
+@pytest.mark.parametrize("settings, depth, response", [
+    ({}, 5, None), ({}, 5, NOT_LEADER), ({}, 5, TOO_LARGE), ({}, 5, HangUp()),
+    ({"max_in_flight_requests": 2}, 2, NOT_LEADER), ({"max_in_flight_requests": 9}, 5, NOT_LEADER),
+    ({"enable_idempotence": False}, 1, NOT_LEADER), ({"required_acks": 1}, 1, NOT_LEADER),
+])  # fmt: skip
+@on_loop()
+def test_order_survives_failure_of_first_batch(settings, depth, response):
+    with one_topic() as cluster:
+        producer, held = (yield connected(cluster, batch_size=2, retry_backoff_ms=10, **settings)), Future()
+        cluster.brokers[0].on("produce", [None, held])
+        futures = [producer.produce("t", value) for value in VALUES]
+        yield until(lambda: len(cluster.seen("produce")) > depth)
+        assert len(cluster.seen("produce")) == depth + 1
+        held.set_result(response)
+        assert [each.offset for each in (yield futures)] == list(range(len(VALUES)))
+        assert values_in(cluster.log("t")) == VALUES and len({each[:2] for each in numbers_in(cluster.log("t"))}) == 1
+        yield producer.close()
+
+
+@on_loop()
+def test_small_batch_does_not_overtake_one_being_compressed():
+    with one_topic() as cluster:
+        producer = yield connected(cluster, batch_size=1, compression="gzip")
+        values = [b"first", os.urandom(1000000), b"small"]
+        yield [producer.produce("t", value) for value in values]
+        assert values_in(cluster.log("t")) == values and len(cluster.seen("produce")) == 3
+        yield producer.close()
+
+
+@pytest.mark.parametrize("protocol", transactional.PROTOCOLS)
+@pytest.mark.parametrize("response", [NOT_LEADER, TOO_LARGE, HangUp(), UNAUTHORIZED])
+@on_loop()
+def test_transaction_with_failed_first_batch(protocol, response, logbook):
+    with transactional.scripted(protocol) as cluster:
+        producer, held = (yield transactional.connected(cluster, batch_size=2)), Future()
+        cluster.brokers[0].on("produce", [None, held])
+        transaction = yield transactional.begun(producer)
+        for value in VALUES:
+            producer.produce("t", value)
+        committing = transaction.commit()
+        yield until(lambda: len(cluster.seen("produce")) == 6)
+        held.set_result(response)
+        if response is UNAUTHORIZED:
+            assert isinstance((yield failure(committing)), TransactionAbortedError)
+            logbook.expect("TOPIC_AUTHORIZATION_FAILED")
+            committing = transactional.sent(producer, *VALUES)
+        yield committing
+        assert transactional.ended(cluster)[-1] == ("committed", VALUES) and len(cluster.seen("init_producer_id")) == 1
+        yield producer.close()

@@ -1,0 +1,66 @@
+"""Invariant: every record finishes once, none is written twice, and acknowledged ones are in the log in order."""
+import pytest
+
+from kiel.producing.sequences import Sequences
+from tests.producing.simulation import INVALID, OVERSIZED, Simulation, TransactionSimulation
+
+TRANSIENT = ["disconnect", "restart", "move_leader", "reject", "time_out", "other_producer"]
+
+# {name: (faults, whether valid records may fail)}
+SCENARIOS = {
+    "first batch fails": (["reject", "time_out"], False),
+    "disconnects": (["disconnect"], False),
+    "leader changes": (["move_leader", "disconnect"], False),
+    "restarts": (["restart", "other_producer"], False),
+    "transient faults": (TRANSIENT, False),
+    "splitting": (["bad_records"], False),
+    "splitting with transient faults": (TRANSIENT + ["bad_records"] * 2, False),
+    "idle producer expires": (["lose_idle_state", "reject", "reject", "move_leader"], False),
+    "busy producer expires": (["lose_state", "reject", "bad_records", "other_producer"], True),
+    "delivery timeout": (["expire", "disconnect", "restart"], True),
+    "everything": (TRANSIENT + ["bad_records", "expire", "fail"], True),
+}
+
+
+def check(simulation, may_fail):
+    assert sorted(sum(simulation.acknowledged, list(simulation.failed))) == simulation.produced
+    assert simulation.accumulator.used_bytes == 0
+    for log, acknowledged in zip(simulation.logs, simulation.acknowledged):
+        values = [value for value in log.values if value]
+        assert len(set(values)) == len(values)
+        assert [value for value in values if value not in simulation.failed] == acknowledged == sorted(acknowledged)
+    assert may_fail or all(value.endswith((OVERSIZED, INVALID)) for value in simulation.failed)
+
+
+@pytest.fixture(params=[12, pytest.param(1000, marks=[pytest.mark.slow, pytest.mark.soak])])
+def seeds(request):
+    return range(request.param)
+
+
+@pytest.mark.parametrize("name", sorted(SCENARIOS))
+def test_idempotent_producer(name, seeds):
+    (faults, may_fail), deepest = SCENARIOS[name], 0
+    for seed in seeds:
+        print("seed %d" % seed)
+        simulation = Simulation(seed, faults, max_in_flight=8 if seed % 2 else 5).run()
+        check(simulation, may_fail)
+        deepest = max(deepest, simulation.deepest)
+    assert deepest == 5
+
+
+@pytest.mark.parametrize("name", sorted(SCENARIOS))
+def test_committed_transactions_contain_exactly_their_records(name, seeds):
+    (faults, may_fail), deepest = SCENARIOS[name], 0
+    for seed in seeds:
+        print("seed %d" % seed)
+        simulation = TransactionSimulation(seed, faults).run()
+        check(simulation, may_fail or "bad_records" in faults or "lose_idle_state" in faults)
+        assert all(produced == appended for produced, appended in simulation.transactions)
+        deepest = max(deepest, simulation.deepest)
+    assert deepest > 1
+
+
+def test_no_pipelining_without_idempotence():
+    simulation = Simulation(1, ["reject", "move_leader", "bad_records"], numbering=Sequences(is_on=False)).run()
+    check(simulation, may_fail=False)
+    assert simulation.deepest == 1
