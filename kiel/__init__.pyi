@@ -344,7 +344,7 @@ class Producer(_Client):
         brokers: _Brokers,
         serializer: Callable[[Any], _Data | None] | None = None,
         key_maker: Callable[[Any], _Key | None] | None = None,
-        partitioner: Callable[[Any, list[int]], int] | None = None,
+        partitioner: Callable[[Any, list[int]], int] | Literal["murmur2_random", "consistent_random"] | None = None,
         batch_size: int | None = 10000,
         batch_bytes: int = ...,
         linger_ms: float = 0,
@@ -360,6 +360,7 @@ class Producer(_Client):
         partitioner_availability_timeout_ms: float = 100,
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60000,
+        max_in_flight_requests: int = 5,
         **client_settings: Unpack[_ClientSettings],
     ) -> None: ...
     @property
@@ -397,7 +398,7 @@ class Producer(_Client):
 class Transaction:
     def __init__(
         self,
-        slot: Any,
+        turn: Any,
         consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None,
         topics: Iterable[str] | None = None,
     ) -> None: ...
