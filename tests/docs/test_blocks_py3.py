@@ -37,6 +37,10 @@ PLAYED.update(("docs/integration.rst", text) for text in ("def store_next", "def
 # Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
 PLAYED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
 
+# Run by tests/kafka/test_hosted_py3.py
+PLAYED.update(("docs/hosted.rst", text) for text in ("properties.load", "api_key", "MskIam", "$ConnectionString"))
+PLAYED.update(("docs/hosted.rst", text) for text in ("service.cert", "tunnels"))
+
 # What a column of the manual shows without scrolling
 WIDTH = 88
 
