@@ -48,23 +48,18 @@ FIELDS = {
 NUMBERS = "flight", "dep_delay"
 
 
-class Renderer:
-    """Makes of a record what all browsers get: the flight, its place in the topic, and how many have come with it."""
-
-    def __init__(self):
-        self._ends = {}
-
-    def __call__(self, record):
-        self._ends[record.partition] = record.offset + 1
-        flight = record.value if isinstance(record.value, dict) else {}
-        return json.dumps({
-            "place": place_of(record),
-            "count": sum(self._ends.values()),
-            # (Who has produced it may be ahead of time.)
-            "at": min(record.timestamp, time.time() * 1000),
-            # Whatever others have put there: it gets to the page as a short text.
-            "flight": {name: str(flight[name])[:40] for name in FIELDS if flight.get(name) not in (None, "")},
-        })  # fmt: skip
+def render_flight(record, offsets):
+    """Return the JSON for browsers: the flight, its partition and offset, and the topic's total so far."""
+    flight = record.value if isinstance(record.value, dict) else {}
+    return json.dumps({
+        "place": place_of(record),
+        # The stream's offsets include idle partitions, from which a restarted server reads no record.
+        "count": sum({**offsets, record.partition: record.offset + 1}.values()),
+        # The producer's clock may be ahead.
+        "at": min(record.timestamp, time.time() * 1000),
+        # Other producers may write anything; the page receives only short strings.
+        "flight": {name: str(flight[name])[:40] for name in FIELDS if flight.get(name) not in (None, "")},
+    })  # fmt: skip
 
 
 def place_of(record):
@@ -117,7 +112,11 @@ class Page(web.StaticFileHandler):
 
 async def serve(brokers, options):
     """Serve until SIGTERM or Ctrl-C."""
-    stream = TopicStream(brokers, options.topic, render=Renderer(), latest=LATEST, max_wait_time=MAX_WAIT_MS)
+
+    def render(record):
+        return render_flight(record, stream.offsets)
+
+    stream = TopicStream(brokers, options.topic, render=render, latest=LATEST, max_wait_time=MAX_WAIT_MS)
     producer = kiel.Producer(brokers, delivery_timeout_ms=DELIVERY_TIMEOUT_MS)
     async with stream, producer:
         logging.disable(logging.NOTSET)

@@ -258,6 +258,21 @@ async def miss_many(page, producer, relay, port):
     return relay
 
 
+def test_restarted_server_counts_idle_partitions(kiel_cluster, start):
+    kiel_cluster.create_topic("flights", 2)
+
+    async def visit():
+        async with kiel.Producer(kiel_cluster.brokers) as producer:
+            # This flight is older than the 10,000 that a starting server loads.
+            await producer.produce("flights", {}, partition=0, timestamp=int(time.time() - 60) * 1000)
+            await producer.produce_many("flights", [{}] * 10000, partition=1)
+        dashboard = start("--brokers", kiel_cluster.bootstrap)
+        await dashboard.serves()
+        await wait_for_event(dashboard.port, 10001)
+
+    asyncio.run(visit())
+
+
 def test_a_small_phone_shows_flights_whole(kiel_cluster, start):
     kiel_cluster.create_topic("flights")
     dashboard = start("--brokers", kiel_cluster.bootstrap, "--rate", "0")
@@ -285,8 +300,8 @@ def test_flights_are_sent_and_ctrl_c_ends_it(start):
         await dashboard.serves()
         client, events, url = httpclient.AsyncHTTPClient(), [], "http://127.0.0.1:%d/" % dashboard.port
         reading = asyncio.ensure_future(client.fetch(url + "events", streaming_callback=events.append))
-        await until(lambda: b"".join(events).count(b"data: ") > 100)
-        told = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b"data: ")]
+        await until(lambda: b"".join(events).count(b'data: {"') > 100)
+        told = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b'data: {"')]
         assert told[99]["count"] == 100 and {"carrier", "flight", "origin", "dest"} <= set(told[99]["flight"])
         page = await client.fetch(url)
         assert page.headers["Content-Security-Policy"].startswith("default-src 'self';")

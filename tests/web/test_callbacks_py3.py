@@ -7,10 +7,10 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.web import TopicStream, TopicStreamHandler
+from kiel.web import TopicStream
 from kiel.web.health import problems
 from tests.support.handling import member, sent, until
-from tests.web.test_stream_py3 import UPGRADE, Page, Site
+from tests.support.stream_clients import UPGRADE, Page, Site, run
 
 pytestmark = pytest.mark.embedded
 
@@ -18,9 +18,7 @@ pytestmark = pytest.mark.embedded
 @pytest.fixture
 def brokers(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
-    yield kiel_cluster.brokers
-    while Site.open:
-        Site.open.pop().close()
+    return kiel_cluster.brokers
 
 
 async def coroutine(result):
@@ -40,10 +38,6 @@ def generator(result):
 AWAITABLES = [coroutine, executor_future, gen.coroutine(lambda result: result), lambda x: coroutine(coroutine(x))]
 
 
-def site(stream, **methods):
-    return Site(stream, type("Handler", (TopicStreamHandler,), methods))
-
-
 async def status(target, **headers):
     page = Page(target, **headers)
     await until(lambda: page.code)
@@ -54,13 +48,13 @@ async def status(target, **headers):
 def test_authorize_refuses_false_results(brokers, logbook):
     async def scene():
         async with TopicStream(brokers, "orders") as stream:
-            target = site(stream, authorize=lambda self: wrap(result))
+            target = Site(stream, authorize=lambda self: wrap(result))
             for wrap in [lambda result: result, *AWAITABLES]:
                 for result in False, 0, "", [], True, "ann":
                     assert await status(target) == (200 if result else 403), (wrap, result)
-            assert await status(site(stream, authorize=generator)) == 500
+            assert await status(Site(stream, authorize=generator)) == 500
 
-    asyncio.run(scene())
+    run(scene())
     for text in "403 GET", "500 GET", "Uncaught exception":
         logbook.expect(text)
 
@@ -68,10 +62,10 @@ def test_authorize_refuses_false_results(brokers, logbook):
 def test_authorize_none_admits_and_warns_once(brokers, logbook, caplog):
     async def scene():
         async with TopicStream(brokers, "orders") as stream:
-            target = site(stream, authorize=lambda self: None)
-            assert [await status(each) for each in (target, target, site(stream))] == [200] * 3
+            target = Site(stream, authorize=lambda self: None)
+            assert [await status(each) for each in (target, target, Site(stream))] == [200] * 3
 
-    asyncio.run(scene())
+    run(scene())
     assert caplog.text.count("returned None") == 1
     logbook.expect("returned None")
 
@@ -79,11 +73,11 @@ def test_authorize_none_admits_and_warns_once(brokers, logbook, caplog):
 def test_async_check_origin_is_refused(brokers, logbook):
     async def scene():
         async with TopicStream(brokers, "orders") as stream:
-            target = site(stream, check_origin=lambda self, origin: coroutine(False))
+            target = Site(stream, check_origin=lambda self, origin: coroutine(False))
             for headers in {}, UPGRADE:
                 assert await status(target, Origin="http://other.example", **headers) == 500
 
-    asyncio.run(scene())
+    run(scene())
     for text in "500 GET", "Uncaught exception":
         logbook.expect(text)
 
@@ -97,12 +91,12 @@ def test_unusable_filter_or_render_result_hides_record(brokers, logbook, caplog)
     async def scene():
         await sent(brokers, 6)
         async with TopicStream(brokers, "orders", render=render) as stream:
-            page = Page(site(stream, accepts=lambda self, record: wrappers[record.value](True)))
+            page = Page(Site(stream, accepts=lambda self, record: wrappers[record.value](True)))
             await until(lambda: "5" in page.data)
         await page.ended
         assert page.data == ["5"]
 
-    asyncio.run(scene())
+    run(scene())
     assert "render returned an awaitable" in caplog.text
     logbook.expect("accepts")
     logbook.expect("render")
@@ -112,7 +106,7 @@ def test_filter_set_on_open_connection_applies(brokers):
     async def scene():
         handlers = []
         async with TopicStream(brokers, "orders") as stream:
-            page = Page(site(stream, prepare=lambda self: handlers.append(self)))
+            page = Page(Site(stream, prepare=lambda self: handlers.append(self)))
             await until(lambda: stream.spectator_count)
             handlers[0].accepts = lambda record: record.value % 2
             await sent(brokers, 4)
@@ -120,7 +114,7 @@ def test_filter_set_on_open_connection_applies(brokers):
         await page.ended
         assert page.data == ["1", "3"]
 
-    asyncio.run(scene())
+    run(scene())
 
 
 @pytest.mark.parametrize("on_error", ["skip", "raise"])
@@ -137,7 +131,7 @@ def test_stream_survives_deserializer_outage(brokers, logbook, on_error):
         await sent(brokers, 3)
         options = dict(deserializer=deserialize, on_error=on_error, retry_backoff_ms=1, max_wait_time=50)
         async with TopicStream(brokers, "orders", **options) as stream:
-            page = Page(site(stream))
+            page = Page(Site(stream))
             await sent(brokers, 3, first=3)
             await until(lambda: problems(stream))
             assert not any(problem.is_fatal for problem in problems(stream))
@@ -147,7 +141,7 @@ def test_stream_survives_deserializer_outage(brokers, logbook, on_error):
         await page.ended
         assert page.data == list("012345")
 
-    asyncio.run(scene())
+    run(scene())
     logbook.expect("registry down")
 
 
@@ -162,7 +156,7 @@ def test_deserializer_outage_does_not_fail_liveness(brokers, logbook):
                 await consumer.consume("orders")
             assert problems(consumer, stuck_ms=-1) == []
 
-    asyncio.run(scene())
+    run(scene())
     logbook.expect("registry down")
 
 
@@ -171,7 +165,7 @@ def test_cancelled_close_still_closes_stream(brokers):
         for count in range(1, 6):
             stream = TopicStream(brokers, "orders")
             await stream.connect()
-            page = Page(site(stream))
+            page = Page(Site(stream))
             await until(lambda stream=stream: stream.spectator_count)
             closing = asyncio.ensure_future(stream.close())
             for _ in range(count):
@@ -180,7 +174,7 @@ def test_cancelled_close_still_closes_stream(brokers):
             await asyncio.wait_for(page.ended, 20)
             await until(lambda stream=stream: stream.client.cluster.stopped)
 
-    asyncio.run(scene())
+    run(scene())
 
 
 @pytest.mark.parametrize("cancel", [False, True])
@@ -200,7 +194,7 @@ def test_interrupted_connect_leaves_nothing_open(brokers, cancel):
             assert client.cluster is None or client.cluster.stopped
             await until(lambda: asyncio.all_tasks() <= before)
 
-    asyncio.run(scene())
+    run(scene())
 
 
 def test_cancelled_run_until_stopped_cancels_only_its_own_tasks():
@@ -212,7 +206,7 @@ def test_cancelled_run_until_stopped_cancels_only_its_own_tasks():
         await until(lambda: asyncio.all_tasks() <= before)
         assert not given.done()
 
-    asyncio.run(scene())
+    run(scene())
 
 
 def test_shutdown_continues_after_cancellation(brokers):
@@ -224,4 +218,4 @@ def test_shutdown_continues_after_cancellation(brokers):
             assert running.cancel()
             await until(lambda: producer.closing)
 
-    asyncio.run(scene())
+    run(scene())

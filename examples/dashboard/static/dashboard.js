@@ -22,6 +22,7 @@ let flights = [];             // the latest ones, the newest last
 let count = 0;                // how many the topic has had
 let missed = 0;               // how many this page wasn't sent
 const own = new Set();        // places in the topic of flights that were added here
+const offsets = new Map();    // {partition: the last offset received}
 const came = new Map();       // {second: flights}
 let clockAhead = 0;           // of the server's clock, in milliseconds
 let isPaused = false;
@@ -41,7 +42,11 @@ function connect() {
     take(JSON.parse(event.data));
   };
   source.addEventListener("missed", (event) => {
+    mark = event.lastEventId;
     missed += Number(event.data);
+  });
+  source.addEventListener("position", (event) => {
+    mark = event.lastEventId;
   });
   source.onerror = () => {
     tell("connection", "bad", "Reconnecting");
@@ -51,7 +56,15 @@ function connect() {
 }
 
 function take({ place, count: counted, at, flight }) {
-  count = counted;
+  const [partition, offset] = place.split(":").map(Number);
+  if (offset <= offsets.get(partition)) {
+    // The topic was recreated.
+    offsets.clear();
+    count = 0;
+  }
+  offsets.set(partition, offset);
+  // A restarted server may order this flight before others that the page has already counted.
+  count = Math.max(count + 1, counted);
   // (What isn't there, or is no number, has no delay.)
   flights.push({ ...flight, place, delay: parseFloat(flight.dep_delay) });
   if (flights.length > 2 * KEPT) flights = flights.slice(-KEPT);

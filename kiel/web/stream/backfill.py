@@ -3,8 +3,9 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import itertools
 import logging
-from typing import Any, Callable, Dict, Iterator, List, Tuple
+from typing import Any, Callable, Dict, Iterator, List, Set, Tuple
 
 from kiel import clock, futures
 from kiel.clients.single import SingleConsumer
@@ -31,7 +32,7 @@ MAX_WAIT_MS = 20
 
 
 class Backfill:
-    """Reads backwards until either limit is reached.
+    """Reads backwards until either limit is reached, and discards surplus records as it goes.
 
     :param most: the record limit
     :param most_bytes: the size limit
@@ -46,6 +47,11 @@ class Backfill:
         # {partition: records read} and {partition: the offset at which they start}
         self._found: Dict[int, List[SizedRecord]] = {}
         self._starts: Dict[int, int] = {}
+        # The same for the current pass, which has not reached those records yet
+        self._older: Dict[int, List[SizedRecord]] = {}
+        self._older_starts: Dict[int, int] = {}
+        # Partitions whose oldest records were discarded, so that still older ones are not needed
+        self._trimmed: Set[int] = set()
 
     async def read(self, latest: int) -> None:
         """Read the backfill, starting with `latest` records per partition. The consumer resumes after it."""
@@ -69,9 +75,9 @@ class Backfill:
         begin = {each: max(first[each], end - count) for each, end in ends.items()}
         await self._read_older(begin, began + consumer.api_timeout_ms / 1000.0)
         while True:
-            older, newest = await futures.in_slices(self._compare())
+            older = await self._trim()
             # Only partitions whose leader was available can have older records to read.
-            starts = {each: self._starts[each] for each in older if each in first}
+            starts = {each: self._starts[each] for each in older if each in first and each not in self._trimmed}
             wanted = {
                 each: max(first[each], start - self._step(ends[each] - start, older[each], len(older)))
                 for each, start in starts.items()
@@ -87,10 +93,14 @@ class Backfill:
                 text = "cannot read older records of topic %s; reconnecting browsers may miss them: %s"
                 log.warning(text, topic, error)
                 # Other partitions have received newer records meanwhile.
-                _, newest = await futures.in_slices(self._compare())
+                await self._trim()
                 break
-        for each, count in newest.items():
-            self._keep(each, count)
+
+    async def _trim(self) -> Dict[int, int]:
+        """Discard the records beyond the limits. Return {partition: estimated number of older records needed}."""
+        older, newest = await futures.in_slices(self._compare())
+        await futures.in_slices(itertools.starmap(self._keep, newest.items()))
+        return older
 
     @staticmethod
     def _step(has: int, more: int, partitions: int) -> int:
@@ -105,7 +115,7 @@ class Backfill:
         older: Dict[int, int] = {}
         newest = dict.fromkeys(self._found, 0)
         yield older, newest
-        size, newest_first = 0, [reversed(records) for records in self._found.values()]
+        size, newest_first = 0, [reversed(self._older.get(each, []) + found) for each, found in self._found.items()]
         for count, each in enumerate(heapq.merge(*newest_first, key=_time_of, reverse=True), 1):
             partition = each[0].partition
             newest[partition] += 1
@@ -119,16 +129,21 @@ class Backfill:
 
     def _keep(self, partition: int, count: int) -> None:
         """Keep only the partition's newest `count` records."""
-        records = self._found[partition]
+        records, starts = self._found[partition], self._starts
+        if partition in self._older:
+            # The records of earlier passes mark where this pass ends, so they stay until then.
+            records, starts, count = self._older[partition], self._older_starts, max(0, count - len(records))
         if count < len(records):
-            self._starts[partition] = records[len(records) - count - 1][0].offset + 1
+            self._trimmed.add(partition)
+            starts[partition] = records[len(records) - count - 1][0].offset + 1
             del records[: len(records) - count]
 
     async def _read_older(self, starts: Dict[int, int], deadline: float) -> None:
         """Read from `starts` up to the records already loaded, then restore each partition's position."""
         consumer, topic = self._consumer, self._topic
         resume_at = {**self._starts, **consumer.offsets[topic]}
-        older: Dict[int, List[SizedRecord]] = {each: [] for each in starts}
+        self._older, self._older_starts = {each: [] for each in starts}, starts
+        older, added = self._older, 0.0  # the fraction of the limits that was read since the last trim
         for partition, start in starts.items():
             consumer.seek(topic, partition, start)
         try:
@@ -146,11 +161,16 @@ class Backfill:
                     raise DeadlineError("timed out fetching or deserializing the latest records of topic %s" % topic)
                 for each in await self._consume(min(AT_A_TIME, sum(left[number] for number in older))):
                     record = each[0]
+                    added += max(1 / self._most, each[1] / self._most_bytes)
                     if record.partition not in older:
                         self._found.setdefault(record.partition, []).append(each)
                     elif record.offset < self._starts[record.partition]:
                         older[record.partition].append(each)
+                if added >= 1:
+                    await self._trim()
+                    added = 0.0
         finally:
+            self._older = {}
             if not consumer.closing:
                 for partition in older:
                     consumer.seek(topic, partition, resume_at[partition])

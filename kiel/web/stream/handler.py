@@ -13,7 +13,7 @@ from tornado import iostream, web, websocket
 from kiel import callbacks, futures
 from kiel.exc import UsageError
 from kiel.processing.callback_results import resolve
-from kiel.web.stream.buffer import Entry
+from kiel.web.stream.buffer import Entry, RoutingKeys
 from kiel.web.stream.subscriber import Subscriber
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -27,14 +27,18 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     """Serves a :class:`TopicStream` to browsers: ``(r"/flights", TopicStreamHandler, {"stream": stream})``.
 
     ``new EventSource("/flights")`` receives one event per record, with the rendered text as ``data``. A "missed" event
-    reports how many records a slow browser skipped. A reconnecting browser resumes after its last event.
+    reports how many records a slow browser skipped, and a "position" event carries the current id while there are no
+    records. A reconnecting browser resumes after its last event.
 
     ``new WebSocket(...)`` receives JSON messages, ``{"records": [text, ...], "missed": number, "last": id}``, some of
     them without records. To resume, reconnect with ``?last=`` and the last id.
 
     Record text is not escaped: insert it with ``textContent``, never as HTML. Cross-origin requests are refused unless
-    ``check_origin``, which must be synchronous, allows them.
+    ``check_origin``, which must be synchronous, allows them. Allowed origins receive CORS headers.
     """
+
+    #: Return this from ``routing_keys`` to receive every record of a routed stream.
+    ALL_RECORDS = object()
 
     def initialize(self, stream: TopicStream) -> None:
         self._stream = stream
@@ -42,6 +46,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._ended = asyncio.Event()  # set when the browser disconnects or the stream ends
         self._mark: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
         self._last = ""  # the last event id sent over the WebSocket
+        self._stream_keys: Optional[RoutingKeys] = None
+        self._is_upgraded = False
 
     # -- to be overridden
 
@@ -60,6 +66,13 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """
         return True
 
+    def routing_keys(self) -> Any:
+        """Return this browser's routing keys as a list or set. Override this if the stream has a `route` function.
+
+        It is called once, after ``authorize``, and may be a coroutine. ``accepts`` still applies to matching records.
+        """
+        return None
+
     # -- connection lifecycle
 
     async def get(self, *args: Any, **kwargs: Any) -> None:
@@ -69,18 +82,24 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             return
         if inspect.iscoroutinefunction(self.accepts):
             raise UsageError("%s.accepts must not be a coroutine; do lookups in authorize()" % type(self).__name__)
+        origin = self._allowed_origin()
+        self._stream_keys = await self._resolve_routing_keys()
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
         self._mark = await self._stream.catch_up(last)
         if self._ended.is_set():
             # The browser has disconnected. Tornado reports that only once, and would still open a WebSocket.
             return
-        # Tornado checks a WebSocket's origin too, but would take an awaitable result for True.
-        origin = self.request.headers.get("Origin", self.request.headers.get("Sec-Websocket-Origin"))
-        if origin is not None and not _verdict("check_origin", self.check_origin(origin)):
-            raise web.HTTPError(403)
         if self.request.headers.get("Upgrade", "").lower() == "websocket":
             await super().get(*args, **kwargs)
             return
+        try:
+            await self._stream_events(origin)
+        finally:
+            # Tornado reports only a disconnection by the browser. Call on_close() in every case, as for a WebSocket.
+            self.on_connection_close()
+
+    async def _stream_events(self, origin: Optional[str]) -> None:
+        self._set_cors_headers(origin)
         self.set_header("Content-Type", "text/event-stream")
         self.set_header("Cache-Control", "no-store")
         # Disable nginx's response buffering.
@@ -92,6 +111,44 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             return
         self._begin()
         await self._ended.wait()
+
+    def options(self, *args: Any, **kwargs: Any) -> Any:
+        """Answer a CORS preflight. It has no credentials, so only ``check_origin`` applies."""
+        inherited = super().options
+        if "Origin" not in self.request.headers or getattr(inherited, "__func__", None) is not _NO_OPTIONS:
+            # One of the application's base classes may handle CORS.
+            return inherited(*args, **kwargs)
+        self._set_cors_headers(self._allowed_origin())
+        self.set_header("Access-Control-Allow-Methods", "GET")
+        self.set_header("Access-Control-Allow-Headers", "Last-Event-ID, Authorization, Cache-Control")
+        self.set_status(204)
+        return None
+
+    def _allowed_origin(self) -> Optional[str]:
+        """Return the request's origin, if it has one, or respond with 403."""
+        # Tornado checks a WebSocket's origin too, but would take an awaitable result for True.
+        origin = self.request.headers.get("Origin", self.request.headers.get("Sec-Websocket-Origin"))
+        if origin is not None and not _verdict("check_origin", self.check_origin(origin)):
+            raise web.HTTPError(403)
+        return origin
+
+    def _set_cors_headers(self, origin: Optional[str]) -> None:
+        if origin is not None and "Access-Control-Allow-Origin" not in self._headers:
+            self.set_header("Access-Control-Allow-Origin", origin)
+            # A WebSocket from that origin carries cookies too.
+            self.set_header("Access-Control-Allow-Credentials", "true")
+            self.add_header("Vary", "Origin")
+
+    async def _resolve_routing_keys(self) -> Optional[RoutingKeys]:
+        """Return the keys, or None for all records. A mistake must not expose other users' records."""
+        keys, names = await resolve("routing_keys", self.routing_keys()), (type(self).__name__, self._stream.topic)
+        if keys is self.ALL_RECORDS or (keys is None and not self._stream.is_routed):
+            return None
+        if not self._stream.is_routed:
+            raise UsageError("%s.routing_keys() requires a `route` function on the TopicStream for topic %s" % names)
+        if not isinstance(keys, (list, set, frozenset)):
+            raise UsageError("%s.routing_keys() must return a list or set of keys for the routed topic %s" % names)
+        return frozenset(keys)
 
     async def _check_access(self) -> None:
         answer = await resolve("authorize", self.authorize())
@@ -119,53 +176,82 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """Ignore incoming messages; some client libraries send "ping" periodically."""
 
     def _begin(self) -> None:
-        self._stream_subscriber = Subscriber(self._stream, self)
-        self._stream.add(self._stream_subscriber, self._mark)
+        if not self._ended.is_set():
+            self._stream_subscriber = self._stream.add(self, self._stream_keys, self._mark)
 
-    def on_connection_close(self) -> None:
+    def detach(self) -> iostream.IOStream:
+        # The WebSocket handshake has replaced finish() with a function that raises.
+        self.__dict__.pop("finish", None)
+        self._is_upgraded = True
+        return super().detach()
+
+    # -- ending; every method works for both transports, and more than once
+
+    def _leave_stream(self) -> None:
         self._ended.set()
         if self._stream_subscriber is not None:
             self._stream.remove(self._stream_subscriber)
+            self._stream_subscriber = None
+
+    def on_connection_close(self) -> None:
+        self._leave_stream()
         # This calls on_close(), which the application may override.
         super().on_connection_close()
 
+    def close(self, code: Optional[int] = None, reason: Optional[str] = None) -> None:
+        """End this browser's stream, for example at logout. Only a WebSocket receives `code` and `reason`."""
+        self._leave_stream()
+        super().close(code, reason)
+
+    def finish(self, chunk: Any = None) -> Any:
+        if self._is_upgraded:
+            self.close(1000)
+        elif self.get_status() != 101:  # the WebSocket handshake calls finish() too
+            self._leave_stream()
+        return futures.resolved(None) if self._finished else super().finish(chunk)
+
+    def send_error(self, status_code: int = 500, **kwargs: Any) -> None:
+        if self._is_upgraded or self._stream_subscriber is not None:
+            # The status was sent long ago. The WebSocket codes mean "policy violation" and "internal error".
+            self.close(1008 if status_code < 500 else 1011)
+        else:
+            super().send_error(status_code, **kwargs)
+
     def end(self) -> None:
         """Close the connection gracefully. The browser may reconnect."""
-        if self.ws_connection is not None:
-            self.close(1001, "the stream has ended")
-        self._ended.set()
+        self.close(1001, "the stream has ended")
 
     def cut_off(self) -> None:
         """Disconnect a stalled browser without waiting for pending writes."""
-        if self.ws_connection is None:
+        if not self._finished:
             self.request.connection.close()
         self.end()
 
     # -- sending
 
-    def send(self, entries: List[Entry], missed: int, mark: str) -> Any:
+    def send(self, entries: List[Entry], missed: Optional[int], mark: str) -> Any:
         """Send entries, or a heartbeat if there is nothing to report. Return a Future of the write.
 
-        `mark` is the event id before the entries. It is used if records were missed or there are no entries.
+        `missed` is None if the number is unknown. `mark` is the event id before the entries; it is used if records
+        were missed or there are no entries.
         """
-        if self.ws_connection is not None:
+        if self._is_upgraded:
             last = entries[-1].mark if entries else mark
-            if last == self._last and not (entries or missed):
+            if last == self._last and not entries and missed == 0:
                 self.ping()
                 return futures.resolved(None)
             self._last = last
-            return self.write_message(
-                json.dumps({"records": [entry.text for entry in entries], "missed": missed, "last": last})
-            )
+            message = {"records": [entry.text for entry in entries], "missed": missed or 0, "last": last}
+            return self.write_message(json.dumps(dict(message, gap=True) if missed is None else message))
         events = [entry.event for entry in entries]
-        if missed:
-            events.insert(0, b"id: %s\nevent: missed\ndata: %d\n\n" % (mark.encode("ascii"), missed))
-        # An event without data only updates the browser's last event id.
-        self.write(b"".join(events) or b"id: %s\n\n" % mark.encode("ascii"))
+        if missed != 0:
+            events.insert(0, b"id: %s\nevent: missed\ndata: %d\n\n" % (mark.encode("ascii"), missed or 0))
+        # Browsers do not pass an event without data to the page.
+        self.write(b"".join(events) or b"id: %s\nevent: position\ndata: {}\n\n" % mark.encode("ascii"))
         return self.flush()
 
 
-_ACCEPT_ALL = TopicStreamHandler.accepts
+_ACCEPT_ALL, _NO_OPTIONS = TopicStreamHandler.accepts, web.RequestHandler.options
 
 
 def _verdict(name: str, result: Any) -> bool:

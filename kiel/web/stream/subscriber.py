@@ -1,34 +1,51 @@
-"""Tracks one browser's position in the stream buffer and selects the records to send next."""
+"""One browser's filter and send queue.
+
+New entries wait in an inbox until the filter has seen them; accepted ones then wait in the send queue. Entries are
+dropped only from the send queue, and only while the socket is full. If this process is the bottleneck instead, the
+subscriber is "starved", and the stream stops consuming until it has caught up.
+"""
 from __future__ import annotations
 
-from typing import Any, Dict, List, Optional, Protocol, Tuple
+import asyncio
+import collections
+import operator
+from typing import Any, Collection, Deque, Dict, Iterator, List, Optional, Protocol
 
 from tornado import websocket
 
 from kiel import clock, futures
-from kiel.constants import SLICE_SECONDS
-from kiel.web.stream.buffer import Entry, StreamBuffer, merged
+from kiel.web.stream import event_ids
+from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 
 # Policies for a browser that falls behind
 SKIP, DISCONNECT = "skip", "disconnect"
 
 # The size limit of one write. The next write waits for it to complete.
-MOST_BYTES = 64 * 1024
+WRITE_BYTES = 64 * 1024
 
-# An idle browser receives a heartbeat after this long, which detects dead connections.
-QUIET_SECONDS = 15.0
+# A send queue up to this size outlasts the shared buffer, so that other users' records do not displace it.
+PRIVATE_BYTES = 256 * 1024
+
+# Tornado reports even an immediate write a few event-loop iterations later. After this many, the socket is full.
+WRITE_ITERATIONS = 5
+
+# An idle browser receives its position after this long, which also detects dead connections.
+HEARTBEAT_SECONDS = 15.0
+
+# Synchronous application code raises CancelledError when it reads a cancelled Future. That must not end a shared task.
+CALLBACK_ERRORS = Exception, asyncio.CancelledError
+
+_size = operator.attrgetter("size")
 
 
 class RecordSource(Protocol):
-    """The part of TopicStream that a Subscriber uses."""
+    """The part of Fanout that a Subscriber uses."""
 
-    topic: str
     slow: str
-    window: StreamBuffer
 
-    def wake(self) -> None: ...
-    def remove(self, subscriber: Subscriber) -> None: ...
-    def log_once(self, what: str, text: str) -> None: ...
+    def wake(self, subscriber: Subscriber) -> None: ...
+    def disconnect(self, subscriber: Subscriber) -> None: ...
+    def log_once(self, what: str, consequence: str) -> None: ...
 
 
 class BrowserConnection(Protocol):
@@ -36,118 +53,186 @@ class BrowserConnection(Protocol):
 
     def _has_record_filter(self) -> bool: ...
     def _passes_record_filter(self, record: Any) -> bool: ...
-    def send(self, entries: List[Entry], missed: int, mark: str) -> Any: ...
+    def send(self, entries: List[Entry], missed: Optional[int], mark: str) -> Any: ...
     def end(self) -> None: ...
     def cut_off(self) -> None: ...
 
 
 class Subscriber:
-    """:param handler: filters and sends the records"""
+    """:param handler: filters and sends the records
+    :param keys: its routing keys, or None for all records
+    """
 
-    def __init__(self, stream: RecordSource, handler: BrowserConnection) -> None:
-        self._stream, self._handler = stream, handler
-        self._at = self._missed = 0
-        self._seen: Optional[Dict[int, int]] = None
-        self._is_busy, self._sent_at = False, float("-inf")
+    def __init__(
+        self, source: RecordSource, buffer: StreamBuffer, handler: BrowserConnection, keys: Optional[RoutingKeys]
+    ) -> None:
+        self._source, self._buffer, self._handler, self.keys = source, buffer, handler, keys
+        self.inbox: Deque[Entry] = collections.deque()
+        self._queue: Deque[Entry] = collections.deque()
+        self._queued_bytes = 0
+        # The remaining steps of queueing records that were buffered before the browser connected
+        self._replay: Optional[Iterator[None]] = None
+        self._missed: Optional[int] = 0  # None: an unknown number
+        self._after_missed: event_ids.Blocks = ()
+        self._is_writing = self._is_closed = False
+        self._sent_at, self._passes_since_write = float("-inf"), 0
 
-    def resume(self, window: StreamBuffer, seen: Dict[int, int]) -> None:
-        """Resume a reconnecting browser at `seen`, {partition: next offset}."""
-        self._at, self._seen, self._missed = window.first, window.seen_here(seen), window.missed(seen)
+    # -- starting
 
-    def begin_with(self, window: StreamBuffer, count: int) -> None:
+    def begin_with(self, count: int) -> None:
         """Start with up to `count` of the latest records that pass the filter."""
-        self._at = window.latest(count)
+        self._replay = self._queue_latest(self._buffer.entries(self.keys), count)
+
+    def _queue_latest(self, entries: List[Entry], count: int) -> Iterator[None]:
+        latest: List[Entry] = []
+        while entries and len(latest) < count and not self._is_closed:
+            entry = entries.pop()
+            if self._accepts(entry):
+                latest.append(entry)
+            yield
+        self._enqueue(latest[::-1])
+
+    def resume(self, seen: Dict[int, int]) -> None:
+        """Resume a reconnecting browser at `seen`, {partition: next offset}."""
+        buffer = self._buffer
+        missed = buffer.missed(seen)
+        if missed:
+            # Evicted records can no longer be filtered; they may all belong to other users.
+            is_filtered = self.keys is not None or self._handler._has_record_filter()
+            self._missed, self._after_missed = None if is_filtered else missed, buffer.after_missed(seen)
+        self._replay = self._queue_unseen(buffer.entries(self.keys), buffer.seen_here(seen))
+
+    def _queue_unseen(self, entries: List[Entry], seen: Dict[int, int]) -> Iterator[None]:
+        for entry in entries:
+            end = seen.get(entry.partition, 0)
+            if entry.offset >= end - 1:
+                seen.pop(entry.partition, None)
+            if entry.offset >= end and not self._is_closed and self._accepts(entry):
+                # Another process may have interleaved partitions differently; the position must not move backwards.
+                self._enqueue([entry._replace(position=event_ids.advance(entry.position, seen)) if seen else entry])
+            yield
+
+    # -- filtering
+
+    def serve(self) -> None:
+        """Filter for one time slice, then write if the socket allows. Call it once per loop iteration at most."""
+        self._filter()
+        if self._is_closed:
+            return
+        if self._is_writing:
+            self._passes_since_write += 1
+            if self._passes_since_write >= WRITE_ITERATIONS:
+                self._drop_backlog()
+        elif self._queue or self._missed != 0:
+            self._send()
+        else:
+            self.heartbeat()
+
+    def _filter(self) -> None:
+        if self._replay is not None:
+            if not futures.are_taken(self._replay):
+                return
+            self._replay = None
         if self._handler._has_record_filter():
-            self._is_busy = True
-            futures.in_slices(window.look_back(count, self._accepts)).add_done_callback(self._found)
+            futures.are_taken(self._filter_inbox())
+        else:
+            self._enqueue(self.inbox)
+            self.inbox.clear()
 
-    def _found(self, looking: Any) -> None:
-        # Older entries may have been evicted meanwhile.
-        self._at, self._is_busy = max(looking.result(), self._stream.window.first), False
-        self._stream.wake()
-
-    def write(self, window: StreamBuffer, now: float) -> None:
-        """Send new entries, unless a write is still in flight."""
-        if self._at < window.first and self._stream.slow == DISCONNECT:
-            self.end()
-            return
-        if self._is_busy:
-            return
-        start = max(self._at, window.first)
-        self._missed += start - self._at
-        mark = self._mark_at(start) if self._missed else ""
-        chosen, self._at = window.take(start, MOST_BYTES)
-        if self._seen or self._handler._has_record_filter():
-            chosen, count = self._choose(chosen)
-            self._at = start + count
-        if chosen or self._missed or now - self._sent_at > QUIET_SECONDS:
-            # The mark lets a browser that receives few or no records resume at the right position.
-            self._send(chosen, self._missed, mark if chosen else self._mark_at(self._at), now)
-            self._missed = 0
-        elif self._at < window.end:
-            # All entries were filtered out, so no write completion will trigger the next pass.
-            self._stream.wake()
-        if self._at == window.end:
-            # A resumed browser is now past every record that it may have seen.
-            self._seen = None
-
-    def _mark_at(self, number: int) -> str:
-        return merged(self._stream.window.mark_at(number), self._seen or {})
-
-    def _choose(self, entries: List[Entry]) -> Tuple[List[Entry], int]:
-        """Filter entries for one time slice at most. Return those to send and the number examined."""
-        chosen, count, slice_end = [], 0, clock.now() + SLICE_SECONDS
-        for count, entry in enumerate(entries, 1):
-            unseen = self._unseen(entry, self._seen) if self._seen else entry
-            if unseen is not None and self._accepts(unseen):
-                chosen.append(unseen)
-            if clock.now() >= slice_end:
-                break
-        return chosen, count
-
-    def _unseen(self, entry: Entry, seen: Dict[int, int]) -> Optional[Entry]:
-        """Return None for a duplicate. Remove a partition from `seen` once it can have no more duplicates."""
-        end = seen.get(entry.partition, 0)
-        if entry.offset >= end - 1:
-            seen.pop(entry.partition, None)
-        if entry.offset < end:
-            return None
-        # Another process may have interleaved partitions differently, so the entry's own mark could move backwards.
-        return entry.marked(merged(entry.mark, seen)) if seen else entry
+    def _filter_inbox(self) -> Iterator[None]:
+        while self.inbox:
+            entry = self.inbox.popleft()
+            if self._accepts(entry):
+                self._enqueue([entry])
+            yield
 
     def _accepts(self, entry: Entry) -> bool:
         try:
             return self._handler._passes_record_filter(entry.record)
-        except Exception:  # accepts() is application code
-            text = "accepts() failed for a record of topic %s; the record is hidden"
-            self._stream.log_once("accepts", text % self._stream.topic)
+        except CALLBACK_ERRORS:
+            self._source.log_once("accepts()", "the record is hidden")
             return False
 
-    def _send(self, entries: List[Entry], missed: int, mark: str, now: float) -> None:
-        self._is_busy, self._sent_at = True, now
+    def _enqueue(self, entries: Collection[Entry]) -> None:
+        if not self._is_closed:
+            self._queue.extend(entries)
+            self._queued_bytes += sum(map(_size, entries))
+
+    # -- backlog
+
+    @property
+    def needs_pass(self) -> bool:
+        """Whether `serve` has work that waits for neither a record nor the socket."""
+        return bool(self.inbox) or self._replay is not None or self._is_over_limit()
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether more records would exceed the memory limits before `serve` has run again."""
+        return (bool(self.inbox) and self.inbox[0].number < self._buffer.first) or self._is_over_limit()
+
+    def _is_over_limit(self) -> bool:
+        queue, buffer = self._queue, self._buffer
+        if not queue or queue[0].number >= buffer.first:
+            return False
+        return len(queue) > buffer.max_records or self._queued_bytes > min(PRIVATE_BYTES, buffer.max_bytes)
+
+    def _drop_backlog(self) -> None:
+        while self._is_over_limit():
+            if self._source.slow == DISCONNECT:
+                self._source.disconnect(self)
+                return
+            entry = self._queue.popleft()
+            self._queued_bytes -= entry.size
+            self._missed, self._after_missed = (self._missed or 0) + 1, entry.position
+
+    # -- sending
+
+    def heartbeat(self) -> None:
+        """Send the position to a new or idle browser."""
+        if clock.now() - self._sent_at > HEARTBEAT_SECONDS and self._is_idle():
+            self._send()
+
+    def _is_idle(self) -> bool:
+        return not (self._is_writing or self._queue or self.needs_pass or self._is_closed)
+
+    def _send(self) -> None:
+        position = self._buffer.position if self._is_idle() else self._after_missed
+        entries, space, id_bytes = [], WRITE_BYTES, sum(map(len, self._buffer.position))
+        while self._queue and space > 0:
+            entry = self._queue.popleft()
+            entries.append(entry)
+            self._queued_bytes -= entry.size
+            space -= len(entry.data) + id_bytes
+        missed, self._missed, self._after_missed = self._missed, 0, ()
+        self._is_writing, self._sent_at, self._passes_since_write = True, clock.now(), 0
         try:
-            sending = self._handler.send(entries, missed, mark)
+            self._handler.send(entries, missed, event_ids.encode(position)).add_done_callback(self._sent)
         except websocket.WebSocketClosedError:
             # Tornado has not called on_connection_close() yet.
-            self._stream.remove(self)
-        else:
-            sending.add_done_callback(self._sent)
+            self._source.disconnect(self)
 
     def _sent(self, sending: Any) -> None:
-        if sending.exception() is not None:
-            # The connection has ended.
-            self._stream.remove(self)
-            return
-        self._is_busy = False
-        if self._at < self._stream.window.end:
-            self._stream.wake()
+        self._is_writing = False
+        if sending.cancelled() or sending.exception() is not None:
+            self._source.disconnect(self)
+        elif self._queue or self._missed != 0:
+            self._source.wake(self)
+
+    # -- ending
 
     def end(self) -> None:
         """Disconnect the browser, which may reconnect."""
-        self._stream.remove(self)
-        if self._is_busy:
+        if self._is_writing:
             # The pending write may never complete. The browser receives those records after reconnecting.
             self._handler.cut_off()
-        else:
-            self._handler.end()
+            return
+        if self._is_idle():
+            # The next process may no longer buffer the records after an older position.
+            self._send()
+        self._handler.end()
 
+    def close(self) -> None:
+        """Release all entries and send nothing more."""
+        self._is_closed, self._replay = True, None
+        self.inbox.clear()
+        self._queue.clear()

@@ -5,28 +5,27 @@ import asyncio
 import json
 import logging
 from functools import partial
-from typing import Any, Callable, Dict, Iterable, List, Optional, Set
+from typing import Any, Callable, Dict, Iterable, List, Optional
 
 from kiel import callbacks, clock, futures, settings
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
-from kiel.futures import until_set
+from kiel.web.stream import event_ids
 from kiel.web.stream.backfill import Backfill, SizedRecord
-from kiel.web.stream.buffer import StreamBuffer, as_mark, read_mark
-from kiel.web.stream.subscriber import DISCONNECT, QUIET_SECONDS, SKIP, Subscriber
+from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
+from kiel.web.stream.fanout import Fanout
+from kiel.web.stream.subscriber import CALLBACK_ERRORS, DISCONNECT, SKIP, BrowserConnection, Subscriber
 
 log = logging.getLogger(__name__)
 
-# Writes are coalesced over this interval: with hundreds of browsers, one write per record would saturate the CPU.
-TOGETHER_SECONDS = 0.01
-AGAIN_SECONDS = 1.0
+RETRY_SECONDS = 1.0
 # A process usually lags another only briefly. After the first limit it fetches end offsets: a browser position beyond
 # them belongs to a deleted topic. The second limit bounds the whole wait, since proxies may time out at 60 s.
 BEHIND_SECONDS = 1.0
 MOST_BEHIND_SECONDS = 30.0
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 
 
 class TopicStream:
@@ -42,11 +41,14 @@ class TopicStream:
     :param kept_bytes: the size limit of that buffer. A record counts with the larger of its raw and rendered sizes
     :param slow: what happens to a browser that falls behind the buffer: "skip" (report the number of missed records and
         resume at the oldest buffered one) or "disconnect"
+    :param route: a synchronous function that returns a Record's routing key (any hashable value), a list or set of
+        keys, or None for no key. A browser then receives only the records for its handler's ``routing_keys()``
     """
 
     def __init__(
         self, brokers: Any, topic: str, render: Optional[Callable[[Any], Optional[str]]] = None, latest: int = 100,
-        kept: int = 10000, kept_bytes: int = 8 * 1024 * 1024, slow: str = SKIP, **options: Any,
+        kept: int = 10000, kept_bytes: int = 8 * 1024 * 1024, slow: str = SKIP,
+        route: Optional[Callable[[Any], Any]] = None, **options: Any,
     ) -> None:  # fmt: skip
         others = settings.names(SingleConsumer)
         if not others.issuperset(options):
@@ -62,13 +64,13 @@ class TopicStream:
         self._consumer = self._new_consumer()
         # Called with the replacement for a `client` that failed to connect
         self.on_new_client: List[Callable[[SingleConsumer], None]] = []
-        self._subscribers: Dict[Subscriber, None] = {}
-        self._wakeup = asyncio.Event()
+        self._route, self._fanout = settings.function("route", route), Fanout(topic, self.slow)
         self._jobs: List[asyncio.Future[None]] = []
-        self._logged: Set[str] = set()
+        self._has_warned_of_ids = False
         self._rounds = 0  # incremented once all records consumed so far are in the buffer
         self._was_asked_to_connect, self._connecting = False, asyncio.Lock()
         self.problem: Optional[str] = None  # why the stream is stalled
+        self.failure: Optional[str] = None  # why it has stopped permanently
 
     async def __aenter__(self) -> TopicStream:
         await self.connect()
@@ -100,7 +102,22 @@ class TopicStream:
             if was_closed and isinstance(error, KielError):
                 raise ClosedError("the TopicStream for topic %s is closed" % self.topic) from error
             raise
-        self._jobs = [asyncio.ensure_future(each) for each in (self._read(), self._write())]
+        for job in self._read(), self._fanout.write(), self._fanout.send_heartbeats():
+            self._jobs.append(asyncio.ensure_future(job))
+            self._jobs[-1].add_done_callback(self._job_ended)
+
+    def _job_ended(self, job: asyncio.Future[None]) -> None:
+        """Report a task that ended without close(), and send the browsers to another process."""
+        error = asyncio.CancelledError() if job.cancelled() else job.exception()
+        if self.failure is None and not self._consumer.closing:
+            self.failure = "the stream of topic %s stopped with %s" % (self.topic, type(error).__name__)
+            log.error("%s; restart the process", self.failure, exc_info=error)
+        self._stop()
+
+    def _stop(self) -> None:
+        for job in self._jobs:
+            job.cancel()
+        self._fanout.disconnect_all()
 
     async def _begin(self) -> None:
         """Connect and backfill the buffer."""
@@ -117,37 +134,41 @@ class TopicStream:
 
     async def close(self) -> None:
         """Disconnect all browsers and stop consuming."""
-        for job in self._jobs:
-            job.cancel()
-        for subscriber in list(self._subscribers):
-            subscriber.end()
+        self._stop()
         # Every step starts before the first await, so cancelling this call leaves nothing open.
         closing = futures.keep_quiet(self._consumer.close())
         await asyncio.wait([closing, *self._jobs])
         closing.result()
 
     async def _read(self) -> None:
-        while True:
+        while not self._consumer.closing:
             self._rounds += 1
             try:
                 records = await self._consumer.consume_records(self.topic)
             except Exception as error:  # the application's `on_error` may raise anything
                 self.problem = str(error)
                 log.warning("the TopicStream for topic %s is stalled; retrying: %s", self.topic, self.problem)
-                await asyncio.sleep(AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_SECONDS)
                 continue
             self.problem = None
             if records:
                 await self._take(map(_sized, records))
-                self._wakeup.set()
 
     async def _take(self, records: Iterable[SizedRecord]) -> None:
+        """Buffer and publish records. Nothing is awaited in between, or a new subscriber would receive them twice."""
+        entries: List[Entry] = []
         slice_end = clock.now() + SLICE_SECONDS
         for record, size in records:
-            self.window.add(record, self._text(record), size)
+            text = self._text(record)
+            entry = self.window.add(record, text, size, () if text is None else self._routing_keys(record))
+            if entry is not None:
+                entries.append(entry)
             if clock.now() >= slice_end:
+                await self._fanout.publish(entries)
                 await asyncio.sleep(0)
-                slice_end = clock.now() + SLICE_SECONDS
+                entries, slice_end = [], clock.now() + SLICE_SECONDS
+        await self._fanout.publish(entries)
+        self._check_id_length()
 
     def _text(self, record: Any) -> Optional[str]:
         try:
@@ -156,16 +177,32 @@ class TopicStream:
                 callbacks.refuse_awaitable("render", text)
                 raise TypeError("render must return a string or None, not a %s" % type(text).__name__)
             return text
-        except Exception:  # render() is application code
-            place = self.topic, record.partition, record.offset
-            self.log_once("render", "cannot render %s[%d] at offset %d; the record is hidden" % place)
+        except CALLBACK_ERRORS:
+            self._fanout.log_once("render()", "%s is hidden" % _describe(record))
             return None
 
-    def log_once(self, what: str, text: str) -> None:
-        """Log the current exception once per callback; later ones are probably the same."""
-        if what not in self._logged:
-            self._logged.add(what)
-            log.exception("%s (further errors of this kind are not logged)", text)
+    def _routing_keys(self, record: Any) -> RoutingKeys:
+        if self._route is None:
+            return ()
+        try:
+            keys = self._route(record)
+            if isinstance(keys, (str, bytes, int)):
+                return (keys,)
+            callbacks.refuse_generator("route", callbacks.refuse_awaitable("route", keys))
+            return tuple(set(keys if isinstance(keys, (list, set, frozenset)) else [keys]) - {None})
+        except CALLBACK_ERRORS:
+            self._fanout.log_once("route()", "%s has no routing key" % _describe(record))
+            return ()
+
+    def _check_id_length(self) -> None:
+        length = 0 if self._has_warned_of_ids else len(event_ids.encode(self.window.position))
+        if length > event_ids.MAX_LENGTH:
+            self._has_warned_of_ids = True
+            log.warning(
+                "event ids for topic %s have %d bytes (%d partitions), so proxies may reject reconnecting browsers; "
+                "raise their header limit (nginx: large_client_header_buffers) or stream a topic with fewer partitions",
+                self.topic, length, len(self.window.offsets),
+            )  # fmt: skip
 
     # -- browsers
 
@@ -179,11 +216,11 @@ class TopicStream:
         async with self._connecting:
             # Wait for the backfill.
             pass
-        seen, began = read_mark(mark) or {}, clock.now()
-        while self.window.ahead(seen) and not self._consumer.closing:
+        seen, began = event_ids.read_mark(mark) or {}, clock.now()
+        while self.window.ahead(seen) and not (self._consumer.closing or self.failure):
             if clock.now() >= began + BEHIND_SECONDS:
                 return await self._wait_on(seen, began + MOST_BEHIND_SECONDS)
-            await asyncio.sleep(TOGETHER_SECONDS)
+            await asyncio.sleep(POLL_SECONDS / 10)
         return mark
 
     async def _wait_on(self, seen: Dict[int, int], deadline: float) -> Optional[str]:
@@ -198,7 +235,7 @@ class TopicStream:
                 log.warning(text, topic, error or "timed out catching up")
                 return None
             rounds, positions = self._rounds, consumer.offsets.get(topic, {})
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             if self._rounds > rounds:
                 # Transaction markers may follow the last buffered record; they never enter the buffer.
                 passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
@@ -209,30 +246,35 @@ class TopicStream:
                 for partition, offset in self.window.ahead(seen).items()
                 if (topic, partition) not in ends or offset <= ends[topic, partition].offset
             }
-        return as_mark(seen)
+        return event_ids.as_mark(seen)
 
-    def add(self, subscriber: Subscriber, mark: Optional[str] = "") -> None:
-        """Add a subscriber. For a reconnecting browser, `mark` is the result of ``catch_up``."""
-        if mark is None or self._consumer.closing or not self._jobs:
+    def add(self, handler: BrowserConnection, keys: Optional[RoutingKeys], mark: Optional[str]) -> Optional[Subscriber]:
+        """Subscribe a browser, or disconnect it if that is impossible. `mark` is the result of ``catch_up``."""
+        if mark is None or self._consumer.closing or self.failure or not self._jobs:
             # A keep-alive connection can bring a request after close(), or connect() failed. The browser may retry.
-            subscriber.end()
-            return
-        seen = read_mark(mark)
+            handler.end()
+            return None
+        subscriber, seen = Subscriber(self._fanout, self.window, handler, keys), event_ids.read_mark(mark)
         if seen is None:
-            subscriber.begin_with(self.window, self._latest)
+            subscriber.begin_with(self._latest)
         else:
-            subscriber.resume(self.window, self.window.still_seen(seen))
-        self._subscribers[subscriber] = None
-        # Write now: entries evicted before the next pass would count as missed even if the browser has seen them.
-        subscriber.write(self.window, clock.now())
+            subscriber.resume(self.window.still_seen(seen))
+        self._fanout.add(subscriber)
+        return subscriber
 
     def remove(self, subscriber: Subscriber) -> None:
         """Remove a subscriber."""
-        self._subscribers.pop(subscriber, None)
+        self._fanout.remove(subscriber)
 
-    def wake(self) -> None:
-        """Schedule another write pass."""
-        self._wakeup.set()
+    @property
+    def is_routed(self) -> bool:
+        """Whether the stream has a `route` function."""
+        return self._route is not None
+
+    @property
+    def offsets(self) -> Dict[int, int]:
+        """{partition: next offset}, including idle partitions. Inside `render`, it excludes the current record."""
+        return dict(self.window.offsets)
 
     @property
     def client(self) -> SingleConsumer:
@@ -241,26 +283,16 @@ class TopicStream:
 
     def metrics(self) -> Dict[str, Any]:
         """Return the :class:`~kiel.SingleConsumer` metrics, plus the number of ``browsers`` and their ``topic``."""
-        return dict(self._consumer.metrics(), topic=self.topic, browsers=len(self._subscribers))
+        return dict(self._consumer.metrics(), topic=self.topic, browsers=len(self._fanout))
 
     @property
     def spectator_count(self) -> int:
         """The number of connected browsers."""
-        return len(self._subscribers)
+        return len(self._fanout)
 
-    async def _write(self) -> None:
-        while True:
-            await until_set(self._wakeup, QUIET_SECONDS / 3)
-            began = since = clock.now()
-            for subscriber in list(self._subscribers):
-                if subscriber not in self._subscribers:
-                    # It disconnected earlier in this pass.
-                    continue
-                subscriber.write(self.window, clock.now())
-                if clock.now() - since > SLICE_SECONDS:
-                    await asyncio.sleep(0)
-                    since = clock.now()
-            await asyncio.sleep(max(0.0, began + TOGETHER_SECONDS - clock.now()))
+
+def _describe(record: Any) -> str:
+    return "%s[%d] at offset %d" % (record.topic, record.partition, record.offset)
 
 
 def _with_size(deserialize: Callable[[bytes], Any], raw: bytes) -> Any:

@@ -1,0 +1,146 @@
+"""Routes a stream's entries to its subscribers, and isolates each subscriber's failures from the others."""
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Callable, Dict, Hashable, List, Set
+
+from kiel import clock
+from kiel.constants import SLICE_SECONDS
+from kiel.web.stream.buffer import Entry
+from kiel.web.stream.subscriber import CALLBACK_ERRORS, HEARTBEAT_SECONDS, Subscriber
+
+log = logging.getLogger(__name__)
+
+# Writes are coalesced over this interval: with hundreds of browsers, one write per record would saturate the CPU.
+COALESCE_SECONDS = 0.01
+
+# An ordered set
+Subscribers = Dict[Subscriber, None]
+
+
+class Fanout:
+    """The subscribers of one topic; ``len()`` counts them. A write pass visits only those with new entries.
+
+    :param slow: the policy for a browser that falls behind
+    """
+
+    def __init__(self, topic: str, slow: str) -> None:
+        self._topic, self.slow = topic, slow
+        self._all: Subscribers = {}
+        self._unrouted: Subscribers = {}
+        self._by_key: Dict[Hashable, Subscribers] = {}
+        self._pending: Subscribers = {}
+        self._wakeup, self._pass_ended = asyncio.Event(), asyncio.Event()
+        self._logged: Set[str] = set()
+
+    def __len__(self) -> int:
+        return len(self._all)
+
+    def add(self, subscriber: Subscriber) -> None:
+        """Start serving a subscriber."""
+        self._all[subscriber] = None
+        if subscriber.keys is None:
+            self._unrouted[subscriber] = None
+        for key in subscriber.keys or ():
+            self._by_key.setdefault(key, {})[subscriber] = None
+        self.wake(subscriber)
+
+    def remove(self, subscriber: Subscriber) -> None:
+        """Stop serving a subscriber. Calling it again is safe."""
+        if subscriber not in self._all:
+            return
+        for subscribers in self._all, self._unrouted, self._pending:
+            subscribers.pop(subscriber, None)
+        for key in subscriber.keys or ():
+            del self._by_key[key][subscriber]
+            if not self._by_key[key]:
+                del self._by_key[key]
+        subscriber.close()
+
+    def disconnect(self, subscriber: Subscriber) -> None:
+        """Remove a subscriber and end its connection."""
+        if subscriber in self._all:
+            self.remove(subscriber)
+            try:
+                subscriber.end()
+            except CALLBACK_ERRORS:
+                self.log_once("closing a connection", "the browser receives no more records")
+
+    def disconnect_all(self) -> None:
+        """End all connections, so that the browsers resume on another process."""
+        for subscriber in list(self._all):
+            self._call(Subscriber.end, subscriber)
+            self.remove(subscriber)
+
+    def wake(self, subscriber: Subscriber) -> None:
+        """Include a subscriber in the next write pass."""
+        if subscriber in self._all:
+            self._pending[subscriber] = None
+            self._wakeup.set()
+
+    async def publish(self, entries: List[Entry]) -> None:
+        """Distribute entries immediately, then wait until there is capacity for more. It never waits for a socket."""
+        if not entries:
+            return
+        for subscriber in self._unrouted:
+            subscriber.inbox.extend(entries)
+        self._pending.update(self._unrouted)
+        for entry in entries if self._by_key else ():
+            for key in entry.routing_keys:
+                for subscriber in self._by_key.get(key, ()):
+                    # They may have several keys in common.
+                    if not subscriber.inbox or subscriber.inbox[-1] is not entry:
+                        subscriber.inbox.append(entry)
+                        self._pending[subscriber] = None
+        self._wakeup.set()
+        while any(subscriber.is_starved for subscriber in self._pending):
+            self._pass_ended.clear()
+            await self._pass_ended.wait()
+
+    async def write(self) -> None:
+        """Run write passes until cancelled."""
+        while True:
+            await self._wakeup.wait()
+            self._wakeup.clear()
+            next_pass = clock.now() + COALESCE_SECONDS
+            await self._for_each(self._serve, self._pending)
+            self._pass_ended.set()
+            is_urgent = any(subscriber.is_starved for subscriber in self._pending)
+            await asyncio.sleep(0 if is_urgent else max(0.0, next_pass - clock.now()))
+
+    def _serve(self, subscriber: Subscriber) -> None:
+        del self._pending[subscriber]
+        subscriber.serve()
+        if subscriber.needs_pass:
+            self.wake(subscriber)
+
+    async def send_heartbeats(self) -> None:
+        """Keep idle connections alive until cancelled."""
+        while True:
+            await asyncio.sleep(HEARTBEAT_SECONDS / 3)
+            await self._for_each(Subscriber.heartbeat, self._all)
+
+    async def _for_each(self, action: Callable[[Subscriber], None], subscribers: Subscribers) -> None:
+        slice_end = clock.now() + SLICE_SECONDS
+        for subscriber in list(subscribers):
+            self._call(action, subscriber)
+            if clock.now() >= slice_end:
+                await asyncio.sleep(0)
+                slice_end = clock.now() + SLICE_SECONDS
+
+    def _call(self, action: Callable[[Subscriber], None], subscriber: Subscriber) -> None:
+        try:
+            # It may have disconnected earlier in this pass.
+            if subscriber in self._all:
+                action(subscriber)
+        except CALLBACK_ERRORS:  # the application may override any method of the handler
+            self.log_once("writing to a browser", "that browser is disconnected")
+            self.disconnect(subscriber)
+
+    def log_once(self, what: str, consequence: str) -> None:
+        """Log the current exception the first time that `what` fails; later ones are probably the same."""
+        if what not in self._logged:
+            self._logged.add(what)
+            text = "%s failed for topic %s; %s (further errors of this kind are not logged)"
+            log.exception(text, what, self._topic, consequence)
