@@ -19,6 +19,7 @@ from kiel.exc import AllocationError, BrokerConnectionError, KielError, Protocol
 from kiel.groups import verdict
 from kiel.groups.classic import actions, events
 from kiel.groups.classic.membership import Membership, Settings
+from kiel.groups.classic.transitions import TRYING
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP
 
@@ -68,6 +69,7 @@ class ClassicMember(Member):
         self._under_way = {}  # {attempt: broker id}
         self._asked = {}  # {id of a request: its action}
         self._previous = None, -1  # what it was given last, and the generation then
+        self._rebalance_response_at = None  # the coordinator's last sign of life during a rebalance
 
     def _machine_settings(self, protocols):
         client = self._client
@@ -113,6 +115,10 @@ class ClassicMember(Member):
         return self.machine.is_settled
 
     @property
+    def is_rebalancing(self):
+        return self.machine.state in TRYING and self._previous[0] is not None
+
+    @property
     def awaits_application(self):
         return self.machine.state == "rebalance announced"
 
@@ -122,13 +128,14 @@ class ClassicMember(Member):
         return self._leader.topics if self.machine.is_leader else []
 
     def health(self):
-        machine, answered = self.machine, self.machine.heartbeat_answered_at
+        machine = self.machine
+        times = [each for each in (machine.heartbeat_answered_at, self._rebalance_response_at) if each is not None]
         return {
             "state": machine.state,
             "member_id": machine.member_id,
             "generation": machine.generation,
             "coordinator_id": machine.coordinator,
-            "heartbeat_age_ms": None if answered is None else (clock.now() - answered) * 1000,
+            "heartbeat_age_ms": (clock.now() - max(times)) * 1000 if times else None,
         }
 
     # -- what happens
@@ -339,7 +346,9 @@ class ClassicMember(Member):
             if error is not None and not _shows_life(error, self.machine.owned):
                 self._cancel(action)
                 self.post(events.Failed(action.attempt, error))
-            elif self.machine.owned and (error is None or verdict.word(error) == "rebalance"):
+                return
+            self._rebalance_response_at = clock.now()
+            if self.machine.owned and (error is None or verdict.word(error) == "rebalance"):
                 # (An answer that tells of a newer generation renews no session.)
                 self.post(events.HeardOf(action.attempt, sent))
 
@@ -436,6 +445,7 @@ class ClassicMember(Member):
             return events.Failed(action.attempt, error)
         partitions = frozenset((topic, partition) for topic in given for partition in given[topic])
         self._previous = sorted(partitions), action.generation
+        self._rebalance_response_at = clock.now()
         return events.Synced(action.attempt, partitions)
 
     def _read_heartbeat(self, action, response):

@@ -20,6 +20,7 @@ class Member(object):
     - ``withheld``: assigned partitions whose delivery is suspended
     - ``in_doubt``: withheld partitions that may have been reassigned without notice
     - ``has_share``: whether the assignment is known
+    - ``is_rebalancing``: whether it is a healthy member that waits for its next assignment
     - ``awaits_application``: whether the member is waiting for the application to finish its batches
     """
 
@@ -28,7 +29,7 @@ class Member(object):
     instance_id = None  # type: Optional[str]
     commit_generation = None  # type: Optional[CommitGeneration]
     withheld = in_doubt = frozenset()  # type: TPs
-    has_share = awaits_application = False
+    has_share = is_rebalancing = awaits_application = False
 
     def commit_failed(self, commit_generation, error):
         # type: (CommitGeneration, Exception) -> None

@@ -22,7 +22,7 @@ class Polling(object):
         self._came, self._went = came, went
         self._is_here = self._is_awaited = False
         self._taking = set()
-        self._went_at = float("-inf")
+        self._went_at, self._created_at = float("-inf"), now()
         self._drain_timer, self._is_overdue = None, False
 
     def looks(self, key, takes):
@@ -41,6 +41,11 @@ class Polling(object):
     def is_free(self):
         """Whether it has no batch in its hands, nor is about to get one."""
         return not (self._taking or self._is_holding())
+
+    @property
+    def absent_seconds(self):
+        """How long the application has been busy with a batch, or has not asked for one."""
+        return 0.0 if self._is_here else self._now() - max(self._went_at, self._created_at)
 
     def ended(self, key):
         """A call has ended, whatever with."""

@@ -73,6 +73,10 @@ class ZookeeperMember(Member):
         return self._allocator.places <= self._group.ownership.tps
 
     @property
+    def is_rebalancing(self):
+        return not (self.has_share or self._session.is_in_doubt or self._session.state == "lost")
+
+    @property
     def awaits_application(self):
         return bool(self.unwanted)
 

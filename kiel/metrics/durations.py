@@ -59,6 +59,11 @@ class Durations(object):
         for listener in self.listeners:
             listener(what, which, name, seconds)
 
+    def successes(self, what):
+        # type: (str) -> int
+        """Return how many operations of this kind have succeeded."""
+        return sum(sum(each.counts) for (kind, _, error), each in self._found.items() if kind == what and not error)
+
     def forget(self, what, which):
         # type: (str, Hashable) -> None
         """Discard an operation's histograms."""

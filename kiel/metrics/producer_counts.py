@@ -35,6 +35,7 @@ class ProducerCounts(object):
         self.refused = collections.Counter()  # type: Counter[str]
         self._partitions = {}  # type: Dict[Tuple[str, int], _Partition]
         self._idle = collections.OrderedDict()  # type: OrderedDict[str, None]
+        self._failed_in_batches = 0
 
     def _of(self, topic, partition):
         # type: (str, int) -> _Partition
@@ -66,6 +67,13 @@ class ProducerCounts(object):
     def failed(self, topic, partition, count, error_name):
         # type: (str, int, int, str) -> None
         self._of(topic, partition).errors[error_name] += count
+        self._failed_in_batches += count
+
+    @property
+    def failed_records(self):
+        # type: () -> int
+        """The total of accepted records that failed. A call that raises BufferFullError has not accepted its record."""
+        return self._failed_in_batches + sum(self.refused.values()) - self.refused["BufferFullError"]
 
     def rest(self, topics):
         # type: (Set[str]) -> None

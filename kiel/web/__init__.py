@@ -3,11 +3,11 @@ from kiel.web.health import HealthHandler
 from kiel.web.otel_metrics import instrument
 from kiel.web.producing import ProducingMixin
 from kiel.web.prometheus import MetricsHandler
-from kiel.web.stopping import run_until_stopped
+from kiel.web.stopping import RecordsLostError, run_until_stopped
 from kiel.web.stream.handler import TopicStreamHandler
 from kiel.web.stream.topic_stream import TopicStream
 
 __all__ = [
-    "HealthHandler", "MetricsHandler", "ProducingMixin", "TopicStream", "TopicStreamHandler", "instrument",
-    "run_until_stopped",
+    "HealthHandler", "MetricsHandler", "ProducingMixin", "RecordsLostError", "TopicStream", "TopicStreamHandler",
+    "instrument", "run_until_stopped",
 ]  # fmt: skip

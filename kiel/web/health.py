@@ -10,13 +10,18 @@ from kiel import clock
 from kiel.clients.client import Client
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
+from kiel.metrics.durations import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
+from kiel.web.stopping import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
 # The probes: liveness and readiness
 ALIVE, READY = "alive", "ready"
 
 STUCK_MS = 300000.0
+
+# Probes make an idle client contact a broker at this interval. It is not ready if no response arrives in the timeout.
+BROKER_CHECK_SECONDS, BROKER_TIMEOUT_SECONDS = 5.0, 10.0
 
 TP = Tuple[str, int]
 
@@ -34,7 +39,7 @@ class StallTracker:
     def __init__(self) -> None:
         self._since: Dict[TP, Tuple[Any, float]] = {}
 
-    def look(self, positions: Dict[TP, Any], now: float) -> Dict[TP, float]:
+    def update(self, positions: Dict[TP, Any], now: float) -> Dict[TP, float]:
         """Return {(topic, partition): seconds stalled}, given the positions of the partitions with pending records."""
         before, self._since = self._since, {}
         for tp, position in positions.items():
@@ -42,12 +47,40 @@ class StallTracker:
         return {tp: now - since for tp, (_, since) in self._since.items()}
 
 
+class BrokerCheck:
+    """Detects an outage that an idle client would not notice. It never waits: a later probe gets the result."""
+
+    def __init__(self) -> None:
+        self._responses, self._checked_at = 0, float("-inf")
+        self._refreshing: Any = None
+
+    def is_reachable(self, client: Any) -> bool:
+        """Return whether a broker responds, and refresh metadata unless other traffic shows that."""
+        cluster, now, responses = client.cluster, clock.now(), client._durations.successes(REQUEST)
+        if responses != self._responses:
+            self._responses, self._checked_at = responses, now
+        if self._refreshing is not None and not self._refreshing.done():
+            # A consumer's request may be queued behind a long poll.
+            if now - self._checked_at > BROKER_TIMEOUT_SECONDS + getattr(client, "max_wait_time", 0) / 1000:
+                return False
+        elif (
+            cluster.is_out_of_reach
+            or now - self._checked_at >= BROKER_CHECK_SECONDS
+            or not any(map(cluster.connected, cluster.brokers))
+        ):
+            self._refreshing, self._checked_at = cluster.heal(), now
+        return not cluster.is_out_of_reach
+
+
+_broker_checks: MutableMapping[Any, BrokerCheck] = weakref.WeakKeyDictionary()
 _stall_trackers: MutableMapping[Any, StallTracker] = weakref.WeakKeyDictionary()
 
 
 def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> List[Problem]:
     """Return the current problems of a client or TopicStream."""
     if isinstance(client, TopicStream):
+        if client.failure is not None:
+            return [Problem(client.failure + "; see the log", is_fatal=True)]
         if client.problem is not None:
             return [Problem(client.problem)]
         found = problems(client.client, stuck_ms)
@@ -63,9 +96,9 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
         return [Problem(text, is_fatal=clock.now() - since > stuck_ms / 1000.0)]
     if not client._is_connected:
         return [Problem("not connected yet")]
-    if client.cluster.is_out_of_reach:
-        # An idle client would not refresh metadata for minutes, and receives no traffic while it is not ready.
-        client.cluster.heal()
+    if not _broker_checks.setdefault(client, BrokerCheck()).is_reachable(client):
+        # The outage must not count as a stall once it is over.
+        _stall_trackers.pop(client, None)
         return [Problem("no broker is reachable")]
     if isinstance(client, GroupConsumer):
         return list(_of_member(client, stuck_ms))
@@ -79,15 +112,20 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
 def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
-    if not health["is_member"]:
+    group = consumer._group
+    if not (health["is_member"] or group.member is not None and group.member.is_rebalancing):
         yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
+        # After max_poll_interval_ms a hung consumer leaves its group, and has no partitions left that could stall.
+        absent = 0 if group.polling is None else group.polling.absent_seconds
+        if absent * 1000 > stuck_ms:
+            yield Problem("stalled: the application has not asked for records for %d s" % absent, is_fatal=True)
     elif age_ms is not None and age_ms > consumer.session_timeout_ms:
         yield Problem("the coordinator of group %s has not responded for %d s" % (consumer.group_name, age_ms / 1000))
     processing = health.get("processing")
     for record in processing["stuck_at"] if processing is not None else ():
         yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
     positions = _consuming_at(consumer, health) if processing is None else _processing_at(processing)
-    seconds = _stall_trackers.setdefault(consumer, StallTracker()).look(positions, clock.now())
+    seconds = _stall_trackers.setdefault(consumer, StallTracker()).update(positions, clock.now())
     for (topic, partition), each in sorted(seconds.items()):
         if each * 1000 > stuck_ms:
             text = "%s[%d] is stalled: it has pending records but made no progress for %d s"
@@ -95,13 +133,17 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
 
 
 def _consuming_at(consumer: Any, health: Dict[str, Any]) -> Dict[TP, Any]:
-    """The position of each partition that has lag, unless it is paused or its deserializer is unavailable."""
-    outages = _deserializer_outages(health)
+    """The position of each partition with pending records that the application could consume."""
+    excluded = _deserializer_outages(health).union(consumer._group.member.in_doubt)
+    excluded.update((topic, partition) for topic in health["partitions"] for partition in consumer.paused(topic))
+    readers = consumer._fetcher.readers
     return {
         (topic, partition): report["position"]
         for topic, held in health["partitions"].items()
         for partition, report in held.items()
-        if report["lag"] and partition not in consumer.paused(topic) and (topic, partition) not in outages
+        # With infrequent probes, the lag of a partition with a full prefetch buffer is unknown.
+        if (readers[topic][partition].buffered if report["lag"] is None else report["lag"])
+        and (topic, partition) not in excluded
     }
 
 
@@ -134,7 +176,8 @@ class HealthHandler(web.RequestHandler):
         (r"/health/(alive|ready)", kiel.web.HealthHandler, {"clients": [consumer, producer]})
 
     "alive" fails when a restart may help, for example when a partition has been stalled for `stuck_ms`. "ready" also
-    fails while a client is disconnected, a consumer is not a member of its group, or a producer's buffer is full.
+    fails while a client is disconnected, a consumer is not a member of its group, a producer's buffer is full, or
+    the process is shutting down. A rebalance fails neither.
 
     `details` adds each group consumer's ``health()``, whose error messages may quote record contents.
     """
@@ -149,6 +192,8 @@ class HealthHandler(web.RequestHandler):
             for problem in problems(client, self._stuck_ms)
             if problem.is_fatal or question != ALIVE
         ]
+        if question != ALIVE and is_shutting_down():
+            found.append("shutting down")
         self.set_status(503 if found else 200)
         self.set_header("Cache-Control", "no-store")
         report: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}

@@ -5,7 +5,7 @@ import asyncio
 import logging
 import os
 import signal
-from typing import Any, List, Optional
+from typing import Any, Dict, List, Optional, Set
 
 from tornado import process
 from tornado.httpserver import HTTPServer
@@ -14,6 +14,7 @@ from kiel import clock, settings
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
+from kiel.clients.producer import Producer
 from kiel.exc import ClosedError, ConfigurationError, KielError
 from kiel.web.active_requests import ActiveRequests
 from kiel.web.stream.topic_stream import TopicStream
@@ -28,11 +29,17 @@ TIMEOUT_MS = 25000
 # The fraction of the timeout available to HTTP requests; clients need the rest.
 SHARE_OF_REQUESTS = 0.4
 
+# The last part of the timeout is reserved for producers: consumed records can be redelivered, unsent ones cannot.
+SHARE_OF_PRODUCERS = 0.2
+
+# How long a client may take to report that its own timeout has expired.
+OVERRUN_SECONDS = 1.0
+
 # How long to wait for delivered records to be acknowledged. A task may still be processing them, or may have finished
 # and consume again much later. With a short timeout, the fraction leaves consumers time to commit.
 RECORDS_SECONDS = 3.0
 SHARE_OF_RECORDS = 0.8
-LOOK_SECONDS = 0.02
+POLL_SECONDS = 0.02
 # A longer wait for acknowledgements is logged.
 MOMENT_SECONDS = 0.5
 
@@ -43,7 +50,25 @@ PARTS_SECONDS = 1.0
 PARENT_SECONDS = 1.0
 
 
-async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOUT_MS) -> None:
+class RecordsLostError(KielError):
+    """Kafka did not acknowledge all accepted records during shutdown. ``count`` is the number that may be lost."""
+
+    def __init__(self, count: int) -> None:
+        text = "%d records were not acknowledged during shutdown and may be lost; see the log for the cause"
+        super().__init__(text % count)
+        self.count = count
+
+
+# The shutdowns in progress. Like signals, they concern the whole process.
+_shutdowns: Set[_Shutdown] = set()
+
+
+def is_shutting_down() -> bool:
+    """Whether run_until_stopped() is shutting the application down."""
+    return bool(_shutdowns)
+
+
+async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOUT_MS, delay_ms: float = 0) -> None:
     """Wait for SIGTERM or SIGINT, then shut down gracefully: the server and streams, consumers, and producers last.
 
     Cancelling the wait closes nothing. A shutdown that has begun continues after cancellation.
@@ -51,11 +76,16 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
     :param server: a Tornado HTTPServer; pass None or omit it if there is none
     :param parts: connected clients, TopicStreams, Futures and coroutines. A Future or coroutine that finishes starts
         the shutdown, and its error is raised afterwards
-    :param timeout_ms: the time limit for the whole shutdown
+    :param timeout_ms: the time limit for the whole shutdown, including `delay_ms`
+    :param delay_ms: how long to keep serving while readiness fails, so that load balancers can remove this process
+    :raises kiel.web.RecordsLostError: a producer's records failed during the shutdown. Uncaught, it ends the process
+        with a non-zero exit status
     """
     if server is not None and not isinstance(server, HTTPServer):
         server, parts = None, (server, *parts)
     settings.number("timeout_ms", timeout_ms, 1)
+    if settings.number("delay_ms", delay_ms) >= timeout_ms:
+        raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
     clients: List[Any] = [each for each in parts if isinstance(each, Client)]
     streams = [each for each in parts if isinstance(each, TopicStream)]
     awaited: List[asyncio.Future[Any]] = [
@@ -64,9 +94,9 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
     if len(clients) + len(streams) + len(awaited) < len(parts):
         text = "run_until_stopped() accepts a server, kiel clients, TopicStreams and Futures; got %s"
         raise ConfigurationError(text % ", ".join(type(each).__name__ for each in parts))
-    requests = ActiveRequests(server) if server is not None else None
+    shutdown = _Shutdown(server, streams, clients, awaited, delay_ms / 1000.0, timeout_ms / 1000.0)
     try:
-        await _wait_and_end(server, requests, streams, clients, awaited, timeout_ms / 1000.0)
+        await _wait_and_shut_down(shutdown, awaited)
     except asyncio.CancelledError:
         # The caller has no reference to the tasks that were created here.
         for task in set(awaited).difference(parts):
@@ -74,21 +104,20 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
         raise
 
 
-async def _wait_and_end(
-    server: Optional[HTTPServer], requests: Optional[ActiveRequests], streams: List[TopicStream], clients: List[Any],
-    awaited: List[asyncio.Future[Any]], seconds: float,
-) -> None:  # fmt: skip
+async def _wait_and_shut_down(shutdown: _Shutdown, awaited: List[asyncio.Future[Any]]) -> None:
     why = await _Signals().wait(awaited)
     first = [each for each in awaited if each.done()]
-    log.info("%s; shutting down with %d requests in flight", why, len(requests or ()))
+    log.info("%s; shutting down with %d requests in flight", why, len(shutdown.requests or ()))
     # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         # A shutdown that has begun continues after cancellation: producers still have records to flush.
-        await asyncio.shield(_end(server, requests, streams, clients, awaited, seconds))
+        errors = await asyncio.shield(shutdown.run())
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     _raise_error(first, awaited)
+    if errors:
+        raise errors[0]
 
 
 def _raise_error(first: List[asyncio.Future[Any]], awaited: List[asyncio.Future[Any]]) -> None:
@@ -103,40 +132,109 @@ def _raise_error(first: List[asyncio.Future[Any]], awaited: List[asyncio.Future[
         each.result()
 
 
-async def _end(
-    server: Optional[HTTPServer], requests: Optional[ActiveRequests], streams: List[TopicStream], clients: List[Any],
-    parts: List[asyncio.Future[Any]], seconds: float,
-) -> None:  # fmt: skip
-    began, is_asked = clock.now(), not any(each.done() for each in parts)
-    if server is not None:
-        server.stop()
-        # Close each keep-alive connection, such as a proxy's, after its next response.
-        server.conn_params.no_keep_alive = True
-    for stream in streams:
-        await stream.close()
-    if requests is not None:
-        await requests.done(began + seconds * SHARE_OF_REQUESTS)
-    if requests:
-        log.warning("shutdown timed out waiting for %d requests; raise timeout_ms to wait longer", len(requests))
-    consumers = [each for each in clients if isinstance(each, BaseConsumer)]
-    # A task that has already finished will never acknowledge its records.
-    ack_end = min(began + seconds * SHARE_OF_RECORDS, clock.now() + (RECORDS_SECONDS if is_asked else PARTS_SECONDS))
-    await asyncio.gather(*[_close_consumer(each, parts, ack_end, began + seconds) for each in consumers])
-    if consumers and parts:
-        # A consuming task may still have something to produce, such as an aggregate.
-        await asyncio.wait(parts, timeout=max(0.0, min(PARTS_SECONDS, began + seconds - clock.now())))
-    await asyncio.gather(*[_close(each, began + seconds) for each in clients if each not in consumers])
-    if requests is not None:
-        await requests.close(began + seconds)
-    log.info("shutdown finished after %.1f s", clock.now() - began)
+class _Shutdown:
+    """The steps of a shutdown. Each has a deadline, and neither its failure nor its overrun prevents the next."""
+
+    def __init__(
+        self, server: Optional[HTTPServer], streams: List[TopicStream], clients: List[Any],
+        tasks: List[asyncio.Future[Any]], delay: float, timeout: float,
+    ) -> None:  # fmt: skip
+        self._server, self._streams, self._tasks = server, streams, tasks
+        self._consumers = [each for each in clients if isinstance(each, BaseConsumer)]
+        self._others = [each for each in clients if not isinstance(each, BaseConsumer)]
+        self._producers = [each for each in clients if isinstance(each, Producer)]
+        self._delay, self._timeout = delay, timeout
+        self._closing: Dict[asyncio.Future[None], Any] = {}  # {task: the client or stream that it closes}
+        self._errors: List[Exception] = []
+        self._has_finished_task = False  # when the shutdown began
+        self.requests = ActiveRequests(server) if server is not None else None
+
+    async def run(self) -> List[Exception]:
+        """Shut down, and return the errors that must fail the process."""
+        # An aborted transaction loses nothing: its commit was never confirmed to the application.
+        producers = [each for each in self._producers if each.transactional_id is None]
+        began, failed_before = clock.now(), sum(each._sent_counts.failed_records for each in producers)
+        self._has_finished_task = any(each.done() for each in self._tasks)
+        _shutdowns.add(self)
+        try:
+            await self._run_steps(began + self._timeout, self._timeout - self._delay)
+        finally:
+            _shutdowns.remove(self)
+        lost = sum(each._sent_counts.failed_records + each.unsent_count for each in producers) - failed_before
+        if lost:
+            self._errors.insert(0, RecordsLostError(lost))
+            log.error("%s", self._errors[0])
+        log.info("shutdown finished after %.1f s", clock.now() - began)
+        return self._errors
+
+    async def _run_steps(self, end: float, seconds: float) -> None:
+        if self._server is not None:
+            # Close each keep-alive connection, such as a proxy's, after its next response.
+            self._server.conn_params.no_keep_alive = True
+        if self._delay:
+            log.info("failing readiness, and serving requests for %.1f s more", self._delay)
+            await asyncio.sleep(self._delay)
+        await self._stop_serving(end - seconds * (1 - SHARE_OF_REQUESTS))
+        await self._close_consumers(end - seconds * SHARE_OF_PRODUCERS if self._producers else end)
+        for each in self._others:
+            self._start_closing(each, each.close(timeout_ms=_seconds_until(end) * 1000))
+        await _wait(list(self._closing), end + OVERRUN_SECONDS)
+        for task, client in self._closing.items():
+            if not task.done():
+                log.warning("%s: did not close within timeout_ms", type(client).__name__)
+        if self.requests is not None:
+            await self.requests.close(end)
+
+    async def _stop_serving(self, end: float) -> None:
+        if self._server is not None:
+            self._server.stop()
+        await _wait([self._start_closing(each, each.close()) for each in self._streams], end)
+        if self.requests is not None:
+            await self.requests.done(end)
+        if self.requests:
+            text = "shutdown timed out waiting for %d requests; raise timeout_ms to wait longer"
+            log.warning(text, len(self.requests))
+
+    async def _close_consumers(self, end: float) -> None:
+        await _wait([self._start_closing(each, self._close_consumer(each, end)) for each in self._consumers], end)
+        if self._consumers:
+            # A consuming task may still have something to produce, such as an aggregate.
+            await _wait(self._tasks, min(end, clock.now() + PARTS_SECONDS))
+
+    async def _close_consumer(self, consumer: Any, end: float) -> None:
+        # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may
+        # stay unacknowledged forever, for example after a one-off lookup.
+        if isinstance(consumer, GroupConsumer) and consumer._processing is None and consumer._is_on_loop():
+            # A task that has already finished will never acknowledge its records.
+            seconds = PARTS_SECONDS if self._has_finished_task else RECORDS_SECONDS
+            ack_end = clock.now() + min(seconds, _seconds_until(end) * SHARE_OF_RECORDS)
+            await _finish_records(consumer, self._tasks, ack_end)
+        await consumer.close(timeout_ms=_seconds_until(end) * 1000)
+
+    def _start_closing(self, client: Any, closing: Any) -> asyncio.Future[None]:
+        task = asyncio.ensure_future(self._report(client, closing))
+        self._closing[task] = client
+        return task
+
+    async def _report(self, client: Any, closing: Any) -> None:
+        name = type(client).__name__
+        try:
+            await closing
+            log.info("%s: closed", name)
+        except Exception as error:  # a subclass's wind_down() may raise anything
+            log.warning("%s: closed with an error: %s", name, error)
+            # After a consumer's failed commit, records are only redelivered.
+            if isinstance(client, Producer) or not isinstance(error, KielError):
+                self._errors.append(error)
 
 
-async def _close_consumer(consumer: Any, parts: List[asyncio.Future[Any]], ack_end: float, end: float) -> None:
-    # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may stay
-    # unacknowledged forever, for example after a one-off lookup.
-    if isinstance(consumer, GroupConsumer) and consumer._processing is None and consumer._is_on_loop():
-        await _finish_records(consumer, parts, ack_end)
-    await _close(consumer, end)
+def _seconds_until(end: float) -> float:
+    return max(0.0, end - clock.now())
+
+
+async def _wait(tasks: List[asyncio.Future[Any]], end: float) -> None:
+    if tasks:
+        await asyncio.wait(tasks, timeout=_seconds_until(end))
 
 
 async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:
@@ -153,7 +251,7 @@ async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: 
             text = "%s: waiting %.1f s more for unacknowledged records of %s; call acknowledge() after handling them"
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
 
 
 async def _close(client: Any, end: float) -> None:

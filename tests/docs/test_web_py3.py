@@ -8,12 +8,14 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel.web import HealthHandler, TopicStreamHandler
+from kiel.web import HealthHandler, TopicStream, TopicStreamHandler
 from tests.docs import blocks
 from tests.docs.application import Application
 from tests.docs.web_application import WebApplication
 from tests.support.browser import browser
 from tests.support.handling import until
+from tests.support.stream_clients import Page as EventSource
+from tests.support.stream_clients import Site, run
 
 pytestmark = pytest.mark.embedded
 
@@ -83,6 +85,27 @@ def test_the_page_goes_on_after_an_answer_of_a_proxy():
     with browser() as window:
         asyncio.run(visit(window))
     assert asked[:4] == ["", "1.5", "1.5", "3.5"]
+
+
+def test_per_user_feed_and_logout(kiel_cluster):
+    kiel_cluster.create_topic("notifications")
+
+    async def scene():
+        given = dict(TopicStream=TopicStream, TopicStreamHandler=TopicStreamHandler, brokers=kiel_cluster.brokers)
+        names = await Application(kiel_cluster.brokers).play(code("def routing_keys") + code("def log_out"), **given)
+        async with names["stream"] as stream, kiel.Producer(kiel_cluster.brokers) as producer:
+            site = Site(stream, names["SessionFeed"], get_signed_cookie=lambda self, _: self.get_cookie("u").encode())
+            ann, bob = EventSource(site, Cookie="u=ann"), EventSource(site, Cookie="u=bob")
+            await producer.produce("notifications", 1, key="ann")
+            await ann.until(1)
+            await until(lambda: bob.last)
+            names["log_out"](b"ann")
+            await ann.ended
+            await producer.produce("notifications", 2, key="bob")
+            await bob.until(1)
+            assert (ann.data, bob.data) == (["1"], ["2"])
+
+    run(scene())
 
 
 def test_handlers_of_the_application_s_own(kiel_cluster):

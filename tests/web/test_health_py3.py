@@ -8,8 +8,10 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel.web import HealthHandler, TopicStream
+from kiel.web import HealthHandler, TopicStream, health
+from tests.support import batches, coordination
 from tests.support.handling import member, sent, until
+from tests.support.scripted import Never, ScriptedCluster
 
 pytestmark = pytest.mark.embedded
 
@@ -246,3 +248,79 @@ def test_not_alive_is_whose_handlers_cannot_be_ended(brokers, logbook):
     asyncio.run(scene())
     for text in "503 GET", "took longer", "retry":
         logbook.allow(text)
+
+
+@pytest.fixture
+def on_scripted_cluster():
+    """Runs `scene(cluster)`; the topic "orders" has three records."""
+
+    async def run(scene):
+        with ScriptedCluster() as cluster:
+            cluster.topics = {"orders": {0: 1}}
+            cluster.append("orders", 0, batches.batch([b"1"] * 3))
+            await scene(cluster)
+
+    return lambda scene: asyncio.run(run(scene))
+
+
+def test_hung_consumer_fails_liveness_after_leaving_group(on_scripted_cluster, logbook):
+    async def scene(cluster):
+        async with member(cluster.addresses, max_poll_interval_ms=300) as consumer:
+            while not await consumer.consume("orders", max_records=1):
+                pass
+            await until(lambda: consumer.health()["state"] == "away")
+            await until(lambda: [each.is_fatal for each in health.problems(consumer, stuck_ms=300)] == [False, True])
+            assert [each.is_fatal for each in health.problems(consumer)] == [False]
+            while health.problems(consumer, stuck_ms=300):
+                await consumer.consume("orders")
+
+    on_scripted_cluster(scene)
+    logbook.expect("left the group")
+
+
+@pytest.mark.parametrize("outage", ["refuses", "is silent"])
+def test_idle_producer_notices_outage(on_scripted_cluster, monkeypatch, logbook, outage):
+    async def scene(cluster):
+        (broker,) = cluster.brokers
+        async with kiel.Producer(cluster.addresses) as producer:
+            await producer.produce("orders", 1)
+            assert not health.problems(producer)
+            if outage == "is silent":
+                monkeypatch.setattr(health, "BROKER_CHECK_SECONDS", 0.05)
+                monkeypatch.setattr(health, "BROKER_TIMEOUT_SECONDS", 0.05)
+                broker.on("metadata", Never())
+            else:
+                broker.down()
+            await until(lambda: health.problems(producer) == [health.Problem("no broker is reachable")])
+            broker.down()
+            broker.on("metadata", None)
+            broker.up()
+            await until(lambda: not health.problems(producer))
+
+    on_scripted_cluster(scene)
+    logbook.allow("no broker could be reached")
+
+
+@pytest.mark.parametrize("assignor", [kiel.RangeProtocol, kiel.CooperativeStickyProtocol])
+def test_waiting_for_dead_member_keeps_readiness(on_scripted_cluster, assignor):
+    async def scene(cluster):
+        async with member(cluster.addresses, membership_protocol=assignor, session_timeout_ms=9000) as consumer:
+            processing = consumer.process(lambda record: None, on_failure="skip")
+            await until(lambda: not health.problems(consumer))
+            group = cluster.group("billing")
+            group.members["dead"] = coordination.Member(None)
+            group.members["dead"].protocols = next(iter(group.members.values())).protocols
+            group.rebalance()
+            await until(lambda: consumer.health()["state"] == "joining")
+            # The age must fall while the member waits, or a long rebalance would look like a dead coordinator.
+            age = 0
+            while consumer.health()["heartbeat_age_ms"] >= age:
+                age = consumer.health()["heartbeat_age_ms"]
+                assert health.problems(consumer) == []
+                await asyncio.sleep(0.05)
+            group.remove("dead")
+            await until(lambda: consumer.health()["is_member"])
+            assert health.problems(consumer) == []
+        await processing
+
+    on_scripted_cluster(scene)

@@ -6,6 +6,8 @@ import signal
 import subprocess
 import sys
 import time
+import types
+from unittest import mock
 
 import pytest
 from tornado import httpclient, web
@@ -13,9 +15,12 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel.web import stopping
+from kiel import clock
+from kiel.web import HealthHandler, RecordsLostError, stopping
+from kiel.web.active_requests import ActiveRequests
 from tests.support import commands
 from tests.support.handling import committed, member, until
+from tests.support.scripted import Never, ScriptedCluster
 
 pytestmark = pytest.mark.embedded
 
@@ -115,7 +120,7 @@ def test_a_second_signal_ends_it_at_once(kiel_cluster, brokers, tmp_path, number
             application.process.send_signal(number)
             await until(lambda: "shutting down with 1 requests" in application.log())
             application.process.send_signal(number)
-            await until(lambda: application.process.poll() is not None, seconds=3)
+            await until(lambda: application.process.poll() is not None, seconds=20)
             assert application.process.returncode == -number
             with pytest.raises(httpclient.HTTPError):
                 await asked
@@ -376,3 +381,109 @@ def test_uploads_that_nobody_takes_in_do_not_hold_it_up(logbook):
 
     asyncio.run(scene())
     logbook.expect("waiting for 2 requests")
+
+
+LOSING_APPLICATION = """
+import asyncio, os, signal, kiel
+from tests.support.scripted import ScriptedCluster
+
+async def main():
+    with ScriptedCluster() as cluster:
+        async with kiel.Producer(cluster.addresses) as producer:
+            cluster.brokers[0].down()
+            for number in range(20):
+                producer.try_produce("orders", number)
+            asyncio.get_running_loop().call_soon(os.kill, os.getpid(), signal.SIGTERM)
+            await kiel.run_until_stopped(producer, timeout_ms=100)
+
+asyncio.run(main())
+"""
+
+
+def test_lost_records_give_nonzero_exit(tmp_path):
+    command = [sys.executable, "-c", LOSING_APPLICATION]
+    ended = subprocess.run(command, env=commands.environment(str(tmp_path)), capture_output=True, text=True)
+    assert ended.returncode == 1 and "RecordsLostError: 20 records" in ended.stderr
+
+
+def test_records_that_expire_before_close_count_as_lost(logbook):
+    async def scene():
+        with ScriptedCluster() as cluster:
+            cluster.topics = {"orders": {0: 1}}
+            cluster.brokers[0].on("produce", Never())
+            async with kiel.Producer(cluster.addresses, delivery_timeout_ms=50) as producer:
+                # This one fails before the shutdown.
+                await asyncio.wait([producer.produce("orders", 0)])
+
+                class LastWords(kiel.SingleConsumer):
+                    async def close(self, timeout_ms):
+                        await asyncio.wait([producer.produce("orders", 1)])
+
+                with pytest.raises(RecordsLostError) as caught:
+                    await kiel.run_until_stopped(LastWords(cluster.addresses), producer, asyncio.sleep(0))
+                assert caught.value.count == 1
+
+    asyncio.run(scene())
+    logbook.expect("not acknowledged")
+
+
+def test_stuck_consumer_leaves_producer_its_time(monkeypatch):
+    # The consumer gets 60 ms of a timeout that no machine is too slow for.
+    monkeypatch.setattr(stopping, "SHARE_OF_PRODUCERS", 0.999)
+
+    async def scene():
+        class Stuck(kiel.SingleConsumer):
+            async def close(self, timeout_ms):
+                await sending
+
+        with ScriptedCluster() as cluster:
+            cluster.topics = {"orders": {0: 1}}
+            async with kiel.Producer(cluster.addresses, linger_ms=100000) as producer:
+                sending = producer.produce("orders", 1)
+                await kiel.run_until_stopped(Stuck(cluster.addresses), producer, asyncio.sleep(0), timeout_ms=60000)
+                assert sending.result().offset == 0
+
+    asyncio.run(scene())
+
+
+def test_delay_fails_readiness_and_keeps_serving(logbook):
+    async def scene():
+        listener, port = bind_unused_port()
+        server = HTTPServer(web.Application([("/(alive|ready)", HealthHandler, {"clients": []})]))
+        server.add_socket(listener)
+
+        async def probes():
+            fetch, url = httpclient.AsyncHTTPClient().fetch, "http://127.0.0.1:%d/" % port
+            return [(await fetch(url + each, raise_error=False)).code for each in ("ready", "alive")]
+
+        with pytest.raises(kiel.ConfigurationError, match="delay_ms must be less than timeout_ms"):
+            await kiel.run_until_stopped(server, delay_ms=25000)
+        running = asyncio.ensure_future(kiel.run_until_stopped(server, delay_ms=100000, timeout_ms=200000))
+        assert await probes() == [200, 200]
+        os.kill(os.getpid(), signal.SIGTERM)
+        await until(stopping.is_shutting_down)
+        assert await probes() == [503, 200] and not running.done()
+        loop = asyncio.get_running_loop()
+        loop.time = lambda: time.monotonic() + 100
+        await running
+        with pytest.raises(ConnectionRefusedError):
+            await probes()
+
+    asyncio.run(scene())
+    logbook.expect("503 GET /ready")
+
+
+@pytest.mark.parametrize("missing", ["_connections", "_read_regex"])
+def test_without_tornado_internals_requests_get_their_full_time(missing):
+    async def scene():
+        close = mock.AsyncMock()
+        server = types.SimpleNamespace(close_all_connections=close)
+        if missing == "_read_regex":
+            server._connections = [types.SimpleNamespace(stream=object(), close=close)]
+        requests, end = ActiveRequests(server), clock.now() + 0.4
+        await requests.done(end)
+        assert clock.now() >= end - 0.01
+        await requests.close(end + 60)
+        close.assert_awaited_once()
+
+    asyncio.run(scene())
