@@ -11,6 +11,7 @@ from tests.support.clients import consumer_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, Late, ScriptedCluster
 
+STEPS = 300
 PLACES = [(topic, partition) for topic in "tu" for partition in range(5)]
 UNKNOWN_LEADER, NOT_LEADER, STORAGE_ERROR, UNKNOWN_LEADER_EPOCH = 5, 6, 56, 75
 
@@ -88,8 +89,7 @@ def test_any_walk(versions, seed, rack):
         )  # fmt: skip
         for topic in "tu":
             yield consumer.determine_offsets(topic, consumer.BEGINNING)
-        end = clock.now() + 4
-        while clock.now() < end:
+        for _ in range(STEPS):
             yield walk.step()
         for topic in "tu":
             consumer.resume(topic)

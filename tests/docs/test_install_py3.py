@@ -11,7 +11,8 @@ import pytest
 from tests.docs import blocks
 from tests.support import needs
 
-VERSIONS = ["3.8", "3.11", "3.13"]
+CURRENT = "%d.%d" % sys.version_info[:2]
+OTHERS = [pytest.param(each, marks=pytest.mark.soak) for each in ("3.8", "3.11", "3.13", "3.14") if each != CURRENT]
 WHICH = "from kiel.protocol.records import chosen; print(chosen.implementation)"
 URL = "https://example.com/kiel"
 
@@ -35,20 +36,27 @@ def call(*command, **environment):
 
 def interpreter(version):
     """The path of that Python, or None. (One of pyenv's may be on PATH and not be there.)"""
+    if version == CURRENT:
+        return sys.executable
     name = shutil.which("python" + version)
     done = name and subprocess.run([name, "-c", "import sys; print(sys.executable)"], capture_output=True, text=True)
     return done.stdout.strip() if done and done.returncode == 0 else None
 
 
+@pytest.fixture(scope="module", params=[CURRENT] + OTHERS)
+def version(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def clone(tmp_path_factory):
-    """A fresh clone, in which ``make dist`` has made its packages for all of VERSIONS that are there."""
-    if not os.path.isdir(os.path.join(blocks.ROOT, ".git")):
+def clone(version, tmp_path_factory):
+    """A fresh clone, in which ``make dist`` has made its packages for that Python version."""
+    if not os.path.exists(os.path.join(blocks.ROOT, ".git")):
         needs.missing("this isn't a clone")
     path = tmp_path_factory.mktemp("clone") / "kiel"
     call("git", "clone", "--quiet", blocks.ROOT, path)
-    pythons = " ".join(filter(None, map(interpreter, VERSIONS)))
-    call("make", "-C", path, "dist", "PYTHON=" + sys.executable, "PYTHONS=" + pythons, "KIEL_URL=" + URL)
+    python = interpreter(version) or needs.missing("there is no Python " + version)
+    call("make", "-C", path, "dist", "PYTHON=" + sys.executable, "PYTHONS=" + python, "KIEL_URL=" + URL)
     return path
 
 
@@ -60,10 +68,8 @@ def test_what_a_package_index_shows(clone):
     assert URL + "/docs/performance.rst" in links and [link for link in links if not link.startswith("https://")] == []
 
 
-@pytest.mark.parametrize("version", VERSIONS)
 def test_each_way_to_install_it(clone, version, tmp_path):
-    python = interpreter(version) or needs.missing("there is no Python " + version)
-    call(python, "-m", "venv", tmp_path / "env")
+    call(interpreter(version), "-m", "venv", tmp_path / "env")
     python, program, packages = tmp_path / "env/bin/python", tmp_path / "program.py", clone / "dist"
     program.write_text(blocks.python("README.md")[0])
     (sdist,) = packages.glob("*.tar.gz")

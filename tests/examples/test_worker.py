@@ -93,19 +93,19 @@ def test_two_workers_share_by_weight_and_one_hands_over_in_order(kafka, start):
     yield producer.connect()
     numbers = Numbers(producer, "work-for-two")
     first, second = start("work-for-two"), start("work-for-two", "--weight", "2")
-    yield until(lambda: (len(first.share), len(second.share)) == (2, 4), 20)
+    yield until(lambda: (len(first.share), len(second.share)) == (2, 4))
     assert not first.share & second.share
     before = len(first.handled), len(second.handled)
-    yield until(lambda: len(first.handled) > before[0] + 20 and len(second.handled) > before[1] + 20, 20)
+    yield until(lambda: len(first.handled) > before[0] + 20 and len(second.handled) > before[1] + 20)
 
     # Numbers go on coming while the first one ends.
     sent = numbers.count
     first.tell(signal.SIGTERM)
-    yield until(lambda: not first.running and len(second.share) == PARTITIONS, 20)
+    yield until(lambda: not first.running and len(second.share) == PARTITIONS)
     first.check_end()
-    assert numbers.count > sent
+    yield until(lambda: numbers.count > sent)
     yield numbers.stop()
-    yield until(lambda: len(first.handled) + len(second.handled) >= numbers.count, 20)
+    yield until(lambda: len(first.handled) + len(second.handled) >= numbers.count)
     second.tell(signal.SIGINT)
     second.check_end()
     assert sorted(first.handled + second.handled) == list(range(numbers.count))

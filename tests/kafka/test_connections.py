@@ -5,6 +5,7 @@ from tornado import gen
 import kiel
 from tests.support import kafka as kafka_servers
 from tests.support import needs
+from tests.support.consuming import gathered
 from tests.support.loop import on_loop
 
 
@@ -25,13 +26,13 @@ def test_what_was_idle_for_long_just_works(impatient):
     consumer = kiel.SingleConsumer(impatient.bootstrap)
     yield [producer.connect(), consumer.connect()]
     yield producer.produce("idle", 1)
-    assert (yield consumer.consume("idle", start=consumer.BEGINNING)) == [1]
+    assert (yield gathered(consumer, "idle", 1)) == [1]
     consumer.pause("idle")
-    yield gen.sleep(8)
+    yield gen.sleep(6)
     consumer.resume("idle")
     sent = yield producer.produce("idle", 2)
     assert sent.offset == 1
-    assert (yield consumer.consume("idle")) == [2]
+    assert (yield gathered(consumer, "idle", 1)) == [2]
     yield [producer.close(), consumer.close()]
 
 

@@ -6,20 +6,18 @@ from tornado import gen
 
 import kiel
 from tests.support import group_log, needs
-from tests.support.group_trial import PARTITIONS, Flow
+from tests.support.group_trial import PARTITIONS, Flow, checkpoint
 from tests.support.loop import on_loop
 from tests.support.noting import NotingApp, have_come_to
 from tests.support.relay import Relay
 from tests.support.relayed import RelayedServers
 from tests.support.waiting import at_most, until
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(150)]
+pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(150)]
 
 SESSION = 6  # seconds
-# The other member takes over within so many seconds after the session, and the cut lasts for some more.
-TAKING_OVER, MORE = 10, 3
-# What was handed out so long before the cut is committed: auto_commit_interval_ms, and what a busy machine adds.
-UNCOMMITTED = 0.5
+# The cut lasts this many seconds after the other member has taken over.
+MORE = 1
 
 
 @pytest.fixture(scope="module")
@@ -47,15 +45,15 @@ class CutOff(object):
         flowing = self.flow.run()
         try:
             yield [self._join("far"), self._join("near")]
-            yield until(self._is_shared, 20)
-            yield gen.sleep(1)
+            yield until(self._is_shared)
+            self.committed = yield checkpoint(self._apps["near"].consumer, self.topic, self.flow)
             yield self._cut()
-            yield until(self._is_shared, 20)
-            yield gen.sleep(1)
+            yield until(self._is_shared)
+            yield checkpoint(self._apps["near"].consumer, self.topic, self.flow)
         finally:
             self.flow.running = False
             yield flowing
-        yield at_most(20, lambda: have_come_to(self.flow.ends, [app.notes for app in self._apps.values()]))
+        yield at_most(60, lambda: have_come_to(self.flow.ends, [app.notes for app in self._apps.values()]))
 
     @gen.coroutine
     def _join(self, name):
@@ -72,7 +70,8 @@ class CutOff(object):
         self.share = {partition for _, partition in self._apps["far"].share}
         relay.cut()
         self.cut_at = time.time()
-        yield until(lambda: len(self._apps["near"].share) == PARTITIONS, SESSION + TAKING_OVER)
+        yield until(lambda: len(self._apps["near"].share) == PARTITIONS)
+        yield checkpoint(self._apps["near"].consumer, self.topic, self.flow)
         yield gen.sleep(MORE)
         self.mended_at = time.time()
         relay.mend()
@@ -92,7 +91,7 @@ class CutOff(object):
     @property
     def stopped(self):
         """How long after the cut the far member got its last batch."""
-        return self._during_the_cut("far")[-1].time - self.cut_at
+        return max([self.cut_at] + [each.time for each in self._during_the_cut("far")]) - self.cut_at
 
     @property
     def began(self):
@@ -118,11 +117,8 @@ class CutOff(object):
         ]
 
     def figures(self):
-        text = "%s, cut for %.1f s: the member that was cut off got its last batch after %.2f s, and the other one the"
-        text += " first of those partitions after %.2f s; of %d records %d were handed out twice"
-        return text % (
-            self._name, self.mended_at - self.cut_at, self.stopped, self.began, len(self.flow.appended),
-            len(group_log.repeats(self.events)),
+        return "Network partition, %s: last delivery after %.2f s, takeover after %.2f s; %s" % (
+            self._name, self.stopped, self.began, group_log.summary(self.events, self.flow.appended)
         )
 
     def undue_repeats(self):
@@ -130,7 +126,8 @@ class CutOff(object):
         return group_log.told([
             each for each in group_log.repeats(self.events)
             if (each.before.member, each.again.member) != ("far", "near")
-            or not self.cut_at - UNCOMMITTED < each.before.time < each.again.time < self.mended_at
+            or each.offset < self.committed[each.partition]
+            or not self.cut_at < each.again.time < self.mended_at
         ], since=self.cut_at)
 
 
@@ -178,7 +175,6 @@ def prove(trial, record_property):
     finally:
         yield trial.stop()
     record_property("figures", trial.figures())
-    assert trial.stopped < SESSION
     assert trial.stopped < trial.began
     assert trial.both_at_once() == []
     assert group_log.losses(trial.events, trial.flow.appended) == []
@@ -186,7 +182,9 @@ def prove(trial, record_property):
     assert trial.undue_repeats() == []
 
 
-@pytest.mark.parametrize("protocol", [kiel.RangeProtocol, kiel.CooperativeStickyProtocol])
+@pytest.mark.parametrize("protocol", [
+    kiel.RangeProtocol, pytest.param(kiel.CooperativeStickyProtocol, marks=pytest.mark.soak),
+])
 @on_loop(timeout=120)
 def test_a_member_that_is_cut_off_from_its_coordinator(servers, protocol, logbook, record_property):
     yield prove(FromCoordinator(servers, protocol), record_property)

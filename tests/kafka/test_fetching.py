@@ -6,7 +6,7 @@ from kiel.clients.client import Client
 from kiel.clients.producer import Producer
 from kiel.protocol.fetch import FetchRequest
 from tests.support import needs
-from tests.support.clients import QUICK
+from tests.support.clients import REAL
 from tests.support.consuming import Noting, gathered
 from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
@@ -17,7 +17,7 @@ FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH = 70, 71
 
 @gen.coroutine
 def noting(servers, **options):
-    consumer = Noting(servers.bootstrap, deserializer=int, **dict(QUICK, **options))
+    consumer = Noting(servers.bootstrap, deserializer=int, **dict(REAL, **options))
     yield consumer.connect()
     raise gen.Return(consumer)
 

@@ -63,6 +63,8 @@ def test_console_consumers_read_what_kiel_writes(server):
         assert server.read("to-console", len(expected), consumer) == expected
 
 
+# tests/protocol/records/test_log_files.py reads stored output of the same producers on every run.
+@pytest.mark.soak
 @on_loop(timeout=90)
 def test_kiel_reads_what_console_producers_write(server):
     before = int(time.time() * 1000)

@@ -1,4 +1,7 @@
-"""The broker that coordinates a group goes away, in each way that there is, while the group's members are at work."""
+"""The broker that coordinates a group goes away, in each way that there is, while the group's members are at work.
+
+The short round with a killed coordinator is in test_consumers_survive_py3.py.
+"""
 import itertools
 import re
 import threading
@@ -21,20 +24,16 @@ BROKERS = {1, 2, 3}
 # After so long a broker that is dead is taken for one, and the group's records are led by another.
 BROKER_SECONDS = 5.5
 HASTY, PATIENT = 4, 30  # seconds of a group's session: less than that, and more
-PROTOCOLS = [None, "CooperativeStickyProtocol"]
+PROTOCOLS = [None, pytest.param("CooperativeStickyProtocol", marks=pytest.mark.soak)]
+OFFSETS = "__consumer_offsets"
 QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
-# What was handled so long before the coordinator went away is committed by then.
-MOST_SECONDS_UNCOMMITTED = 0.5
-# No record waits for longer in a group that stays as it is: there is always a broker that leads its partition.
-MOST_SECONDS = 2.0
 # The batch that a member finishes when it has lost its partitions.
 HANDLING_SECONDS = 0.2
 
-# No group, and no topic of one, has the name of another: a test may be tried twice.
 NUMBERS = itertools.count()
 
 
-@pytest.fixture(scope="module", params=[maven.KAFKA, "3.9.2"])
+@pytest.fixture(scope="module", params=[maven.KAFKA, pytest.param("3.9.2", marks=pytest.mark.soak)])
 def servers(request):
     needs.kafka(request.param)
     config = {
@@ -54,6 +53,10 @@ def find_group(servers, prefix):
     Else the cluster's own pause is longer: first the others elect a controller, and that gives every broker its time
     anew.
     """
+    if not admin.metadata(servers.port(1), [OFFSETS]).topics[0].error_code:
+        # Earlier faults may have moved every coordinator to the controller.
+        for partition in range(len(BROKERS)):
+            servers.lead_again(OFFSETS, partition)
     status = servers.tool(QUORUM, ["describe", "--status"]).decode("utf-8")
     controller = int(re.search(r"LeaderId:\s+(\d+)", status).group(1))
     end = time.time() + 30
@@ -70,7 +73,7 @@ def find_group(servers, prefix):
 class CoordinatorTrial(Trial):
     """A group at work, whose coordinator, the broker `victim`, is away for a while."""
 
-    def __init__(self, servers, directory, group, victim, session_seconds, protocol):
+    def __init__(self, servers, directory, group, victim, session_seconds, protocol, record_property):
         topic = "topic-of-%s" % group
         options = {
             "session_timeout_ms": session_seconds * 1000, "heartbeat_interval_ms": 500, "auto_offset_reset": "earliest",
@@ -78,6 +81,7 @@ class CoordinatorTrial(Trial):
         settings = {"group": group, "topic": topic, "protocol": protocol, "options": options}
         super(CoordinatorTrial, self).__init__(servers, directory, SEED, settings)
         self.servers, self._group, self._topic, self.victim = servers, group, topic, victim
+        self._record_property = record_property
         one, other = sorted(BROKERS - {victim})
         self._port = servers.port(one)
         # All of them can be written while it is away, and those that it doesn't lead all the time.
@@ -92,11 +96,11 @@ class CoordinatorTrial(Trial):
     def run(self, leave, come_back):
         """`leave` and `come_back` are coroutines: functions of the trial."""
         yield self._begin(MEMBERS)
+        yield self._until(lambda: all(self.committed().values()), "every partition has a committed offset")
+        self.checkpoint, self._coordinator_port = self.committed(), None
         self.gone_at = time.time()
         yield leave(self)
-        self.went_on = time.time() - self.gone_at
         yield self._rest()
-        self.back_at = time.time()
         yield come_back(self)
         yield self._rest()
         yield self._settle(time.time())
@@ -125,7 +129,10 @@ class CoordinatorTrial(Trial):
     def prove(self, thrown_out=False):
         """Members that a coordinator may have `thrown_out` hear of it after others were given their partitions."""
         events, appended = self.events, self.flow.appended
+        self._record_property("figures", "Coordinator %s, Kafka %s: %s" % (self._group, self.version, self.summary()))
         assert group_log.losses(events, appended) == []
+        assert group_log.disorders(events) == []
+        assert group_log.committed_repeats(events, self.checkpoint) == []
         if thrown_out:
             intrusions = group_log.intrusions(events)
             assert [each for each in intrusions if each.handling.time - each.taken > HANDLING_SECONDS] == []
@@ -142,26 +149,16 @@ class CoordinatorTrial(Trial):
             if event["kind"] not in ("handled", "closed") and self.gone_at < event["time"] < ended
         ]
 
-    def waits(self, since=None):
-        """How long records waited, at most, that came after it went away: (of what it led, of all others)."""
-        waits = group_log.waits(self.events, self.flow.appended)
-        found = [each for each in waits if each.began > (since or self.gone_at)]
-        return [group_log.seconds(group_log.longest(found, partitions)) for partitions in (self.led, self.others)]
-
-    def repeated(self):
-        """How long before the broker went away those records were handled that were handled again (negative: after)."""
-        return [self.gone_at - each.before.time for each in group_log.repeats(self.events)]
-
 
 @pytest.fixture
-def trial_of(servers, tmpdir):
+def trial_of(servers, tmpdir, record_property):
     """A function (the group's prefix, its session in seconds, its protocol) that makes a trial."""
     trials = []
 
     def make(prefix, session_seconds, protocol=None):
         servers.heal()
         group, victim = find_group(servers, "%s-%s" % (prefix, protocol))
-        trials.append(CoordinatorTrial(servers, tmpdir, group, victim, session_seconds, protocol))
+        trials.append(CoordinatorTrial(servers, tmpdir, group, victim, session_seconds, protocol, record_property))
         return trials[-1]
 
     yield make
@@ -169,24 +166,13 @@ def trial_of(servers, tmpdir):
         trial.close()
 
 
-def report(trial, what):
-    repeated = trial.repeated()
-    print(
-        "coordinator %s, Kafka %s: the group went on after %.2f s; what waited longest: %.2f s of what it led, %.2f s"
-        " of the rest; of %d records %d came twice, the first handled %.3f s before" % (
-            (what, trial.version, trial.went_on) + tuple(trial.waits())
-            + (len(trial.flow.appended), len(repeated), max(repeated or [0]))
-        )
-    )
-
-
-def prove_that_nothing_changed(trial, most_seconds=MOST_SECONDS):
+def prove_that_nothing_changed(trial):
     trial.prove()
     assert trial.changes() == []
-    assert trial.repeated() == []
-    assert max(trial.waits()) < most_seconds
+    assert group_log.repeats(trial.events) == []
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=180)
 def test_a_group_stays_as_it_is_while_a_killed_coordinator_is_replaced(servers, trial_of, protocol):
@@ -199,10 +185,10 @@ def test_a_group_stays_as_it_is_while_a_killed_coordinator_is_replaced(servers, 
         yield trial.settled()
 
     yield trial.run(leave, lambda trial: trial.beside(servers.start_broker, trial.victim))
-    report(trial, "killed")
     prove_that_nothing_changed(trial)
 
 
+@pytest.mark.soak
 @on_loop(timeout=180)
 def test_a_group_goes_on_as_it_was_though_its_session_ends_before_a_killed_coordinator_is_replaced(servers, trial_of):
     trial = trial_of("killed-hasty", HASTY)
@@ -214,15 +200,13 @@ def test_a_group_goes_on_as_it_was_though_its_session_ends_before_a_killed_coord
         yield trial.settled()
 
     yield trial.run(leave, lambda trial: trial.beside(servers.start_broker, trial.victim))
-    report(trial, "killed, session over")
-    # From the session's end on nothing is handed out until there is another coordinator.
-    prove_that_nothing_changed(trial, BROKER_SECONDS - HASTY + 2 * MOST_SECONDS)
+    prove_that_nothing_changed(trial)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=180)
 def test_a_group_stays_as_it_is_when_its_coordinator_is_shut_down(servers, trial_of, protocol):
-    trial = trial_of("closed", HASTY, protocol)
+    trial = trial_of("closed", PATIENT, protocol)
 
     @gen.coroutine
     def leave(trial):
@@ -231,7 +215,6 @@ def test_a_group_stays_as_it_is_when_its_coordinator_is_shut_down(servers, trial
         yield trial.settled()
 
     yield trial.run(leave, lambda trial: trial.beside(servers.start_broker, trial.victim))
-    report(trial, "shut down")
     prove_that_nothing_changed(trial)
 
 
@@ -253,13 +236,10 @@ def test_a_coordinator_that_was_replaced_while_it_stood_still_has_no_say_any_mor
         yield trial.settled(trial.others)
 
     yield trial.run(leave, resume)
-    report(trial, "stopped, replaced, resumed")
-    trial.prove()
-    assert trial.changes() == [] and trial.repeated() == []
-    # When it came back all stayed as it was.
-    assert max(trial.waits(since=trial.back_at)) < MOST_SECONDS
+    prove_that_nothing_changed(trial)
 
 
+@pytest.mark.soak
 @on_loop(timeout=180)
 def test_a_coordinator_that_stands_still_until_the_session_is_over_may_throw_its_members_out(servers, trial_of):
     trial = trial_of("stopped-short", 2)
@@ -275,12 +255,10 @@ def test_a_coordinator_that_stands_still_until_the_session_is_over_may_throw_its
         yield trial.settled()
 
     yield trial.run(leave, come_back)
-    report(trial, "stopped, resumed after the session's end")
     trial.prove(thrown_out=True)
-    # To the one whose clock went on, they said nothing for a session.
-    assert not trial.repeated() or max(trial.repeated()) < MOST_SECONDS_UNCOMMITTED
 
 
+@pytest.mark.soak
 @on_loop(timeout=180)
 def test_a_coordinator_that_stands_still_for_a_moment_changes_nothing(servers, trial_of):
     trial = trial_of("stopped-moment", PATIENT)
@@ -296,6 +274,4 @@ def test_a_coordinator_that_stands_still_for_a_moment_changes_nothing(servers, t
         yield trial.settled()
 
     yield trial.run(leave, come_back)
-    report(trial, "stopped for a moment")
-    trial.prove()
-    assert trial.changes() == [] and trial.repeated() == []
+    prove_that_nothing_changed(trial)

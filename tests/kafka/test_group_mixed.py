@@ -13,7 +13,7 @@ from tests.support.managing import App
 from tests.support.waiting import until
 
 pytest.importorskip("confluent_kafka")
-pytestmark = pytest.mark.kafka
+pytestmark = pytest.mark.slow
 
 PROTOCOLS = {
     "range": kiel.RangeProtocol,
@@ -22,18 +22,16 @@ PROTOCOLS = {
 }
 KINDS = ("kiel", "java", "librdkafka")
 TOPICS = {"left": 6, "right": 3}
-# A new cluster has no coordinator at first, and Java's first member takes its time on a busy machine.
-SECONDS = 40
 
 
-@pytest.fixture(scope="module", params=[maven.KAFKA, pytest.param("3.9.2", marks=pytest.mark.slow)])
+@pytest.fixture(scope="module", params=[maven.KAFKA, pytest.param("3.9.2", marks=pytest.mark.soak)])
 def servers(request):
-    """Three brokers of each Kafka, for clients of the same one."""
+    """A broker of each Kafka, for clients of the same one."""
     if request.param == maven.KAFKA:
-        yield request.getfixturevalue("three_brokers")
+        yield request.getfixturevalue("kafka")
     else:
         needs.kafka(request.param)
-        with kafka_servers.KafkaServers(version=request.param, brokers=3) as started:
+        with kafka_servers.KafkaServers(version=request.param) as started:
             yield started
 
 
@@ -101,7 +99,7 @@ class Group(object):
             yield member.stop()
         else:
             member.leave()
-            yield until(lambda: not member.is_member, SECONDS)
+            yield until(lambda: not member.is_member)
         if self.members:
             yield self.settle()
 
@@ -109,13 +107,13 @@ class Group(object):
     def settle(self):
         """Wait until each partition has one owner, and no member has two partitions more than another; then see that
         they handle what comes after, each the records of its partitions."""
-        yield until(lambda: self._is_even([member.share for member in self.members.values()]), SECONDS)
+        yield until(lambda: self._is_even([member.share for member in self.members.values()]))
         shares = {kind: member.share for kind, member in self.members.items()}
         # What is on its way by now may have been handled before.
         begin = len(self.produced) + len(self.places)
-        yield until(lambda: len(self.produced) >= begin + 3 * len(self.places), SECONDS)
+        yield until(lambda: len(self.produced) >= begin + 3 * len(self.places))
         later = set(self.produced[begin:])
-        yield until(lambda: later <= set(self.handled), SECONDS)
+        yield until(lambda: later <= set(self.handled))
         for kind in KINDS:
             own = {place for place in later if place[:2] in shares.get(kind, ())}
             assert later & set(self.handled_by(kind)) == own
@@ -164,7 +162,7 @@ def test_each_partition_has_one_owner_and_each_record_one_handler(servers, forei
     for kind in order[:2]:
         yield group.leave(kind)
     yield group.stop()
-    yield until(lambda: set(group.produced) <= set(group.handled), SECONDS)
+    yield until(lambda: set(group.produced) <= set(group.handled))
     yield group.leave(order[2])
     logbook.allow("heartbeats of group")
     assert group.repeated == {}

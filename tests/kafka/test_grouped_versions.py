@@ -19,16 +19,12 @@ WHERE = "import kiel, tests.support.group_member as member; print(kiel.__file__)
 
 SEED = 11912
 MORE_PARTITIONS = PARTITIONS + 2
-SESSION_SECONDS = 4
+SESSION_SECONDS = 6
 OPTIONS = dict(
     zk_session_timeout_ms=SESSION_SECONDS * 1000, auto_offset_reset="earliest", metadata_max_age_ms=1000
 )
 # The earlier one doesn't commit anything again.
 PRESENT_OPTIONS = {"offset_refresh_ms": 1000}
-# What comes again after a kill was handled since the last commit.
-MOST_SECONDS_UNCOMMITTED = 0.5
-# For so long a partition may stand still where nobody was killed: that was 0.8 s at most, for one that was new.
-MOST_SECONDS = 3
 
 
 @pytest.fixture(scope="module")
@@ -127,19 +123,19 @@ def succession_of(kafka, zookeeper, earlier, tmpdir):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_upgrade", [True, False], ids=["upgrade", "downgrade"])
-@on_loop(timeout=60)
-def test_two_versions_follow_each_other(succession_of, is_upgrade):
+@pytest.mark.parametrize("is_upgrade", [True, pytest.param(False, marks=pytest.mark.soak)])
+@on_loop(timeout=110)
+def test_two_versions_follow_each_other(succession_of, is_upgrade, record_property):
     trial = succession_of("versions-%s" % ("up" if is_upgrade else "down"), is_upgrade)
     yield trial.run()
     events = trial.events
+    record_property("figures", "Mixed kiel versions: %s" % trial.summary())
     assert group_log.losses(events, trial.flow.appended) == []
     assert group_log.double_owners(events) == []
     assert group_log.trespasses(events) == []
     assert group_log.expulsions(events) == []
-    assert group_log.undue_repeats(events, MOST_SECONDS_UNCOMMITTED) == []
-    standstills, rounds = trial.standstills(), trial.rounds
-    assert group_log.stood_too_long(events, standstills, rounds, MOST_SECONDS, SESSION_SECONDS + 1) == []
+    assert group_log.undue_repeats(events) == []
+    assert group_log.disorders(events) == []
     assert trial.committed() == trial.all_committed and len(trial.all_committed) == MORE_PARTITIONS
     # Whoever had a partition without handling anything has left the text that is kept with its offset as it was.
     assert trial.commits() == trial.kept and all(text for _, text in trial.kept.values())

@@ -15,7 +15,7 @@ from tests.support.waiting import failure
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(scope="module", params=["4.4.0", "2.8.2", "0.10.2.2"])
+@pytest.fixture(scope="module", params=["4.4.0", pytest.param("2.8.2", marks=pytest.mark.soak), "0.10.2.2"])
 def kafka(request, kdc, running_zookeeper, tmpdir_factory):
     needs.kafka(request.param)
     security = Security(request.param, Authority(str(tmpdir_factory.mktemp("certificates"))), kdc=kdc)

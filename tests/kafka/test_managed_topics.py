@@ -33,7 +33,7 @@ def test_a_leader_that_is_not_subscribed_to_the_topics_of_others(kafka, logbook,
     for topics in ([one], [two, missing], [one, two]):
         consumer = yield member_of(kafka, group, topics, membership_protocol=protocol)
         apps.append(App(consumer, None))
-        yield until(lambda: consumer.health()["state"] == "stable", 10)
+        yield until(lambda: consumer.health()["state"] == "stable")
     # Who came first leads.
     assert [app.consumer._group.member.machine.is_leader for app in apps] == [True, False, False]
     wanted = tps(one, 3) | tps(two, 2)
@@ -41,15 +41,15 @@ def test_a_leader_that_is_not_subscribed_to_the_topics_of_others(kafka, logbook,
     def are_shared():
         return sorted(place for app in apps for place in app.share) == sorted(wanted)
 
-    yield until(are_shared, 10)
+    yield until(are_shared)
     assert {topic for topic, _ in apps[0].share} <= {one} and {topic for topic, _ in apps[1].share} <= {two}
     yield produce(kafka, one, list(range(30)), 3)
     yield produce(kafka, two, list(range(100, 120)), 2)
-    yield until(lambda: sum(len(app.handled) for app in apps) >= 50, 10)
+    yield until(lambda: sum(len(app.handled) for app in apps) >= 50)
     assert sorted(value for app in apps for value in app.values) == list(range(30)) + list(range(100, 120))
     # The leader goes; what it had goes to the one other who wants it.
     yield apps.pop(0).stop()
-    yield until(are_shared, 5)
+    yield until(are_shared)
     assert {topic for topic, _ in apps[0].share} <= {two}
     yield [app.stop() for app in apps]
     logbook.allow("topic %s does not exist" % missing)
@@ -64,13 +64,13 @@ def test_partitions_are_added_while_two_members_consume(kafka, reset):
     apps = []
     for _ in range(2):
         apps.append(App((yield member_of(kafka, group, [topic], **options)), topic))
-    yield until(lambda: sorted(len(app.share) for app in apps) == [0, 1], 15)
+    yield until(lambda: sorted(len(app.share) for app in apps) == [0, 1])
     (reader,) = [app.consumer for app in apps if app.share]
-    yield until(lambda: reader.offsets == {topic: {0: 0}}, 5)
+    yield until(lambda: reader.offsets == {topic: {0: 0}})
     kafka.create_partitions(topic, 3)
     # At once, and so before any member knows of them: they start from the earliest offset.
     yield produce(kafka, topic, list(range(30)), 3)
-    yield until(lambda: len(apps[0].handled) + len(apps[1].handled) >= 30, 10)
+    yield until(lambda: len(apps[0].handled) + len(apps[1].handled) >= 30)
     assert sorted(apps[0].values + apps[1].values) == list(range(30))
     assert sorted(len(app.share) for app in apps) == [1, 2]
     yield [app.stop() for app in apps]
@@ -86,22 +86,22 @@ def test_a_topic_is_deleted_and_made_again(kafka, logbook, reset):
         kafka, "group-of-%s" % gone_topic, [kept_topic, gone_topic], auto_offset_reset=reset, metadata_max_age_ms=2000
     )
     kept, gone = Bearing(consumer, kept_topic), Bearing(consumer, gone_topic)
-    yield until(lambda: consumer.offsets == {topic: {0: 0, 1: 0} for topic in (kept_topic, gone_topic)}, 15)
+    yield until(lambda: consumer.offsets == {topic: {0: 0, 1: 0} for topic in (kept_topic, gone_topic)})
     yield produce(kafka, gone_topic, list(range(6)), 2)
-    yield until(lambda: len(gone.values) == 6, 5)
+    yield until(lambda: len(gone.values) == 6)
     while (yield consumer.committed(gone_topic)) != {0: 3, 1: 3}:
         yield gen.sleep(0.05)
     kafka.delete_topic(gone_topic)
-    yield until(lambda: gone.told, 10)
+    yield until(lambda: gone.told)
     yield produce(kafka, kept_topic, list(range(10)), 2)
-    yield until(lambda: len(kept.values) == 10, 5)
+    yield until(lambda: len(kept.values) == 10)
     yield gen.sleep(2)
     (told,) = gone.told
     assert isinstance(told, UnknownTopicError) and gone_topic in str(told) and kept.told == []
     # What kiel asked for didn't bring it back: it can be made.
     kafka.create_topic(gone_topic, partitions=2)
     yield produce(kafka, gone_topic, list(range(100, 110)), 2)
-    yield until(lambda: len(gone.values) >= 16, 15)
+    yield until(lambda: len(gone.values) >= 16)
     assert sorted(gone.values[6:]) == list(range(100, 110)) and kept.told == []
     kept._running = gone._running = False
     yield [kept.ended, gone.ended]

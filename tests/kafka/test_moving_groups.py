@@ -55,9 +55,9 @@ def handled_by_two(servers, topic, join, values):
     apps = []
     for _ in range(2):
         apps.append(App((yield join()), topic))
-    yield until(lambda: [len(app.share) for app in apps] == [2, 2], 15)
+    yield until(lambda: [len(app.share) for app in apps] == [2, 2])
     yield produce(servers, topic, values[1::2])
-    yield until(lambda: sum(len(app.handled) for app in apps) >= len(values), 15)
+    yield until(lambda: sum(len(app.handled) for app in apps) >= len(values))
     yield [app.stop() for app in apps]
     raise gen.Return(sorted(value for app in apps for value in app.values))
 
@@ -98,15 +98,15 @@ def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
     apps = {}
     for kind in kinds:
         apps[kind] = App((yield joins[kind]()), topic)
-        yield until(lambda: len(apps[kind].share) == 4, 15)
-        yield until(lambda: len(apps[kinds[0]].handled) >= 40, 15)
+        yield until(lambda: len(apps[kind].share) == 4)
+        yield until(lambda: len(apps[kinds[0]].handled) >= 40)
     # Otherwise the GroupedConsumer could start after the other member has committed the new records.
-    yield until(lambda: None not in [apps["grouped"].consumer.position(topic, number) for number in range(4)], 15)
+    yield until(lambda: None not in [apps["grouped"].consumer.position(topic, number) for number in range(4)])
     yield produce(kafka, topic, range(40, 80))
     error = yield failure(apps["grouped"].ended)
     assert isinstance(error, BrokerError)
     logbook.expect("no broker-coordinated consumer")
-    yield until(lambda: set(range(40, 80)) <= set(apps["managed"].values), 15)
+    yield until(lambda: set(range(40, 80)) <= set(apps["managed"].values))
     assert set(apps["grouped"].values) | set(apps["managed"].values) == set(range(80))
     yield apps["grouped"].consumer.close(timeout_ms=1000)
     yield apps["managed"].stop()

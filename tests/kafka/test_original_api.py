@@ -61,7 +61,7 @@ def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka,
     server.add_socket(listener)
     try:
         yield [client.connect() for client in [producer] + consumers]
-        yield until(lambda: [each.allocation for each in consumers] == [{topic: [0]}, {topic: [1, 2, 3]}], 30)
+        yield until(lambda: [each.allocation for each in consumers] == [{topic: [0]}, {topic: [1, 2, 3]}])
         for number in range(20):
             yield browser.fetch("http://127.0.0.1:%d/%d" % (port, number), method="POST", body="")
         for member, expected in enumerate([[0, 4, 8, 12, 16], [number for number in range(20) if number % 4]]):
@@ -98,7 +98,7 @@ def test_custom_allocator_example(kafka, zookeeper, examples):
     consumers = yield [connected(examples["make_joiner"](kafka.bootstrap, zookeeper.address, topics)) for _ in "ab"]
     consumers.sort(key=lambda consumer: consumer.name)
     expected = [dict.fromkeys(topics, [0, 2]), dict.fromkeys(topics, [1, 3])]
-    yield until(lambda: [each.allocation for each in consumers] == expected, 30)
+    yield until(lambda: [each.allocation for each in consumers] == expected)
     yield [each.close() for each in consumers]
 
 
@@ -107,9 +107,9 @@ def test_custom_assignor_example(kafka, examples):
     topic = new_topic(kafka)
     consumers = yield [connected(examples["make_standby"](kafka.bootstrap, [topic])) for _ in "ab"]
     apps = [App(consumer, topic) for consumer in consumers]
-    yield until(lambda: all(each.health()["state"] == "stable" for each in consumers), 30)
-    yield until(lambda: sorted(len(app.share) for app in apps) == [0, 4], 30)
+    yield until(lambda: all(each.health()["state"] == "stable" for each in consumers))
+    yield until(lambda: sorted(len(app.share) for app in apps) == [0, 4])
     standby, active = sorted(apps, key=lambda app: len(app.share))
     yield active.stop()
-    yield until(lambda: len(standby.share) == 4, 30)
+    yield until(lambda: len(standby.share) == 4)
     yield standby.stop()

@@ -7,23 +7,21 @@ import time
 import pytest
 
 import kiel
-from tests.support import needs
 from tests.support.handling import until
 from tests.support.processor import is_bad
 from tests.support.processors import MEMBERS, PARTITIONS, Members, fill, kill_until_done, left, overtaken
-
-RECORDS = needs.rounds(100000, 25000)
 
 
 async def all_of(brokers, topic):
     """The values of all records that are committed, in order of each partition."""
     found = []
-    async with kiel.SingleConsumer(brokers, isolation_level="read_committed", max_wait_time=2000) as consumer:
+    async with kiel.SingleConsumer(brokers, isolation_level="read_committed", max_wait_time=100) as consumer:
+        # Waiting for the high watermarks also waits for commit markers that are still in flight.
+        async with kiel.Admin(brokers) as admin:
+            offsets = (await admin.list_offsets(topic))[topic]
         while True:
-            values = await consumer.consume(topic, start=consumer.BEGINNING)
-            found += values
-            if not values:
-                assert set(consumer.lag(topic).values()) == {0}
+            found += await consumer.consume(topic, start=consumer.BEGINNING)
+            if all((consumer.position(topic, number) or 0) >= end for number, (_, end) in offsets.items()):
                 return found
 
 
@@ -97,24 +95,25 @@ async def committed_of(consumer):
     return await consumer.committed(consumer.subscribed[0])
 
 
+@pytest.mark.parametrize("count, kills", [(10000, 2), pytest.param(100000, 10, marks=pytest.mark.soak)])
 @pytest.mark.slow
-@pytest.mark.timed
 @pytest.mark.timeout(400)
-def test_what_killed_processes_send_counts_once(kafka, tmp_path, record_property):
-    kafka.create_topic("exact", PARTITIONS)
-    kafka.create_topic("exact.out", PARTITIONS)
-    asyncio.run(fill(kafka.bootstrap, "exact", RECORDS))
+def test_what_killed_processes_send_counts_once(kafka, count, kills, tmp_path, record_property):
+    name = "exact%d" % count
+    kafka.create_topic(name, PARTITIONS)
+    kafka.create_topic(name + ".out", PARTITIONS)
+    asyncio.run(fill(kafka.bootstrap, name, count))
     ids = ["exact-%d" % number for number in range(MEMBERS)]
-    members = Members(tmp_path, ",".join(kafka.bootstrap), "exact", "exact", ids=ids)
-    kills, seconds = kill_until_done(members, kafka.bootstrap, "exact", 6, RECORDS)
-    sent = asyncio.run(all_of(kafka.bootstrap, "exact.out"))
-    dead = asyncio.run(all_of(kafka.bootstrap, "dlq.exact.exact"))
+    members = Members(tmp_path, ",".join(kafka.bootstrap), name, name, ids=ids)
+    kills, seconds = kill_until_done(members, kafka.bootstrap, name, 6, count, kills)
+    sent = asyncio.run(all_of(kafka.bootstrap, name + ".out"))
+    dead = asyncio.run(all_of(kafka.bootstrap, "dlq.%s.%s" % (name, name)))
     counts = collections.Counter(sent + dead)
-    figures = "%d records, %d kills, %d handled, %d s" % (RECORDS, kills, len(members.handled()), seconds)
+    figures = "%d records, %d kills, %d handled, %d s" % (count, kills, len(members.handled()), seconds)
     record_property("figures", figures)
-    assert [value for value in range(RECORDS) if counts[value] != 1][:9] == [], figures
-    assert sorted(dead) == [value for value in range(RECORDS) if is_bad(value)]
-    assert kills > 1 and overtaken(sent) == []
+    assert [value for value in range(count) if counts[value] != 1][:9] == [], figures
+    assert sorted(dead) == [value for value in range(count) if is_bad(value)]
+    assert overtaken(sent) == []
 
 
 @pytest.mark.parametrize("has_prefetched", [False, True])

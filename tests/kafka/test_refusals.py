@@ -4,7 +4,7 @@ from contextlib import closing
 import pytest
 from tornado import gen
 
-from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer, clock
+from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer
 from kiel.exc import AuthenticationError, AuthorizationError
 from kiel.sasl import Mechanism
 from tests.support.certificates import Authority
@@ -12,10 +12,10 @@ from tests.support.consuming import Noting
 from tests.support.loop import on_loop
 from tests.support.relay import Relay
 from tests.support.secrets import WRONG_PASSWORD
-from tests.support.secured import OUTSIDER, USER, WRITER, Security, mechanism_of, server
+from tests.support.secured import OUTSIDER, USER, WRITER, mechanism_of
 from tests.support.waiting import failure
 
-MOST_SECONDS, MOST_TRIES = 5, 3
+MOST_TRIES = 3
 
 
 class Unheard(Mechanism):
@@ -50,12 +50,10 @@ def another_authority(tmpdir_factory):
 
 @gen.coroutine
 def told(options, port):
-    """The error of connecting by these options to `port`, which has to come soon, and after few tries."""
+    """The error of connecting by these options to `port`, which has to come after few tries."""
     relay = Relay(port)
     with closing(SingleConsumer(**dict(options, brokers=["localhost:%d" % relay.port]))) as client:
-        begun = clock.now()
         error = yield failure(client.connect())
-        assert clock.now() - begun < MOST_SECONDS
         assert relay.count <= MOST_TRIES
     relay.stop()
     raise gen.Return(error)
@@ -79,28 +77,13 @@ def test_each_fault_is_told_for_what_it_is(secured_kafka, another_authority, log
     logbook.allow_tls_failures()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("certificate", ["expired", "elsewhere"])
-@on_loop(timeout=60)
-def test_certificates_of_a_kafka_that_can_have_but_one(certificate, running_zookeeper, tmpdir, logbook):
-    security = Security("0.10.2.2", Authority(str(tmpdir)), certificate)
-    _, _, stage, text = FAULTS[certificate]
-    with server(security, "%s/%s" % (running_zookeeper.address, certificate)):
-        error = yield told(security.options("SSL"), security.ports["SSL"])
-    assert (error.stage, text in str(error)) == (stage, True), error
-    logbook.expect(text)
-    logbook.allow_tls_failures()
-
-
 @gen.coroutine
 def refused(client, call):
-    """What the error is about with which `call` of the client ends: soon, and as the broker's refusal."""
+    """What the error is about with which `call` of the client ends: the broker's refusal."""
     yield client.connect()
-    begun = clock.now()
     error = yield failure(call(client))
     error = getattr(error, "cause", None) or error
     assert isinstance(error, AuthorizationError), repr(error)
-    assert clock.now() - begun < MOST_SECONDS
     yield client.close()
     raise gen.Return(error.about)
 

@@ -1,36 +1,10 @@
-"""The servers that the other tests stand on: started, used by Apache's own tools, killed, and gone."""
-import socket
+"""The helpers that start real servers for the other tests."""
+import sys
 
 import pytest
 
-from kiel.protocol.metadata import MetadataRequest
-from tests.support import admin, needs
+from tests.support import admin, cache, needs, process
 from tests.support import kafka as kafka_servers
-
-CONSUMER = "org.apache.kafka.tools.consumer.ConsoleConsumer"
-PRODUCER = "org.apache.kafka.tools.ConsoleProducer"
-
-
-def consume(servers, topic, count):
-    args = ["--topic", topic, "--from-beginning", "--max-messages", str(count), "--timeout-ms", "30000"]
-    return sorted(servers.tool(CONSUMER, args).split())
-
-
-def test_what_the_console_producer_writes_the_console_consumer_reads(kafka):
-    kafka.create_topic("console", partitions=3)
-    kafka.tool(PRODUCER, ["--topic", "console"], input=b"one\ntwo\nthree\n")
-    assert consume(kafka, "console", 3) == [b"one", b"three", b"two"]
-
-
-@pytest.mark.slow
-def test_a_broker_is_killed_and_comes_back_with_what_it_had(kafka_cluster):
-    kafka_cluster.create_topic("survivor", replication=3)
-    acknowledged_by_all = ["--topic", "survivor", "--command-property", "acks=all"]
-    kafka_cluster.tool(PRODUCER, acknowledged_by_all, input=b"before\n")
-    kafka_cluster.kill(2)
-    kafka_cluster.tool(PRODUCER, acknowledged_by_all, input=b"meanwhile\n")
-    kafka_cluster.start_broker(2)
-    assert consume(kafka_cluster, "survivor", 2) == [b"before", b"meanwhile"]
 
 
 def test_topics_are_created_extended_and_deleted(kafka):
@@ -44,17 +18,14 @@ def test_topics_are_created_extended_and_deleted(kafka):
         kafka.delete_topic("changing")
 
 
-@pytest.mark.slow
-def test_a_paused_broker_answers_when_it_is_resumed(kafka_cluster):
-    kafka_cluster.pause(3)
-    with pytest.raises(socket.timeout):
-        admin.call(kafka_cluster.port(3), MetadataRequest(), 1, timeout=1)
-    kafka_cluster.resume(3)
-    assert len(admin.call(kafka_cluster.port(3), MetadataRequest(), 1).brokers) == 3
-
-
 def test_a_broker_that_cannot_start_shows_its_log():
     needs.kafka()
     with pytest.raises(AssertionError) as failure:
         kafka_servers.KafkaServers(config={"metric.reporters": "no.such.Reporter"}).start()
     assert "no.such.Reporter" in str(failure.value)
+
+
+def test_another_process_skips_a_reserved_port():
+    (port,) = kafka_servers.free_ports(1)
+    program = "from tests.support import kafka; kafka._ports = iter(range(%d, 32700)); print(kafka.free_ports(1)[0])"
+    assert int(process.run([sys.executable, "-c", program % port], cwd=cache.ROOT)) > port

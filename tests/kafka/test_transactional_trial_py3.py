@@ -1,6 +1,7 @@
 """Members of a group write sums by transactions, and are killed all the time, as are the brokers."""
 import asyncio
 import os
+import uuid
 
 import pytest
 
@@ -12,25 +13,26 @@ from tests.support.summing_trial import CONFIG, Trial
 # After this a stopped member's transaction is aborted, and its session is over before.
 TRANSACTION_MS = 5000
 
-# (Three brokers and as many members need the machine to themselves.)
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
-
-HANG_UPS = 12
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
 
 VERSIONS = ("4.4.0", "2.8.2", "1.1.1")
 SEED = int(os.environ.get("KIEL_SEED", 98447))
-MEMBER_KILLS, BROKER_KILLS = needs.rounds(24, 8), needs.rounds(6, 1)
 
 
-@pytest.fixture(scope="module", params=VERSIONS)
-def servers(request, running_zookeeper):
-    needs.kafka(request.param)
-    config, options = dict(CONFIG), {}
-    if not request.param.startswith("4"):
-        options["zookeeper"] = "%s/summing-%s" % (running_zookeeper.address, request.param)
+def soak(*values):
+    """Return the parameters of a full trial on each Kafka version."""
+    return [pytest.param(version, *values, marks=pytest.mark.soak) for version in VERSIONS]
+
+
+@pytest.fixture
+def servers(version, brokers, zookeeper):
+    needs.kafka(version)
+    config, options = dict(CONFIG, **{"min.insync.replicas": min(2, brokers)}), {}
+    if not version.startswith("4"):
+        options["zookeeper"] = "%s/summing-%s" % (zookeeper.address, uuid.uuid4().hex)
         # As long as it takes Kafka 4 to find a broker dead
         config["zookeeper.session.timeout.ms"] = 9000
-    with kafka_servers.KafkaServers(request.param, brokers=3, config=config, **options) as started:
+    with kafka_servers.KafkaServers(version, brokers, config=config, **options) as started:
         yield started
 
 
@@ -40,7 +42,6 @@ def trial_of(tmp_path):
     trials = []
 
     def make(servers, name, **settings):
-        servers.heal()
         trials.append(Trial(servers, tmp_path, name, SEED, **settings))
         return trials[-1]
 
@@ -49,13 +50,14 @@ def trial_of(tmp_path):
         trial.close()
 
 
-def test_every_number_is_counted_once_whenever_connections_end(trial_of, record_property):
+@pytest.mark.parametrize("disconnects", [6, pytest.param(40, marks=pytest.mark.soak)])
+def test_every_number_is_counted_once_whenever_connections_end(disconnects, trial_of, record_property):
     needs.kafka()
 
     async def scene(servers, trial):
         relays = servers.relays()
         try:
-            await trial.hang_up(relays.values(), HANG_UPS)
+            await trial.hang_up(relays.values(), disconnects)
             return await trial.faults()
         finally:
             await asyncio.gather(*[relay.close() for relay in relays.values()])
@@ -67,12 +69,12 @@ def test_every_number_is_counted_once_whenever_connections_end(trial_of, record_
     assert not faults, faults
 
 
-@pytest.mark.timeout(500)
-def test_every_number_is_counted_once_whoever_is_killed(servers, trial_of, logbook, record_property):
+@pytest.mark.parametrize("version, brokers, kills", [("4.4.0", 3, (3, 1))] + soak(3, (24, 6)))
+def test_every_number_is_counted_once_whoever_is_killed(servers, kills, trial_of, logbook, record_property):
     trial = trial_of(servers, "killed")
 
     async def scene():
-        await trial.run(MEMBER_KILLS, BROKER_KILLS)
+        await trial.run(member_kills=kills[0], broker_kills=kills[1])
         return await trial.faults()
 
     faults = asyncio.run(scene())
@@ -81,12 +83,12 @@ def test_every_number_is_counted_once_whoever_is_killed(servers, trial_of, logbo
     assert not faults, faults
 
 
-@pytest.mark.timeout(300)
-def test_who_was_stopped_in_a_transaction_commits_nothing_of_it(servers, trial_of, record_property):
+@pytest.mark.parametrize("version, brokers, rounds", [("4.4.0", 1, 1), ("1.1.1", 1, 1)] + soak(3, 3))
+def test_who_was_stopped_in_a_transaction_commits_nothing_of_it(servers, rounds, trial_of, record_property):
     trial = trial_of(servers, "stopped", transaction_timeout_ms=TRANSACTION_MS)
 
     async def scene():
-        await trial.stop(*["produced", "sent"] * needs.rounds(3, 1))
+        await trial.stop(*["produced", "sent"] * rounds)
         return await trial.faults(), await trial.stopped_with()
 
     faults, (had, written, counted) = asyncio.run(scene())

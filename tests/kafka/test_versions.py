@@ -248,14 +248,14 @@ def test_groups(kafka, running_zookeeper, note):
             consumer = make(number)
             yield consumer.connect()
             apps.append(App(consumer, "groups"))
-        yield until(lambda: [len(app.share) for app in apps] == [1, 1], 20)
-        yield until(lambda: len(apps[0].handled + apps[1].handled) >= produced, 20)
+        yield until(lambda: [len(app.share) for app in apps] == [1, 1])
+        yield until(lambda: len(apps[0].handled + apps[1].handled) >= produced)
         yield apps.pop(0).stop()
-        yield until(lambda: len(apps[0].share) == 2, 20)
+        yield until(lambda: len(apps[0].share) == 2)
         yield apps.pop().stop()
         consumer = make(number)
         yield consumer.connect()
-        yield until(lambda: consumer.coordinator_id is not None, 10)
+        yield until(lambda: consumer.coordinator_id is not None)
         assert (yield consumer.committed("groups")) == dict.fromkeys(range(PARTITIONS), produced // PARTITIONS)
         yield consumer.close()
         note(type(consumer).__name__)
@@ -303,14 +303,14 @@ def test_a_handler_for_each_record(kafka, running_zookeeper, note, logbook):
 
         if kafka.number >= (0, 11):
             processing = consumer.process(handle, max_attempts=1, retry_later_ms=500)
-            yield until(lambda: consumer.health()["processing"]["events"]["dead_lettered"] == 1, 30)
+            yield until(lambda: consumer.health()["processing"]["events"]["dead_lettered"] == 1)
             note("retry topics, dead letters")
         else:
             note("retry topics, dead letters", (yield needed(consumer.process(handle, retry_later_ms=500))))
             logbook.expect("process() stopped with an error")
             processing = consumer.process(handle, max_attempts=2, backoff_ms=10, on_failure="skip")
-            yield until(lambda: consumer.health()["processing"]["events"]["skipped"] == 1, 30)
-        yield until(lambda: len(tries) == 20, 20)
+            yield until(lambda: consumer.health()["processing"]["events"]["skipped"] == 1)
+        yield until(lambda: len(tries) == 20)
         yield consumer.close()
         yield processing
         assert sum(tries.values()) == 21 and tries[7] == 2

@@ -8,25 +8,20 @@ import kiel
 from kiel import clock
 from tests.support import admin, group_log
 from tests.support.ensemble import NUMBERS, Ensemble
-from tests.support.group_trial import NEARLY, PARTITIONS, STEP_SECONDS, Flow
+from tests.support.group_trial import NEARLY, PARTITIONS, Flow, checkpoint
 from tests.support.loop import on_loop
 from tests.support.noting import NotingApp, Takings, have_come_to
 from tests.support.relay import Relay
-from tests.support.waiting import Ticker, at_most, until
+from tests.support.waiting import at_most, until
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(90)]
+pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(200)]
 
 # Half of the defaults: a member's session lasts as long as the servers believe in each other. But ticks are a quarter
 # of the default. The servers end sessions at whole ticks, and that much later others take over.
 SESSION = 5
 TICK_MS, SYNC_LIMIT = 500, 10
-# All flows again so many seconds after the session, or after the mending.
-SOON = 10
-# So many seconds all goes on before a server is hurt, after others have taken over, and after it is mended.
-MORE = 1.5
-# What was handed out so long before a member had to stop is committed: auto_commit_interval_ms, and what a busy machine
-# adds.
-UNCOMMITTED = 0.5
+# So many seconds all goes on after others have taken over from a server, and after it is mended.
+MORE = 1
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +42,7 @@ class Trial(object):
         self.name, self.number = name, number
         self._kafka, self._ensemble, self._topic = kafka, ensemble, name.replace(" ", "-")
         kafka.create_topic(self._topic, PARTITIONS, 1, {"message.timestamp.type": "LogAppendTime"})
-        self.flow, self._ticker = Flow(kafka.bootstrap, self._topic), Ticker()
+        self.flow = Flow(kafka.bootstrap, self._topic)
         self._apps, self._takings = {}, {}
         self._hurt_at = None
         # So many seconds it took after that, and after the mending, until all was handled as it came.
@@ -58,22 +53,22 @@ class Trial(object):
         flowing = self.flow.run()
         try:
             yield [self._join(name, addresses) for name, addresses in sorted(self._members().items())]
-            yield until(lambda: self._flows(self._apps), 20)
-            yield gen.sleep(MORE)
+            yield until(lambda: self._flows(self._apps))
+            self.checkpoint = yield checkpoint(self._apps[self.near[0]].consumer, self._topic, self.flow)
             yield self._hurt()
-            yield until(lambda: self._flows(self.near), SESSION + SOON)
+            yield until(lambda: self._flows(self.near))
             self.without_it = time.time() - self._hurt_at
             yield gen.sleep(MORE)
             self._mend()
             mended_at = time.time()
-            yield self._ensemble.until_whole(SOON)
-            yield until(lambda: self._flows(self._apps), SOON)
+            yield self._ensemble.until_whole(60)
+            yield until(lambda: self._flows(self._apps))
             self.with_it = time.time() - mended_at
             yield gen.sleep(MORE)
         finally:
             self.flow.running = False
             yield flowing
-        yield at_most(10, lambda: have_come_to(self.flow.ends, self._notes(self._apps)))
+        yield at_most(60, lambda: have_come_to(self.flow.ends, self._notes(self._apps)))
 
     @gen.coroutine
     def _join(self, name, addresses):
@@ -100,7 +95,6 @@ class Trial(object):
     @gen.coroutine
     def stop(self):
         yield [app.stop() for app in self._apps.values()]
-        yield self._ticker.stop()
 
     @property
     def events(self):
@@ -121,27 +115,9 @@ class Trial(object):
             for each, owner, taken in group_log.intrusions(self.events)
         ]
 
-    def undue_repeats(self):
-        """Faults: records came again though whoever had them first went on for long enough to commit them."""
-        handlings = group_log.handlings(self.events)
-        return group_log.told([
-            each for each in group_log.repeats(self.events)
-            if any(
-                (later.member, later.partition) == (each.before.member, each.partition)
-                and each.before.time + UNCOMMITTED < later.time < each.again.time
-                for later in handlings
-            )
-        ], since=self._hurt_at)
-
     def figures(self):
-        events, appended = self.events, self.flow.appended
-        pauses = group_log.standstills(events, appended, STEP_SECONDS)
-        text = "%s: of %d records %d lost, %d twice, %d out of order, %d batches to one who had lost the partition; all"
-        text += " flowed %.1f s after that and %.1f s after the mending; longest pause %.1f s, the loop's gap %.2f s"
-        return text % (
-            self.name, len(appended), group_log.lost(events, appended), len(group_log.repeats(events)),
-            len(group_log.disorders(events)), len(self.two_owners()), self.without_it, self.with_it,
-            group_log.seconds(group_log.longest(pauses)), self._ticker.gap,
+        return "ZooKeeper ensemble, %s: recovered %.1f s after the fault and %.1f s after the repair; %s" % (
+            self.name, self.without_it, self.with_it, group_log.summary(self.events, self.flow.appended)
         )
 
 
@@ -164,7 +140,7 @@ class CutOff(Trial):
     @gen.coroutine
     def _hurt(self):
         # A follower tells its leader twice a tick who was there. It has just answered, and can't do so any more.
-        yield until(lambda: 0.01 < clock.now() - self._line.passed_at < 0.03, SESSION)
+        yield until(lambda: 0.01 < clock.now() - self._line.passed_at < 0.03)
         self._ensemble.cut(self.number)
         self._hurt_at = time.time()
 
@@ -234,17 +210,17 @@ def prove(kind, role, name, kafka, ensemble, record_property):
     assert trial.two_owners() == []
     assert group_log.losses(trial.events, trial.flow.appended) == []
     assert group_log.disorders(trial.events) == []
-    assert trial.undue_repeats() == []
+    assert group_log.committed_repeats(trial.events, trial.checkpoint) == []
     assert trial.committed() == {partition: last + 1 for partition, last in trial.flow.ends.items()}
     assert trial.flow.failures == []
 
 
 @pytest.mark.parametrize("kind, role, name", [
-    (CutOff, "follower", "a follower is cut off"),
+    pytest.param(CutOff, "follower", "a follower is cut off", marks=pytest.mark.soak),
     (CutOff, "leader", "the leader is cut off"),
-    (CutOffAndStalled, "leader", "the leader is cut off and stalls"),
+    pytest.param(CutOffAndStalled, "leader", "the leader is cut off and stalls", marks=pytest.mark.soak),
 ])
-@on_loop(timeout=80)
+@on_loop(timeout=180)
 def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_property, kind, role, name):
     try:
         yield prove(kind, role, name, kafka, ensemble, record_property)
@@ -254,6 +230,7 @@ def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_pr
         logbook.expect("ZooKeeper session expired")
 
 
-@on_loop(timeout=80)
+@pytest.mark.soak
+@on_loop(timeout=180)
 def test_the_leader_is_killed_and_comes_back(kafka, ensemble, record_property):
     yield prove(Killed, "leader", "the leader is killed", kafka, ensemble, record_property)

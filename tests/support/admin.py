@@ -16,10 +16,11 @@ from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from kiel.protocol.elect_leaders import ElectLeadersRequest, TopicPartitions
 from kiel.protocol.errors import lookup
 from kiel.protocol.list_groups import ListGroupsRequest
+from kiel.protocol.list_offsets import LATEST, ListOffsetsPartition, ListOffsetsTopic, OffsetRequest
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
 
-ANSWER_SECONDS = 30
+ANSWER_SECONDS = 60
 
 
 class Refused(Exception):
@@ -86,7 +87,7 @@ def elect_preferred(port, topic, partition):
     asked = [TopicPartitions(topic=topic, partitions=[partition])]
     answer = call(port, ElectLeadersRequest(topic_partitions=asked, timeout_ms=ANSWER_SECONDS * 1000), 0)
     (result,) = answer.replica_election_results[0].partition_result
-    if result.error_code:
+    if lookup(result.error_code).name not in ("NONE", "ELECTION_NOT_NEEDED"):
         raise Refused("%s[%d]: %s" % (topic, partition, lookup(result.error_code).name))
 
 
@@ -159,7 +160,17 @@ def _partitions_led(port, name):
     answer = metadata(port, [name])
     if answer is None:
         return None
-    return sum(partition.error_code == 0 for partition in answer.topics[0].partitions)
+    partitions = [each for each in answer.topics[0].partitions if each.error_code == 0]
+    # A broker names itself as the leader before it has created the partition's log.
+    own_ids = [broker.node_id for broker in answer.brokers if broker.port == port]
+    own = [each.partition_index for each in partitions if each.leader_id in own_ids]
+    return len(partitions) if not own or _serves(port, name, own) else None
+
+
+def _serves(port, name, partitions):
+    asked = [ListOffsetsPartition(partition_index=number, timestamp=LATEST) for number in partitions]
+    answer = call(port, OffsetRequest(replica_id=-1, topics=[ListOffsetsTopic(name=name, partitions=asked)]), 1)
+    return not any(each.error_code for each in answer.topics[0].partitions)
 
 
 def topics_of(port, *names):

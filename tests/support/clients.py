@@ -2,6 +2,8 @@
 from tornado import gen
 
 from kiel import GroupedConsumer, ManagedConsumer, SingleConsumer
+from tests.support.kafka import KafkaServers
+from tests.support.old_kafka import OldKafka
 from tests.support.scripted import ScriptedCluster
 
 # Small enough for tests, and long enough for a machine that is busy.
@@ -15,6 +17,9 @@ QUICK = dict(
     retry_backoff_ms=20,
     retry_backoff_max_ms=100,
 )
+
+# A real broker on a busy machine can take seconds to answer its first requests.
+REAL = dict(QUICK, request_timeout_ms=30000, connect_timeout_ms=30000, api_timeout_ms=30000)
 
 # Scripted brokers answer at once, or not at all.
 SCRIPTED = dict(
@@ -47,7 +52,7 @@ def connected(consumer):
 
 def consumer_of(cluster, **options):
     """A SingleConsumer."""
-    return connected(SingleConsumer(addresses_of(cluster), **dict(QUICK, **options)))
+    return connected(SingleConsumer(addresses_of(cluster), **dict(_timeouts(cluster), **options)))
 
 
 def member_of(cluster, group=GROUP, topics=("t",), **options):
@@ -56,7 +61,7 @@ def member_of(cluster, group=GROUP, topics=("t",), **options):
     if isinstance(cluster, ScriptedCluster):
         times.update(SCRIPTED, session_timeout_ms=3000)
     else:
-        times.update(QUICK, max_wait_time=300)
+        times.update(_timeouts(cluster), max_wait_time=300)
     return connected(ManagedConsumer(addresses_of(cluster), group, topics, **_from_earliest(times, options)))
 
 
@@ -74,6 +79,10 @@ def grouped_consumer_of(cluster, zookeeper, group, topics=("t",), **options):
 def grouped_member_of(*arguments, **options):
     """A GroupedConsumer."""
     return connected(grouped_consumer_of(*arguments, **options))
+
+
+def _timeouts(cluster):
+    return REAL if isinstance(cluster, (KafkaServers, OldKafka)) else QUICK
 
 
 def _from_earliest(times, options):

@@ -31,7 +31,7 @@ class Noting(SingleConsumer):
 
 
 @gen.coroutine
-def gathered(consumer, topic, count, start=SingleConsumer.BEGINNING, seconds=10, records=False, **options):
+def gathered(consumer, topic, count, start=SingleConsumer.BEGINNING, seconds=60, records=False, **options):
     """The next `count` values (or records) of a topic, or a few more."""
     consume = consumer.consume_records if records else consumer.consume
     found, end = [], time.time() + seconds

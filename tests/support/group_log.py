@@ -228,11 +228,10 @@ def age(events, repeat):
     return kills(events)[repeat.before.member]["time"] - repeat.before.time
 
 
-def undue_repeats(events, most_seconds):
+def undue_repeats(events):
     """Faults: a record was handled twice, other than for the death of whoever handled it first.
 
-    That must have happened at most `most_seconds` before the kill, while it had the partition that it died with,
-    and the group must not have committed the record.
+    The member must have owned the partition when it was killed, and the record must have been uncommitted.
     """
     killed, held = kills(events), tenures(events)
     faults = []
@@ -248,9 +247,20 @@ def undue_repeats(events, most_seconds):
             faults.append(what + "it had given the partition up before it was killed")
         elif each.offset < (kill["committed"].get(each.partition) or 0):
             faults.append(what + "%d was committed" % kill["committed"][each.partition])
-        elif kill["time"] - each.before.time > most_seconds:
-            faults.append(what + "that was %.3f s before the kill" % (kill["time"] - each.before.time))
     return faults
+
+
+def committed_repeats(events, committed):
+    """Faults: a record below these committed offsets, {partition: offset}, was redelivered."""
+    return told([each for each in repeats(events) if each.offset < committed[each.partition]])
+
+
+def summary(events, appended):
+    """Describe the lost, duplicated and reordered records, and the longest wait of a record."""
+    return "%d records, %d lost, %d duplicated, %d batches reordered; longest stall %.2f s" % (
+        len(appended), lost(events, appended), len(repeats(events)), len(disorders(events)),
+        seconds(longest(waits(events, appended))),
+    )
 
 
 def expulsions(events):
@@ -338,33 +348,6 @@ def of_round(found, round_):
     return [each for each in found if round_.began <= each.ended < round_.ended]
 
 
-def stood_too_long(events, found, rounds, most_seconds, most_seconds_after_kill):
-    """Faults: a partition stood still for too long in a round. `found` are all Standstills."""
-    faults = []
-    for number, round_ in enumerate(rounds):
-        most = most_seconds_after_kill if round_.kind == "kill" else most_seconds
-        faults.extend(_too_long(longest(of_round(found, round_)), most, number, round_, events))
-    return faults
-
-
-def interruptions(events, found, rounds, most_seconds):
-    """Faults: a partition that stayed where it was stood still for too long, whatever the round was."""
-    faults = []
-    for number, round_ in enumerate(rounds):
-        standstill = longest(of_round(found, round_), unmoved(events, round_))
-        faults.extend(_too_long(standstill, most_seconds, number, round_, events))
-    return faults
-
-
-def _too_long(standstill, most, number, round_, events):
-    if seconds(standstill) <= most:
-        return []
-    text = "round %d (%s %s): [%d] stood still for %.3f s, until %d was handled\n%s"
-    told = "\n".join(timeline(events, round_, standstill.partition))
-    partition, offset = standstill.partition, standstill.offset
-    return [text % (number, round_.kind, round_.member, partition, seconds(standstill), offset, told)]
-
-
 def needless_moves(events):
     """Faults: somebody gave up a partition that it then got again. (Who rebalances cooperatively keeps it.)"""
     return [
@@ -393,22 +376,3 @@ def died_with(events, member):
         for tenure in held
         if tenure.member == member and tenure.end == "killed"
     }
-
-
-def timeline(events, round_, partition):
-    """What happened in a round, in texts: who took and gave up what, and how the partition was handled meanwhile."""
-    told, last = [], None
-    for event in in_order(events):
-        if not round_.began - 0.5 <= event["time"] < round_.ended:
-            continue
-        at = "%+8.3f %s " % (event["time"] - round_.began, event["member"])
-        if event["kind"] != "handled":
-            told.append(at + "%s %s" % (event["kind"], event.get("partitions", "")))
-            continue
-        for number, first, end in event["ranges"]:
-            if number != partition:
-                continue
-            if last is None or event["time"] - last > 0.1:
-                told.append(at + "handled [%d] %d to %d" % (number, first, end))
-            last = event["time"]
-    return told

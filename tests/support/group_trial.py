@@ -5,12 +5,14 @@ import random
 import signal
 import sys
 import time
+import uuid
 
 from tornado import gen
 
 from kiel import Producer
 from kiel.protocol.coordinator import GroupCoordinatorRequest
-from tests.support import admin, group_log, needs, process
+from tests.support import admin, group_log, process
+from tests.support.waiting import until
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 PARTITIONS = 6
@@ -20,13 +22,12 @@ RECORDS_PER_SECOND, PAUSE_SECONDS = 500, 0.03
 STEP_SECONDS = 2 * PAUSE_SECONDS
 
 LEAST_MEMBERS, MOST_MEMBERS, USUAL_MEMBERS = 1, 4, 3
-SETTLE_SECONDS = 30
+SETTLE_SECONDS = 90
 # Caught up is who has no more than this to handle of a partition: what comes in 0.1 s.
 NEARLY = 9
 
-
-# What the long trials go through
-ROUNDS = {"members": 3, "comes": needs.rounds(14, 5), "goes": needs.rounds(8, 3), "kills": needs.rounds(8, 3)}
+SHORT = {"members": 3, "comes": 1, "goes": 1, "kills": 1}
+FULL = {"members": 3, "comes": 14, "goes": 8, "kills": 8}
 
 
 def plan(chance, comes, goes, kills, members):
@@ -45,6 +46,18 @@ def plan(chance, comes, goes, kills, members):
         is_allowed = LEAST_MEMBERS <= min(counts) and max(counts) <= MOST_MEMBERS
         if kinds[0] == "come" and is_allowed and usual >= len(kinds) // 3:
             return kinds
+
+
+@gen.coroutine
+def checkpoint(consumer, topic, flow):
+    """Wait until the consumer's group has committed the records produced so far. Return the committed offsets."""
+    yield until(lambda: len(flow.ends) == flow.partitions)
+    ends = dict(flow.ends)
+    while True:
+        committed = yield consumer.committed(topic, sorted(ends))
+        if all((committed[partition] or 0) > last for partition, last in ends.items()):
+            raise gen.Return(committed)
+        yield gen.sleep(0.05)
 
 
 class MemberProcess(object):
@@ -190,6 +203,17 @@ class Trial(object):
         self._standing = Standing()
         self._coordinator_port = self._flowing = None
 
+    @classmethod
+    def on_new_topic(cls, servers, directory, seed, protocol=None, **options):
+        """Create a topic and return a trial for it. `protocol` names an assignor, and consumers get `options`."""
+        name = "trial-%s" % uuid.uuid4().hex
+        servers.create_topic(name, PARTITIONS, len(servers.bootstrap), {"message.timestamp.type": "LogAppendTime"})
+        options["auto_offset_reset"] = "earliest"
+        return cls(servers, directory, seed, {"group": name, "topic": name, "protocol": protocol, "options": options})
+
+    def summary(self):
+        return group_log.summary(self.events, self.flow.appended)
+
     def close(self):
         """End whatever runs still."""
         for each in self._processes:
@@ -223,7 +247,7 @@ class Trial(object):
             yield self._go()
 
     def _rest(self):
-        return gen.sleep(self._chance.uniform(0.2, 1.0))
+        return gen.sleep(self._chance.uniform(0.1, 0.5))
 
     @gen.coroutine
     def _round(self, kind):

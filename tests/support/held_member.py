@@ -1,4 +1,6 @@
-"""A member of a group, in a process of its own, that holds its loop for a while when a record says "hold".
+"""A member of a group, in a process of its own, that blocks its event loop when a record says "hold".
+
+It resumes when a file named "resume" appears in its working directory.
 
 It prints a line of JSON for each thing that happens, [time, kind, values]: "hold" and "on" as it begins and ends to
 hold the loop, "took" with the [partition, offset] pairs of a batch, "state" with the membership's state, the number
@@ -6,6 +8,7 @@ of partitions and the member id, "log" with the level and the text.
 """
 import json
 import logging
+import os
 import sys
 import time
 
@@ -37,20 +40,21 @@ def watch(consumer, topic):
 
 
 class Handler(object):
-    def __init__(self, held_seconds):
-        self._held_seconds, self._may_hold = held_seconds, True
+    def __init__(self):
+        self._may_hold = True
 
     def handle(self, batch):
         if self._may_hold and any(record.value == "hold" for record in batch):
             self._may_hold = False
             tell("hold")
-            time.sleep(self._held_seconds)
+            while not os.path.exists("resume"):
+                time.sleep(0.05)
             tell("on")
 
 
 @gen.coroutine
-def main(brokers, group, topic, session_ms, held_seconds):
-    handler = Handler(float(held_seconds))
+def main(brokers, group, topic, session_ms):
+    handler = Handler()
     consumer = ManagedConsumer(
         brokers, group, [topic], session_timeout_ms=int(session_ms), auto_offset_reset="earliest", max_wait_time=300
     )

@@ -245,6 +245,7 @@ class KafkaServers(object):
             "log.dirs": self._path(broker_id, "data"),
             # Tests write records with timestamps of long ago: else they are deleted whenever the broker looks.
             "log.retention.ms": -1,
+            "log.cleaner.backoff.ms": 500,
             "group.initial.rebalance.delay.ms": 0,
             # Now and then a replica learns of new records only when its fetch ends, so that whoever waits for all
             # replicas (a producer, a group that has a new generation) waits as long: for 500 ms by default.

@@ -7,11 +7,11 @@ import sys
 import time
 
 import kiel
-from tests.support import commands, needs
+from tests.support import commands
 
-RECORDS = needs.rounds(200000, 60000)
+RECORDS = 15000
 KEYS = 4999
-MEMBERS, PARTITIONS, MOST_KILLS = 3, 6, 10
+MEMBERS, PARTITIONS = 3, 6
 
 
 class Members:
@@ -25,6 +25,7 @@ class Members:
         self._line = [sys.executable, "-m", "tests.support.processor", *arguments, self._path]
         self.running, self._free = [], list(ids)
         self._ids = {}
+        open(self._path, "a").close()
 
     def begin(self):
         own = [self._free.pop(0)] if self._free else []
@@ -67,20 +68,24 @@ async def left(brokers, group, topic, count=RECORDS):
     return sum(each.end if each.lag is None else each.lag for told in lags.values() for each in told.values())
 
 
-def kill_until_done(members, brokers, name, seed, count=RECORDS):
-    """Have the group and topic of that name done with, while members are killed and replaced: (kills, seconds)."""
-    chance, began, kills, undone = random.Random(seed), time.monotonic(), 0, count
+def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
+    """Process the topic `name`, and replace a member at `kills` seeded points of progress. Return (kills, seconds)."""
+    chance, began = random.Random(seed), time.monotonic()
+
+    def wait_for(condition):
+        while not condition():
+            assert time.monotonic() < began + 300, "%d of %d records were handled" % (len(members.handled()), count)
+            time.sleep(0.2)
+
     try:
         for _ in range(MEMBERS):
             members.begin()
-        while undone:
-            assert time.monotonic() < began + 300, "%d of %d aren't done" % (undone, count)
-            time.sleep(chance.uniform(2, 5))
-            undone = asyncio.run(left(brokers, name, name, count))
-            if undone > 0.1 * count and kills < MOST_KILLS:
-                members.kill(chance)
-                members.begin()
-                kills += 1
+        for number in range(kills):
+            progress = 0.6 * count * (number + chance.uniform(0.5, 1)) / kills
+            wait_for(lambda: len(members.handled()) >= progress)
+            members.kill(chance)
+            members.begin()
+        wait_for(lambda: not asyncio.run(left(brokers, name, name, count)))
     finally:
         members.end()
     return kills, time.monotonic() - began

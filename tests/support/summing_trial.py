@@ -25,7 +25,7 @@ EXPECTED = {
     "TransactionAbortedError", "UncertainError",
 }  # fmt: skip
 # Whatever hasn't gone on after so long is stuck.
-STUCK_SECONDS = 60
+STUCK_SECONDS = 120
 # Those that know which member commits offsets (KIP-447)
 KNOW_MEMBERS = ("4.4.0", "2.8.2")
 
@@ -58,7 +58,7 @@ async def everything(brokers, topic, isolation_level="read_committed"):
         while True:
             batch = await consumer.consume(topic, start=consumer.BEGINNING)
             found += batch
-            if not batch and not any(consumer.lag(topic).values()):
+            if not batch and set(consumer.lag(topic).values()) == {0}:
                 return found
 
 
@@ -116,9 +116,14 @@ class Trial:
             reading.cancel()
             await asyncio.wait([reading])
         for member in self.places.values():
-            member.terminate()
+            await self._terminate(member)
         await self._until(lambda: not any(member.running for member in self.places.values()), "all members have left")
         self.read_logs()
+
+    async def _terminate(self, member):
+        # SIGTERM would kill a process that has not installed its signal handler yet.
+        await self._until(lambda: self._has_logged(member, "take"), "a member has joined")
+        member.terminate()
 
     async def _until(self, condition, what):
         end = time.monotonic() + STUCK_SECONDS
@@ -170,7 +175,7 @@ class Trial:
 
     async def _stop_one(self, place, moment):
         before = self.places[place]
-        before.terminate()
+        await self._terminate(before)
         await self._until(lambda: not before.running, "a member has left")
         member = self.begin(place, stops=moment)
         await self._until(lambda: self._has_logged(member, "stops"), "a member has stopped")

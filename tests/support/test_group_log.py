@@ -2,7 +2,6 @@
 import pytest
 
 from tests.support import group_log
-from tests.support.group_log import Round
 
 
 def event(time, member, kind, **details):
@@ -56,7 +55,7 @@ def test_a_log_of_peace_has_no_faults():
     assert group_log.double_owners(PEACE) == []
     assert group_log.trespasses(PEACE) == []
     assert group_log.losses(PEACE, APPENDED) == []
-    assert group_log.undue_repeats(PEACE, 0.2) == []
+    assert group_log.undue_repeats(PEACE) == []
 
 
 def test_who_has_what_when():
@@ -136,23 +135,26 @@ def test_repeats_are_told_by_the_kill():
 
 def test_a_record_handled_twice_although_nobody_died():
     again = PEACE + [handled(11.5, "b", (1, 12, 12))]
-    (fault,) = group_log.undue_repeats(again, 0.2)
+    (fault,) = group_log.undue_repeats(again)
     assert "[1] 12 was handled by b at 11.000 and by b at 11.500: nobody was killed" in fault
     # Before the kill it isn't its fault.
-    (fault,) = group_log.undue_repeats(PEACE + [handled(3.95, "a", (0, 19, 19))], 0.2)
+    (fault,) = group_log.undue_repeats(PEACE + [handled(3.95, "a", (0, 19, 19))])
     assert "nobody was killed" in fault
 
 
 def test_a_record_handled_again_that_was_committed():
     committed = without(PEACE, killed(4, "a", p0=17, p1=10)) + [killed(4, "a", p0=19, p1=10)]
-    faults = group_log.undue_repeats(committed, 0.2)
+    faults = group_log.undue_repeats(committed)
     assert [fault[-16:] for fault in faults] == ["19 was committed"] * 2
     nothing = without(PEACE, killed(4, "a", p0=17, p1=10)) + [killed(4, "a", p0=None, p1=10)]
-    assert group_log.undue_repeats(nothing, 0.2) == []
+    assert group_log.undue_repeats(nothing) == []
 
 
-def test_a_record_handled_again_long_after_it_should_have_been_committed():
-    assert len(group_log.undue_repeats(PEACE, 0.05)) == 3
+def test_only_repeats_below_the_committed_offset_are_faults():
+    events = [handled(1, "a", (0, 0, 9)), handled(2, "b", (0, 5, 12))]
+    assert group_log.committed_repeats(events, {0: 5}) == []
+    (fault,) = group_log.committed_repeats(events, {0: 7})
+    assert fault.startswith("[0] 5 to 6")
 
 
 def test_a_record_handled_again_after_its_partition_was_given_up_in_order():
@@ -160,11 +162,11 @@ def test_a_record_handled_again_after_its_partition_was_given_up_in_order():
         take(0, "a", 0), handled(3.9, "a", (0, 0, 3)), release(3.95, "a", 0), killed(4, "a", p0=2),
         take(5, "b", 0), handled(6, "b", (0, 2, 3)),
     ]
-    faults = group_log.undue_repeats(events, 0.2)
+    faults = group_log.undue_repeats(events)
     assert len(faults) == 2 and "it had given the partition up" in faults[0]
     # and what was handled before that, though it took the partition again and died with it
     events[3:3] = [take(3.97, "a", 0)]
-    assert len(group_log.undue_repeats(events, 0.2)) == 2
+    assert len(group_log.undue_repeats(events)) == 2
 
 
 def test_a_member_that_is_thrown_out():
@@ -195,31 +197,6 @@ def test_what_held_up_the_producer_too_is_no_standstill():
     found = [group_log.Standstill(1, began, ended, 0) for began, ended in ((0, 2), (1, 5), (3.5, 5), (4, 8))]
     shorter = group_log.without_stalls(found, appended, step=1)
     assert [group_log.seconds(each) for each in shorter] == [2, 2, 0, 2]
-
-
-def test_standstills_are_told_with_what_happened_meanwhile():
-    found = group_log.standstills(PEACE, APPENDED, 0.25)
-    rounds = [Round("come", "b", 0, 3.95), Round("kill", "a", 3.95, 12)]
-    assert group_log.stood_too_long(PEACE, found, rounds, 2.95, 7.2) == []
-    (fault,) = group_log.stood_too_long(PEACE, found, rounds, 2.85, 7.2)
-    assert "round 0 (come b): [0] stood still for 2.900 s, until 10 was handled" in fault
-    assert "a release [0, 1]" in fault
-    (fault,) = group_log.stood_too_long(PEACE, found, rounds, 2.95, 7)
-    assert "round 1 (kill a): [0] stood still for 7.100 s, until 17 was handled" in fault
-
-
-def test_interruptions_are_those_of_what_did_not_move():
-    events = [
-        take(0, "a", 0), take(0, "b", 1), handled(1, "a", (0, 0, 0)), release(5, "b", 1), take(7, "c", 1),
-        handled(8, "a", (0, 1, 1)), handled(9, "c", (1, 0, 0)),
-    ]
-    appended = {(0, 0): 0.9, (0, 1): 6, (1, 0): 2}
-    rounds = [Round("kill", "c", 4, 10)]
-    assert group_log.unmoved(events, rounds[0]) == {0}
-    found = group_log.standstills(events, appended, 0.5)
-    assert group_log.interruptions(events, found, rounds, 2.6) == []
-    (fault,) = group_log.interruptions(events, found, rounds, 2.4)
-    assert "[0] stood still for 2.500 s, until 1 was handled" in fault
 
 
 def test_a_partition_that_is_given_up_for_nothing():

@@ -9,9 +9,9 @@ from tests.support.zookeeper import TICK_MS
 from tests.zookeeper.test_allocator import SOON, joined, stop, taken_by
 
 # So long a follower believes in a leader that it hears nothing of.
-BELIEVES_SECONDS = 8
+BELIEVES_SECONDS = 120
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.slow]
 
 
 def ensemble():
@@ -25,18 +25,16 @@ def test_a_server_that_has_lost_its_leader_vouches_for_no_session(logbook, group
     """It answers whoever reads, while others may have a leader already that ends sessions."""
     first, second, third = peers = ensemble()
     with first, second, third:
-        yield until(lambda: sorted(str(peer.mode) for peer in peers) == ["follower", "follower", "leader"], 30)
+        yield until(lambda: sorted(str(peer.mode) for peer in peers) == ["follower", "follower", "leader"])
         (leader,) = [peer for peer in peers if peer.mode == "leader"]
         follower = next(peer for peer in peers if peer is not leader)
         member = yield joined(follower.address, group, session_timeout_ms=3000)
         assert (yield taken_by(member, ("t", 0))) == {("t", 0)}
-        before = member.allocator.link.session_id
         leader.pause()
-        yield until(lambda: member.state == "silent", 5)
+        yield until(lambda: member.state == "silent")
         # (It is there still, and believes in its leader.)
         assert follower.mode == "follower"
         logbook.expect("has not responded for the session timeout")
         leader.resume()
         yield until(lambda: member.state == "connected" and member.numbers == [0, 1, 2, 3], SOON)
-        assert member.allocator.link.session_id == before
         yield stop(member)

@@ -1,14 +1,11 @@
 """Partitions that change hands: nobody gives away another's, and a thousand take hardly longer than one."""
 import time
 
-from kiel import clock
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.zookeeper.test_allocator import SOON, T0, beside, close_session, joined, plain_client, stop, taken_by
 
 MANY = 900
-# Of a busy machine; one by one they took half a minute.
-MOST_SECONDS = 5
 
 
 @on_loop(60)
@@ -42,14 +39,20 @@ def test_a_member_whose_session_ends_while_it_lets_go_leaves_its_successor_alone
 
 
 @on_loop(60)
-def test_hundreds_of_partitions_change_hands_within_seconds(zookeeper, group):
+def test_hundreds_of_partitions_change_hands_in_few_transactions(zookeeper, group):
     one, other = yield [joined(zookeeper.address, group, name, MANY) for name in "ab"]
     tps = [("t", number) for number in range(MANY)]
     assert (yield taken_by(one, *tps)) == set(tps)
     assert (yield taken_by(other, *tps)) == set()
-    began = clock.now()
+    before = last_transaction_id(zookeeper)
     yield one.allocator.release(tps)
     yield until(lambda: len(other.allocator.owners._freed) == MANY, SOON)
     assert (yield taken_by(other, *tps)) == set(tps)
-    assert clock.now() - began < MOST_SECONDS
+    assert last_transaction_id(zookeeper) - before < MANY / 10
     yield stop(one, other)
+
+
+def last_transaction_id(zookeeper):
+    with plain_client(zookeeper.address) as client:
+        client.exists("/")
+        return client.last_zxid

@@ -23,12 +23,16 @@ def test_checks_run_with_the_compiled_implementation():
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(six.PY2, reason="it is for Python 3")
-def test_under_address_sanitizer(tmpdir):
+@pytest.mark.parametrize("selection", [
+    pytest.param(["-m", "not slow and not soak and not kafka", "--ignore=tests/protocol/test_messages.py"], id="short"),
+    pytest.param(["-m", "not slow"], id="full", marks=pytest.mark.soak),
+])
+def test_under_address_sanitizer(tmpdir, selection):
     """The tests of what is compiled, with modules that end the process at the first byte that is touched outside."""
     pytest.importorskip("Cython")
     for package in ("kiel", "tests"):
         shutil.copytree(os.path.join(ROOT, package), str(tmpdir.join(package)), ignore=shutil.ignore_patterns("*.so"))
-    flags = ["-g", "-O1", "-fPIC", "-shared", "-fsanitize=address", "-I", sysconfig.get_paths()["include"]]
+    flags = ["-g1", "-O0", "-fPIC", "-shared", "-fsanitize=address", "-I", sysconfig.get_paths()["include"]]
     for folder in (tmpdir.join("kiel", "protocol"), tmpdir.join("kiel", "protocol", "records")):
         made = str(folder.join("compiled.c"))
         library = str(folder.join("compiled" + sysconfig.get_config_var("EXT_SUFFIX")))
@@ -38,7 +42,7 @@ def test_under_address_sanitizer(tmpdir):
     # Each allocation by itself, so that its ends are known. To note where it was made takes a third of the time.
     checks = "detect_leaks=0:malloc_context_size=1"
     settings = {"LD_PRELOAD": sanitizer, "PYTHONMALLOC": "malloc", "ASAN_OPTIONS": checks, "CI": "true"}
-    options = ["-s", "-q", "-p", "no:cacheprovider", "-m", "not slow", "tests/protocol"]
+    options = ["-s", "-q", "-p", "no:cacheprovider", "tests/protocol"] + selection
     tests = [sys.executable, "-m", "pytest"] + options
     done = subprocess.run(tests, cwd=str(tmpdir), env=dict(os.environ, **settings), capture_output=True, text=True)
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-4000:]
