@@ -8,7 +8,8 @@ imported when that is first used. Each codec is a module of its own with
   MissingDependencyError if the codec's package can't be imported,
 - ``compress_pieces(data, level, magic)``: yields what ``data`` compresses to, piece by piece, for records of the
   message format ``magic``,
-- ``pieces(data, start, end, limit)``: yields the plain bytes of ``data[start:end]`` piece by piece.
+- ``pieces(data, start, end, limit)``: yields the plain bytes of ``data[start:end]`` piece by piece,
+- ``decompressor(limit)``: see the function of that name below.
 """
 
 import six
@@ -76,6 +77,14 @@ def decompress(number, data, limit):
     UnsupportedCodecError and MissingDependencyError as from ``check``.
     """
     return b"".join(pieces(number, data, limit))
+
+
+def decompressor(number, limit):
+    """Return a function of `data` that equals ``decompress``, but is faster for many small inputs (Python 3).
+
+    It may keep a decompression context, so it must not be shared between threads.
+    """
+    return _codec(number).decompressor(limit)
 
 
 def pieces(number, data, limit, start=0, end=None):

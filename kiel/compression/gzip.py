@@ -67,6 +67,20 @@ def pieces(data, start, end, limit):
         raise exc.ProtocolError("gzip: the compressed data is truncated")
 
 
+def decompressor(limit):
+    """One valid member takes a single call; ``pieces`` handles everything else."""
+
+    def decompress(data):
+        stream = zlib.decompressobj(_GZIP)
+        try:
+            plain = stream.decompress(data, limit)
+        except zlib.error as error:
+            raise exc.ProtocolError("gzip: %s" % error)
+        return plain if stream.eof and not stream.unused_data else b"".join(pieces(data, 0, len(data), limit))
+
+    return decompress
+
+
 def _ended(stream):
     if hasattr(stream, "eof"):
         return stream.eof

@@ -73,6 +73,23 @@ def pieces(data, start, end, limit):
         raise exc.ProtocolError("lz4: unexpected data after the frame")
 
 
+def decompressor(limit):
+    """A standard frame takes a single call; ``pieces`` handles everything else."""
+    library = _library()
+
+    def decompress(data):
+        if data.startswith(_MAGIC) and len(data) > len(_MAGIC) and not data[len(_MAGIC)] & _DICTIONARY_BIT:
+            try:
+                plain, used, is_complete = library.decompress_chunk(library.create_decompression_context(), data, limit)
+            except RuntimeError:
+                is_complete = False  # It may only have Kafka's old header checksum.
+            if is_complete and used == len(data):
+                return plain
+        return b"".join(pieces(data, 0, len(data), limit))
+
+    return decompress
+
+
 def _library():
     return libraries.load("lz4.frame", "lz4")
 

@@ -37,13 +37,13 @@ def compress_pieces(data, level=None, magic=2):
         yield _LENGTH.pack(len(block)) + block
 
 
-def pieces(data, start, end, limit):
+def pieces(data, start, end, limit, library=None):
     """Yields the plain bytes of ``data[start:end]`` a block at a time, framed or one raw block.
 
     A block that is damaged or cut short, and more than ``limit`` bytes in all, end in a ProtocolError; nothing tells
     that whole blocks are missing at the end.
     """
-    library = _library()
+    library = library or _library()
     if data[start:min(start + len(_MAGIC), end)] != _MAGIC:
         yield _plain(library, data[start:end], limit)
         return
@@ -61,6 +61,11 @@ def pieces(data, start, end, limit):
         start += length
         limit -= len(piece)
         yield piece
+
+
+def decompressor(limit):
+    library = _library()
+    return lambda data: b"".join(pieces(data, 0, len(data), limit, library))
 
 
 def _library():

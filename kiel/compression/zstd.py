@@ -61,22 +61,22 @@ def compress_pieces(data, level=None, magic=2):
     yield stream.flush()
 
 
-def pieces(data, start, end, limit):
+def pieces(data, start, end, limit, context=None):
     """Yields the plain bytes of the frames in ``data[start:end]``, a bounded piece at a time.
 
     A frame that is damaged or cut short, anything that isn't a frame, and more than ``limit`` bytes in all end in a
     ProtocolError.
     """
-    library = _library()
+    context = context or _library().ZstdDecompressor()
     if start == end:
         raise exc.ProtocolError("zstd: the compressed data is empty")
     total = 0
     while start < end:
-        stream = library.ZstdDecompressor().decompressobj()
+        stream = context.decompressobj()
         for following in _steps(data, start, end):
             try:
                 piece = stream.decompress(data[start:following])
-            except library.ZstdError as error:
+            except _library().ZstdError as error:
                 raise exc.ProtocolError("zstd: %s" % error)
             start = following
             total += len(piece)
@@ -85,6 +85,12 @@ def pieces(data, start, end, limit):
                     "zstd: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit
                 )
             yield piece
+
+
+def decompressor(limit):
+    """The calls share one context, which costs more to create than a small frame does to decompress."""
+    context = _library().ZstdDecompressor()
+    return lambda data: b"".join(pieces(data, 0, len(data), limit, context))
 
 
 def _library():

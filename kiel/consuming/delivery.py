@@ -35,7 +35,7 @@ def _offsets(piece, count):
     last = first if count == 1 else piece.columns.offset(piece.start + count - 1)
     if last - first + 1 == count:
         return six.moves.range(first, last + 1)
-    return [piece.columns.offset(index) for index in range(piece.start, piece.start + count)]
+    return piece.columns.offsets[piece.start : piece.start + count]
 
 
 _END = object()

@@ -1,7 +1,6 @@
 """One partition as a consumer reads it: its position, and what was fetched and not yet handed out."""
 import collections
 import operator
-import struct
 
 from kiel.consuming.decompression_budget import OpenBatches
 from kiel.consuming.epochs import UNKNOWN, Epochs
@@ -23,16 +22,8 @@ TIMESTAMP_TYPES = ("create", "append")
 # What PartitionReader.peek gives while there is work before the next records: look at the clock, then go on.
 WORKING = object()
 
-# How many batches are counted between two looks at the clock.
-_BATCHES_AT_A_TIME = 500
-
 # Why a partition is paused: by pause(), or because the buffer of process() is full
 APPLICATION, BACKPRESSURE = "application", "backpressure"
-
-
-# What each batch has behind its offset and length: the epoch of the leader that took it (from Kafka 0.11 on), and
-# its format.
-_EPOCH = struct.Struct(">12xib")
 
 # What a batch that can't be read here ends in
 UNREADABLE = (MissingDependencyError, ProtocolError, UnsupportedCodecError, UnsupportedVersionError)
@@ -56,18 +47,12 @@ class Chunk(object):
 
     def measure(self):
         """Yields between pieces of the work, so that the caller can look at its clock."""
-        last = size = 0
+        size = 0
         try:
-            for count, (end, next_offset) in enumerate(records.ends(self.span), 1):
-                last, size = size, end
-                self.next_offset = next_offset if self.next_offset is None else max(self.next_offset, next_offset)
-                if count % _BATCHES_AT_A_TIME == 0:
-                    yield
+            for size, self.next_offset, self.leader_epoch in records.ends(self.span):
+                yield
         except (ProtocolError, UnsupportedVersionError) as error:
             self.cause = error
-        if size:
-            epoch, magic = _EPOCH.unpack_from(self.span.data, self.span.start + last)
-            self.leader_epoch = epoch if magic == 2 else -1
         self._keep(size)
 
     @property
@@ -85,7 +70,7 @@ class Chunk(object):
 
 
 class Piece(object):
-    """Some consecutive records of one batch as columns; those before ``start`` are taken already."""
+    """Some consecutive records of one batch or run as columns; those before ``start`` are taken already."""
 
     __slots__ = ("batch", "columns", "start")
 
@@ -331,9 +316,11 @@ class PartitionReader(object):
         self.position = position
 
     def _read(self, chunk):
-        transactions = _Transactions(chunk.aborted)
-        for batch in records.batches(chunk.span):
-            hidden = transactions.hide(batch) or batch.next_offset <= self.position
+        span, aborted = chunk.span, records.AbortedTransactions(chunk.aborted)
+        cursor = span.start
+        while cursor < span.end:
+            batch, hidden = records.next_run(span, cursor, self.position, aborted, self._max_decompressed_bytes)
+            cursor += batch.size
             for columns in () if hidden else batch.columns(max_decompressed_bytes=self._max_decompressed_bytes):
                 if batch.decompressed_size != self.open_bytes:
                     self._open_batches.resize(self, batch.decompressed_size)
@@ -347,26 +334,8 @@ class PartitionReader(object):
                 self._pass(batch.next_offset, batch.leader_epoch)
             if self.open_bytes:
                 # Free the batch before the next one is opened.
-                columns = None
+                batch = columns = None
                 self._open_batches.resize(self, 0)
                 yield WORKING
             elif hidden:
                 yield WORKING
-
-
-class _Transactions(object):
-    """Which batches of a fetch belong to aborted transactions (KIP-98)."""
-
-    def __init__(self, aborted):
-        self._coming = collections.deque(sorted(aborted, key=lambda transaction: transaction[1]))
-        self._open = set()
-
-    def hide(self, batch):
-        """Whether the application mustn't see the batch; the batches are to be given in order."""
-        while self._coming and self._coming[0][1] <= batch.last_offset:
-            self._open.add(self._coming.popleft()[0])
-        if batch.is_control:
-            if batch.producer_id in self._open and batch.control_type() == "abort":
-                self._open.remove(batch.producer_id)
-            return True
-        return batch.is_transactional and batch.producer_id in self._open

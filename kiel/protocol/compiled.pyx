@@ -1,4 +1,5 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, initializedcheck=False, cdivision=True
+# cython: freethreading_compatible=True
 """Reads and writes structs as ``codec`` does, compiled, for as long as all is as usual.
 
 ``codec_selection`` describes a struct. Whatever is unusual (a value of another type, data that is cut off) is left to

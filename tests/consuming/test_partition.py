@@ -344,14 +344,12 @@ def test_seek_by_leaves_no_position():
     assert reader.reset is None
 
 
-def test_hidden_batches_are_passed_one_at_a_time():
+def test_hidden_batches_are_skipped_in_steps():
     """Whoever peeks gets to look at the clock, however many there are."""
     reader = reader_at(0, "committed")
-    fed(reader, b"".join(in_transaction(n, 7, b"no") for n in range(50)), [(7, 0)])
-    for passed in range(1, 51):
-        assert reader.peek() is WORKING
-        assert reader.position == passed
-    assert reader.peek() is None
+    fed(reader, b"".join(in_transaction(n, 7, b"no" * 10000) for n in range(50)), [(7, 0)])
+    assert reader.peek() is WORKING and 0 < reader.position < 50
+    assert taken(reader) == [] and reader.position == 50
 
 
 def test_a_chunk_does_not_keep_a_large_response():
@@ -366,9 +364,10 @@ def test_a_chunk_does_not_keep_a_large_response():
 
 
 def test_measuring_gives_way():
-    chunk = Chunk(craft.span(b"".join(batch(n, b"") for n in range(2000))), [])
+    data = batch(0, b"")
+    chunk = Chunk(craft.span(b"".join(at(n, data) for n in range(25000))), [])
     assert len(list(chunk.measure())) >= 3
-    assert chunk.next_offset == 2000
+    assert chunk.next_offset == 25000
 
 
 # Any log, read by fetches cut anywhere: every record that is to be seen is handed out once, in order, in any

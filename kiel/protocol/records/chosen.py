@@ -9,7 +9,18 @@ import sys
 
 if os.environ.get("KIEL_PURE", "0") in ("", "0"):
     try:
-        from kiel.protocol.records.compiled import STEP, Blank, Encoder, Record, decode, murmur2, record_size
+        from kiel.protocol.records.compiled import (
+            STEP,
+            Blank,
+            Encoder,
+            Record,
+            decode,
+            decode_run,
+            hardware_crc32c,
+            measure_run,
+            murmur2,
+            record_size,
+        )
 
         implementation = "compiled"
     except ImportError:
@@ -20,6 +31,9 @@ else:
 if implementation == "pure":
     from kiel.protocol.records.pure import STEP, Blank, Encoder, Record, decode, murmur2, record_size
 
+    # These fast paths have no Python version.
+    decode_run = measure_run = hardware_crc32c = None
+
 hint = None
 if implementation == "pure" and sys.version_info >= (3,):
     hint = (
@@ -27,7 +41,10 @@ if implementation == "pure" and sys.version_info >= (3,):
         "kiel with a C compiler available, and leave KIEL_PURE unset"
     )
 
-__all__ = ("STEP", "Blank", "Encoder", "Record", "decode", "hint", "implementation", "murmur2", "record", "record_size")
+__all__ = (
+    "STEP", "Blank", "Encoder", "Record", "decode", "decode_run", "hardware_crc32c", "hint", "implementation",
+    "measure_run", "murmur2", "record", "record_size",
+)  # fmt: skip
 
 
 def record(*fields):

@@ -1,27 +1,31 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, initializedcheck=False, cdivision=True
+# cython: freethreading_compatible=True
 """What ``pure`` does, compiled. Its docstrings hold here too, and the same tests.
 
 Records are looked through in one go, which checks them, and of each it is noted where its parts are. Bytes and
 numbers are made of them only when somebody asks for that column.
+
+Only a Record may be shared between threads. The other objects belong to one client, and so to one event loop.
 """
 
 cimport cython
-from cpython.buffer cimport PyBuffer_FillInfo
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_FillInfo, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.list cimport PyList_New, PyList_SET_ITEM
 from cpython.long cimport PyLong_AsLongLongAndOverflow
-from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
+from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject_RichCompare
 from cpython.ref cimport Py_INCREF
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from cpython.unicode cimport PyUnicode_DecodeUTF8
+from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
-from kiel import exc
+from kiel import compression, exc
 from kiel.protocol.records import pure
 
 # Many at a time, since each step costs as much as some fifty records; but no more bytes than take a millisecond.
-STEP = 2000
 cdef enum:
+    STEP_RECORDS = 2000
     STEP_BYTES = 1024 * 1024
     NO_TIMESTAMP = -1
     # The most bytes that a varint of 32 and of 64 bits takes.
@@ -33,6 +37,10 @@ cdef enum:
     # MurmurHash2's
     MULTIPLIER = 0x5BD1E995
     SEED = 0x9747B28C
+    # A result of _short_length
+    UNUSUAL = -2
+
+STEP = STEP_RECORDS
 
 
 cdef extern from "Python.h":
@@ -42,10 +50,22 @@ cdef extern from "Python.h":
 cdef struct Row:
     int64_t timestamp
     int64_t offset
-    Py_ssize_t key
-    Py_ssize_t value
+    const uint8_t *key
+    const uint8_t *value
     Py_ssize_t key_size
     Py_ssize_t value_size
+    # The encoded headers follow the value. 0 if there are none.
+    Py_ssize_t headers_size
+
+
+# Of a record batch
+cdef struct Header:
+    int64_t base_offset, last_offset, base_timestamp, max_timestamp, producer_id
+    Py_ssize_t size
+    int32_t leader_epoch, count
+    uint32_t crc
+    uint8_t attributes
+    bint has_append_time
 
 
 @cython.freelist(1000)
@@ -85,9 +105,10 @@ cdef class Record:
 
     @property
     def headers(self):
-        if type(self._headers) is not list:
-            self._headers = list(self._headers or ())
-        return self._headers
+        with cython.critical_section(self):
+            if type(self._headers) is not list:
+                self._headers = list(self._headers or ())
+            return self._headers
 
     cdef _tuple(self):
         return pure.Record(
@@ -134,10 +155,14 @@ cdef class Columns:
     """Records as parallel lists: see ``pure.Columns``."""
 
     cdef readonly Py_ssize_t count
-    cdef readonly list headers
-    cdef bytes _data
+    # The rows point into these bytes objects.
+    cdef list _buffers
     cdef Row *_rows
+    cdef Py_ssize_t _capacity, _header_count
     cdef list _offsets, _timestamps, _keys, _values
+
+    def __cinit__(self, bytes data):
+        self._buffers = [data]
 
     def __dealloc__(self):
         PyMem_Free(self._rows)
@@ -166,6 +191,13 @@ cdef class Columns:
             self._values = self._bytes(False)
         return self._values
 
+    @property
+    def headers(self):
+        for index in range(self.count):
+            if self._rows[index].headers_size:
+                return [tuple(_headers(self._rows + each) or ()) for each in range(self.count)]
+        return None
+
     def offset(self, Py_ssize_t index):
         self._check(index)
         return self._rows[index].offset
@@ -191,14 +223,25 @@ cdef class Columns:
             record.topic, record.partition, record.timestamp_type = topic, partition, timestamp_type
             record._offset, record._timestamp = self._rows[index].offset, self._rows[index].timestamp
             record.key, record.value = keys[index], value
-            if self.headers is not None:
-                record._headers = self.headers[index]
+            if self._rows[index].headers_size:
+                record._headers = _headers(self._rows + index)
             if value is None or type(value) is bytes:
                 # It can't be in a cycle. Looking at each would take the garbage collector as long as all the rest.
                 PyObject_GC_UnTrack(<void *>record)
             made.append(record)
             index += 1
         return made
+
+    cdef Row *_reserve(self, Py_ssize_t count) except NULL:
+        """Return the first of `count` unused rows."""
+        cdef Py_ssize_t capacity = max(2 * self._capacity, self.count + count)
+        cdef Row *rows
+        if self._capacity - self.count < count:
+            rows = <Row *>PyMem_Realloc(self._rows, capacity * sizeof(Row))
+            if rows == NULL:
+                raise MemoryError()
+            self._rows, self._capacity = rows, capacity
+        return self._rows + self.count
 
     cdef int _check(self, Py_ssize_t index) except -1:
         if not 0 <= index < self.count:
@@ -207,12 +250,11 @@ cdef class Columns:
 
     cdef list _bytes(self, bint are_keys):
         cdef Py_ssize_t index, size
-        cdef const char *data = PyBytes_AS_STRING(self._data)
         cdef Row *row = self._rows
         cdef list made = PyList_New(self.count)
         for index in range(self.count):
             size = row.key_size if are_keys else row.value_size
-            each = None if size < 0 else PyBytes_FromStringAndSize(data + (row.key if are_keys else row.value), size)
+            each = _nullable_bytes(row.key if are_keys else row.value, size)
             Py_INCREF(each)
             PyList_SET_ITEM(made, index, each)
             row += 1
@@ -234,12 +276,15 @@ cdef class Blank:
 def decode(batch, bytes data not None, Py_ssize_t position, Py_ssize_t end, Py_ssize_t step):
     cdef Py_ssize_t done = 0, count = batch.count
     cdef Columns columns
+    cdef Header header
+    header.base_offset, header.last_offset = batch.base_offset, batch.last_offset
+    header.base_timestamp, header.max_timestamp = batch.base_timestamp, batch.max_timestamp
+    header.has_append_time = batch.timestamp_type
     if position < 0 or end > PyBytes_GET_SIZE(data):
         raise exc.ProtocolError("a record extends past the end of the batch")
     while done < count:
-        columns = Columns.__new__(Columns)
-        columns._data = data
-        position = _look_through(columns, batch, position, end, min(step, count - done), step)
+        columns = Columns(data)
+        position = _look_through(columns, &header, data, position, end, min(step, count - done), step)
         done += columns.count
         if done == count and position != end:
             raise exc.ProtocolError("%d bytes follow the last record" % (end - position))
@@ -247,20 +292,19 @@ def decode(batch, bytes data not None, Py_ssize_t position, Py_ssize_t end, Py_s
 
 
 cdef Py_ssize_t _look_through(
-    Columns columns, batch, Py_ssize_t position, Py_ssize_t end, Py_ssize_t most, Py_ssize_t enough_headers
+    Columns columns, Header *batch, bytes buffer, Py_ssize_t position, Py_ssize_t end, Py_ssize_t most,
+    Py_ssize_t enough_headers,
 ) except -1:
-    cdef const uint8_t *data = <const uint8_t *>PyBytes_AS_STRING(columns._data)
+    """Validate up to `most` records and append their rows. Return the position after them."""
+    cdef const uint8_t *data = <const uint8_t *>PyBytes_AS_STRING(buffer)
     cdef int64_t base_offset = batch.base_offset, last_offset = batch.last_offset
-    cdef uint64_t base_timestamp = <int64_t>batch.base_timestamp
+    cdef uint64_t base_timestamp = batch.base_timestamp
     cdef int64_t max_timestamp = batch.max_timestamp
-    cdef bint has_append_time = batch.timestamp_type
+    cdef bint has_append_time = batch.has_append_time
     cdef uint64_t length, raw, last_raw = <uint64_t>(last_offset - base_offset) << 1
     cdef Py_ssize_t start, first = position
-    cdef Row *row
-    columns._rows = row = <Row *>PyMem_Malloc(most * sizeof(Row))
-    if row == NULL:
-        raise MemoryError()
-    while columns.count < most:
+    cdef Row *row = columns._reserve(most)
+    for _ in range(most):
         position = _read(data, position, end, INT32_BYTES, &length)
         start = position
         position = _read(data, position + 1, end, INT64_BYTES, &raw)
@@ -270,36 +314,95 @@ cdef Py_ssize_t _look_through(
             raise exc.ProtocolError("a record's offset is outside the batch's offset range")
         row.offset = base_offset + <int64_t>(raw >> 1)
         position = _read(data, position, end, INT32_BYTES, &raw)
-        row.key, row.key_size = position, _size(raw, end - position, "a key's length is negative")
+        row.key, row.key_size = data + position, _size(raw, end - position, "a key's length is negative")
         if row.key_size > 0:
             position += row.key_size
         position = _read(data, position, end, INT32_BYTES, &raw)
-        row.value, row.value_size = position, _size(raw, end - position, "a value's length is negative")
+        row.value, row.value_size = data + position, _size(raw, end - position, "a value's length is negative")
         if row.value_size > 0:
             position += row.value_size
         _need(position, end)
         if data[position]:
-            if columns.headers is None:
-                columns.headers = [()] * columns.count
-            try:
-                headers, position = pure.decode_headers(
-                    columns._data, columns._data, position, min(end, start + <Py_ssize_t>(length >> 1))
-                )
-            except IndexError:
-                raise exc.ProtocolError("a record extends past the end of the batch")
-            columns.headers.append(headers)
-            enough_headers -= len(headers)
+            row.headers_size = _check_headers(
+                buffer, position, min(end, start + <Py_ssize_t>(length >> 1)), &columns._header_count
+            )
+            position += row.headers_size
         else:
+            row.headers_size = 0
             position += 1
-            if columns.headers is not None:
-                columns.headers.append(())
         if <uint64_t>(position - start) << 1 != length:
             raise exc.ProtocolError("a record's length does not match its fields")
         columns.count += 1
         row += 1
-        if enough_headers < 0 or position - first > STEP_BYTES:
+        if columns._header_count > enough_headers or position - first > STEP_BYTES:
             break
     return position
+
+
+cdef Py_ssize_t _check_headers(bytes buffer, Py_ssize_t start, Py_ssize_t end, Py_ssize_t *total) except -1:
+    """Validate a record's headers, add their number to `total`, and return their size.
+
+    Short headers with ASCII names are checked here, and all others by ``pure``.
+    """
+    cdef const uint8_t *data = <const uint8_t *>PyBytes_AS_STRING(buffer)
+    cdef Py_ssize_t position = start, checked = 0, size, index
+    cdef Py_ssize_t count = _short_length(data, &position, end)
+    cdef uint8_t bits = 0
+    while checked < count:
+        size = _short_length(data, &position, end)
+        if size < 0:
+            break
+        for index in range(size):
+            bits |= data[position + index]
+        position += size
+        size = _short_length(data, &position, end)
+        if size == UNUSUAL or bits > 127:
+            break
+        position += max(size, 0)
+        checked += 1
+    if checked != count:
+        try:
+            headers, position = pure.decode_headers(buffer, buffer, start, end)
+        except IndexError:
+            raise exc.ProtocolError("a record extends past the end of the batch")
+        count = len(headers)
+    total[0] += count
+    return position - start
+
+
+cdef inline Py_ssize_t _short_length(const uint8_t *data, Py_ssize_t *position, Py_ssize_t end) noexcept:
+    """Read a varint of one or two bytes: a length that fits before `end`, or -1 for null. Otherwise return UNUSUAL."""
+    cdef Py_ssize_t raw = 0, place
+    for place in range(min(2, end - position[0])):
+        raw |= (data[position[0]] & 127) << 7 * place
+        position[0] += 1
+        if data[position[0] - 1] < 128:
+            return _unzigzag(raw) if -1 <= _unzigzag(raw) <= end - position[0] else UNUSUAL
+    return UNUSUAL
+
+
+cdef list _headers(Row *row):
+    """Return [(name, value)] for a validated row, or None if it has no headers."""
+    cdef const uint8_t *data = row.value + max(row.value_size, 0)
+    cdef Py_ssize_t position, size, end = row.headers_size
+    cdef uint64_t raw
+    if not end:
+        return None
+    headers = []
+    position = _read(data, 0, end, INT32_BYTES, &raw)
+    while position < end:
+        position = _read(data, position, end, INT32_BYTES, &raw)
+        size = _unzigzag(raw)
+        name = PyUnicode_DecodeUTF8(<const char *>data + position, size, NULL)
+        position = _read(data, position + size, end, INT32_BYTES, &raw)
+        size = _unzigzag(raw)
+        headers.append((name, _nullable_bytes(data + position, size)))
+        position += max(size, 0)
+    return headers
+
+
+cdef inline _nullable_bytes(const uint8_t *data, Py_ssize_t size):
+    return None if size < 0 else PyBytes_FromStringAndSize(<const char *>data, size)
 
 
 cdef inline int _need(Py_ssize_t position, Py_ssize_t end) except -1:
@@ -350,153 +453,5 @@ cdef inline Py_ssize_t _read(
     raise exc.ProtocolError("a varint overflows its maximum of %d bytes" % most, position=position)
 
 
-cdef class Encoder:
-    """Records one after the other, as they are in a batch: see ``pure.Encoder``."""
-
-    cdef readonly Py_ssize_t count, size
-    cdef readonly int64_t base_timestamp, max_timestamp
-    cdef Py_ssize_t _header_size, _room
-    cdef uint8_t *_buffer
-
-    def __cinit__(self, *arguments, **options):
-        self.base_timestamp = self.max_timestamp = NO_TIMESTAMP
-
-    def __init__(self, Py_ssize_t header_size):
-        self.size = self._header_size = header_size
-
-    def __dealloc__(self):
-        PyMem_Free(self._buffer)
-
-    def append(self, timestamp, key, value, headers=None):
-        cdef int overflow = 0
-        cdef int64_t time, delta
-        cdef Py_ssize_t size, bound = MOST_OVERHEAD_BYTES
-        cdef uint8_t *at
-        cdef list named = None
-        time = PyLong_AsLongLongAndOverflow(timestamp, &overflow) if type(timestamp) is int else NO_TIMESTAMP - 1
-        if overflow or time < NO_TIMESTAMP:
-            pure.check_timestamp(timestamp)
-            time = timestamp
-        _check(key)
-        _check(value)
-        delta = time - self.base_timestamp if self.count else 0
-        size = 1 + _varint_size(_zigzag(delta)) + _varint_size(<uint64_t>self.count << 1)
-        size += _bytes_size(key) + _bytes_size(value)
-        if headers:
-            named = pure.checked_headers(headers)
-            size += _varint_size(<uint64_t>len(named) << 1)
-            for name, content in named:
-                _check(name)
-                _check(content)
-                size += _bytes_size(name) + _bytes_size(content)
-        else:
-            size += 1
-        at = self._make_room(_varint_size(<uint64_t>size << 1) + size)
-        at = _write(at, <uint64_t>size << 1)
-        at[0] = 0
-        at = _write(at + 1, _zigzag(delta))
-        at = _write(at, <uint64_t>self.count << 1)
-        at = _write_bytes(at, key)
-        at = _write_bytes(at, value)
-        if named is None:
-            at[0] = 0
-            at += 1
-        else:
-            at = _write(at, <uint64_t>len(named) << 1)
-            for name, content in named:
-                at = _write_bytes(at, name)
-                at = _write_bytes(at, content)
-        if not self.count:
-            self.base_timestamp = time
-        if time > self.max_timestamp:
-            self.max_timestamp = time
-        self.size = self._header_size + (at - self._buffer)
-        self.count += 1
-
-    def encoded(self):
-        return PyBytes_FromStringAndSize(<char *>self._buffer, self.size - self._header_size)
-
-    cdef uint8_t *_make_room(self, Py_ssize_t size) except NULL:
-        """Where the next `size` bytes go."""
-        cdef Py_ssize_t used = self.size - self._header_size
-        cdef uint8_t *buffer
-        if self._room - used < size:
-            self._room = max(2 * self._room, used + size, 1024)
-            buffer = <uint8_t *>PyMem_Realloc(self._buffer, self._room)
-            if buffer == NULL:
-                self._room = used if self._buffer != NULL else 0
-                raise MemoryError()
-            self._buffer = buffer
-        return self._buffer + used
-
-
-cdef inline int _check(content) except -1:
-    """ProtocolError for what isn't bytes or None, though it may say that it is."""
-    if content is not None and not isinstance(content, bytes):
-        pure.check_bytes(content)
-        raise exc.ProtocolError("expected bytes, not a proxy for bytes (%s)" % type(content).__name__)
-    return 0
-
-
-cdef inline uint64_t _zigzag(int64_t number) noexcept:
-    return (<uint64_t>number << 1) ^ <uint64_t>(number >> 63)
-
-
-cdef inline Py_ssize_t _varint_size(uint64_t raw) noexcept:
-    cdef Py_ssize_t size = 1
-    while raw > 127:
-        raw >>= 7
-        size += 1
-    return size
-
-
-cdef inline Py_ssize_t _bytes_size(content):
-    if content is None:
-        return 1
-    return _varint_size(<uint64_t>PyBytes_GET_SIZE(content) << 1) + PyBytes_GET_SIZE(content)
-
-
-cdef inline uint8_t *_write(uint8_t *at, uint64_t raw) noexcept:
-    while raw > 127:
-        at[0] = <uint8_t>(raw & 127 | 128)
-        raw >>= 7
-        at += 1
-    at[0] = <uint8_t>raw
-    return at + 1
-
-
-cdef inline uint8_t *_write_bytes(uint8_t *at, content):
-    cdef Py_ssize_t size
-    if content is None:
-        at[0] = 1
-        return at + 1
-    size = PyBytes_GET_SIZE(content)
-    at = _write(at, <uint64_t>size << 1)
-    memcpy(at, PyBytes_AS_STRING(content), size)
-    return at + size
-
-
-def record_size(key, value, headers):
-    cdef Py_ssize_t size
-    if headers or type(value) is not bytes or key is not None and type(key) is not bytes:
-        return pure.record_size(key, value, headers)
-    size = MOST_OVERHEAD_BYTES + PyBytes_GET_SIZE(value)
-    return size if key is None else size + PyBytes_GET_SIZE(key)
-
-
-def murmur2(bytes data not None):
-    cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(data)
-    cdef Py_ssize_t left = PyBytes_GET_SIZE(data)
-    cdef uint32_t result = <uint32_t>SEED ^ <uint32_t>left, word
-    while left >= 4:
-        word = (at[0] | <uint32_t>at[1] << 8 | <uint32_t>at[2] << 16 | <uint32_t>at[3] << 24) * <uint32_t>MULTIPLIER
-        result = result * <uint32_t>MULTIPLIER ^ (word ^ word >> 24) * <uint32_t>MULTIPLIER
-        at += 4
-        left -= 4
-    if left:
-        while left:
-            left -= 1
-            result ^= <uint32_t>at[left] << 8 * left
-        result *= <uint32_t>MULTIPLIER
-    result = (result ^ result >> 13) * <uint32_t>MULTIPLIER
-    return result ^ result >> 15
+include "runs.pxi"
+include "encoding.pxi"

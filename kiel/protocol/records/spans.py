@@ -6,13 +6,13 @@ A topic that has seen an upgrade has both, since brokers leave what is in the lo
 import struct
 
 from kiel import exc
-from kiel.protocol.records import batch, message_set
+from kiel.protocol.records import batch, chosen, crc32c, message_set
 
-# What every format begins with: offset, length, four bytes that differ, magic.
-_START = struct.Struct(">qi4xb")
+# What every format begins with: offset, length, leader epoch (a checksum in a message), magic.
+_START = struct.Struct(">qiib")
 
-# ``ends`` gives the end of so many messages at once. Who reads it looks at the clock after some hundreds of ends.
-_MESSAGES_AN_END = 20
+# ``ends`` reads so many messages at once, and so many batches or groups of messages in one step.
+_MESSAGES_AN_END, _ENDS_A_STEP = 20, 500
 
 
 def batches(span):
@@ -24,22 +24,43 @@ def batches(span):
     """
     if span is None:
         return
-    for position, size, _, messages in _walk(span, message_set.MOST_MESSAGES):
-        yield batch.Batch(span.data, position, size) if messages is None else messages
+    position = span.start
+    while True:
+        found = _batch_at(span.data, position, span.end)
+        if found is None:
+            return
+        position += found.size
+        yield found
+
+
+def next_run(span, position, offset, aborted, max_decompressed_bytes):
+    """Return (batch, is_hidden) for the complete batch at byte `position` of the span's data.
+
+    The compiled decoder returns a run of small batches as one. The application must not see a hidden batch: it ends
+    before `offset`, is a control batch, or belongs to the AbortedTransactions `aborted`.
+    """
+    if chosen.decode_run is not None:
+        run = chosen.decode_run(span.data, position, span.end, offset, aborted, max_decompressed_bytes, crc32c.crc32c)
+        if run is not None:
+            return run, not run.count
+    found = _batch_at(span.data, position, span.end)
+    return found, aborted.hide(found) or found.next_offset <= offset
 
 
 def ends(span):
-    """Yields (the bytes of ``span`` up to its end, the offset behind it) for each whole batch, or some messages.
+    """Yields (size, next offset, leader epoch or -1) of ever longer prefixes of ``span``, one per short step.
 
-    For whoever only has to know how far a span goes: it takes a sixth of the time of ``batches``. It raises the
-    same errors, but for what a batch's header says of other things than offsets.
+    The last covers all whole batches. It is much faster than ``batches`` and raises the same errors, after yielding
+    the valid prefix, but for what a batch's header says of other things than offsets.
     """
-    for position, size, base_offset, messages in _walk(span, _MESSAGES_AN_END):
-        if messages is None:
-            next_offset = batch.next_offset(span.data, position, base_offset)
-        else:
-            next_offset = messages.next_offset
-        yield position + size - span.start, next_offset
+    size = highest = 0
+    while size < len(span):
+        arguments = span.data, span.start + size, span.end
+        measured = (chosen.measure_run and chosen.measure_run(*arguments)) or _measure(*arguments)
+        if measured is None:
+            return
+        size, highest = size + measured[0], max(highest, measured[1])
+        yield size, highest, measured[2]
 
 
 def first_size(span):
@@ -49,23 +70,66 @@ def first_size(span):
     return _START.unpack_from(span.data, span.start)[1] + batch.LENGTH_FROM
 
 
-def _walk(span, most_messages):
-    """Yields (position, size, base offset, None) of each whole batch; instead of None a MessageSet where that is."""
-    data, position, end = span.data, span.start, span.end
-    while end - position >= _START.size:
-        base_offset, length, magic = _START.unpack_from(data, position)
-        if magic == 2:
-            if length < batch.HEADER.size - batch.LENGTH_FROM:
-                raise exc.ProtocolError("invalid record batch length %d" % length, position=position)
-            size, messages = length + batch.LENGTH_FROM, None
-            if size > end - position:
-                return
-        elif magic in (0, 1):
-            messages = message_set.first(data, position, end, most_messages)
-            if messages is None:
-                return
-            size = messages.size
-        else:
-            raise exc.ProtocolError("unsupported record batch magic %d" % magic, position=position)
-        yield position, size, base_offset, messages
-        position += size
+class AbortedTransactions(object):
+    """Which batches of a fetch belong to aborted transactions (KIP-98).
+
+    ``pending`` is [(producer id, first offset)] of those not reached yet, the next one last. ``producers`` has the ids
+    of those that have begun and not ended.
+    """
+
+    def __init__(self, aborted):
+        self.pending = sorted(aborted, key=lambda transaction: -transaction[1])
+        self.producers = set()
+
+    def hide(self, batch):
+        """Whether the application mustn't see the batch; the batches are to be given in order."""
+        while self.pending and self.pending[-1][1] <= batch.last_offset:
+            self.producers.add(self.pending.pop()[0])
+        if batch.is_control:
+            if batch.producer_id in self.producers and batch.control_type() == "abort":
+                self.producers.remove(batch.producer_id)
+            return True
+        return batch.is_transactional and batch.producer_id in self.producers
+
+
+def _measure(data, start, end):
+    """Return (size, next offset, last leader epoch) of some complete batches at `start`, or None."""
+    position, highest, measured = start, 0, None
+    try:
+        for _ in range(_ENDS_A_STEP):
+            found = _locate(data, position, end, _MESSAGES_AN_END)
+            if found is None:
+                break
+            size, base_offset, epoch, messages = found
+            next_offset = batch.next_offset(data, position, base_offset) if messages is None else messages.next_offset
+            position, highest = position + size, max(highest, next_offset)
+            measured = position - start, highest, epoch
+    except exc.KielError:
+        # After valid batches, the next call raises it.
+        if measured is None:
+            raise
+    return measured
+
+
+def _batch_at(data, position, end):
+    found = _locate(data, position, end, message_set.MOST_MESSAGES)
+    if found is None:
+        return None
+    size, _, _, messages = found
+    return batch.Batch(data, position, size) if messages is None else messages
+
+
+def _locate(data, position, end, most_messages):
+    """Return (size, base offset, leader epoch, MessageSet or None) of the batch at `position`; None if it is cut."""
+    if end - position < _START.size:
+        return None
+    base_offset, length, epoch, magic = _START.unpack_from(data, position)
+    if magic == 2:
+        if length < batch.HEADER.size - batch.LENGTH_FROM:
+            raise exc.ProtocolError("invalid record batch length %d" % length, position=position)
+        size = length + batch.LENGTH_FROM
+        return (size, base_offset, epoch, None) if size <= end - position else None
+    if magic not in (0, 1):
+        raise exc.ProtocolError("unsupported record batch magic %d" % magic, position=position)
+    messages = message_set.first(data, position, end, most_messages)
+    return None if messages is None else (messages.size, base_offset, -1, messages)

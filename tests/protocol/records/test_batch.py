@@ -70,8 +70,7 @@ def test_an_error_says_where_the_batch_begins():
 def test_ends():
     first, second = craft.batch(craft.record(), last_offset_delta=4), craft.batch(b"damaged", base_offset=9)
     assert list(records.ends(Span(b"??" + first + second + first[:-1], 2, 2 + 2 * len(first) + len(second) - 1))) == [
-        (len(first), 5),
-        (len(first) + len(second), 10),
+        (len(first) + len(second), 10, -1),
     ]
     assert list(records.ends(craft.span(first[:-1]))) == []
 

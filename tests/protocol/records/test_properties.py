@@ -144,7 +144,7 @@ def test_any_mutation_of_message_sets(magic, records_in, changed, wrappers, draw
     data += built(0, [(5, None, b"next", None)])
     found = outcome(data)
     if isinstance(found, list) and found:
-        assert max(end for _, end in records.ends(craft.span(data))) > max(row[0] for row in found)
+        assert max(end for _, end, _ in records.ends(craft.span(data))) > max(row[0] for row in found)
 
 
 # Invariant: a changed bit under the checksum is never read as records.

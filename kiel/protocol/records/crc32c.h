@@ -1,0 +1,65 @@
+/* CRC-32C with the SSE 4.2 instruction. Other processors use the crc32c package instead. */
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#if defined(__x86_64__) && defined(__GNUC__)
+#include <nmmintrin.h>
+
+#define KIEL_SSE42 __attribute__((target("sse4.2")))
+
+/* The instruction has a latency of three cycles, so three blocks of this size are checksummed concurrently. */
+#define KIEL_CRC_BLOCK 1024
+
+/* For each byte of a CRC state: its contribution to the state after one block of zeros. */
+static uint32_t kiel_crc_shifts[4][256];
+
+KIEL_SSE42 static inline uint64_t kiel_crc_word(uint64_t state, const uint8_t *data) {
+    uint64_t word;
+    memcpy(&word, data, sizeof word);
+    return _mm_crc32_u64(state, word);
+}
+
+KIEL_SSE42 static uint32_t kiel_crc_zeros(uint64_t state) {
+    for (int at = 0; at < KIEL_CRC_BLOCK; at += 8)
+        state = _mm_crc32_u64(state, 0);
+    return (uint32_t)state;
+}
+
+static inline uint32_t kiel_crc_shift(uint64_t state) {
+    return kiel_crc_shifts[0][state & 255] ^ kiel_crc_shifts[1][state >> 8 & 255] ^
+           kiel_crc_shifts[2][state >> 16 & 255] ^ kiel_crc_shifts[3][state >> 24 & 255];
+}
+
+/* Returns whether kiel_crc32c may be called. */
+static int kiel_crc32c_init(void) {
+    if (!__builtin_cpu_supports("sse4.2"))
+        return 0;
+    for (int place = 0; place < 4; place++)
+        for (uint64_t octet = 0; octet < 256; octet++)
+            kiel_crc_shifts[place][octet] = kiel_crc_zeros(octet << 8 * place);
+    return 1;
+}
+
+KIEL_SSE42 static uint32_t kiel_crc32c(uint32_t value, const uint8_t *data, size_t size) {
+    uint64_t state = ~value;
+    for (; size >= 3 * KIEL_CRC_BLOCK; size -= 3 * KIEL_CRC_BLOCK, data += 3 * KIEL_CRC_BLOCK) {
+        uint64_t second = 0, third = 0;
+        for (int at = 0; at < KIEL_CRC_BLOCK; at += 8) {
+            state = kiel_crc_word(state, data + at);
+            second = kiel_crc_word(second, data + KIEL_CRC_BLOCK + at);
+            third = kiel_crc_word(third, data + 2 * KIEL_CRC_BLOCK + at);
+        }
+        state = kiel_crc_shift(kiel_crc_shift(state) ^ second) ^ third;
+    }
+    for (; size >= 8; size -= 8, data += 8)
+        state = kiel_crc_word(state, data);
+    for (; size; size--)
+        state = _mm_crc32_u8((uint32_t)state, *data++);
+    return ~(uint32_t)state;
+}
+
+#else
+#define kiel_crc32c_init() 0
+#define kiel_crc32c(value, data, size) 0
+#endif

@@ -1,0 +1,118 @@
+"""The compiled decoder reads runs of batches exactly as the Python decoder reads them one by one."""
+import struct
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kiel import compression
+from kiel.consuming.partition import WORKING, PartitionReader
+from kiel.protocol import records
+from kiel.protocol.records import chosen, crc32c, crc32c_pure, pure, varints
+from tests.consuming.test_partition import ABORT, COMMIT, batch, fed, in_transaction, marker, reader_at, taken
+from tests.protocol.records import craft
+from tests.support.batches import APPEND_TIME, CONTROL, TRANSACTIONAL, flipped, rechecked
+
+pytestmark = pytest.mark.skipif(records.implementation != "compiled", reason="only the compiled decoder reads runs")
+
+
+def encoded(content):
+    return varints.encode(-1) if content is None else varints.encode(len(content)) + content
+
+
+def random_record(chance, delta, keys):
+    contents = [None, b"", b"value", b"x" * 200]
+    headers = [
+        encoded(chance.choice([b"", b"trace", b"\xc3\xa4", b"n" * 70])) + encoded(chance.choice(contents))
+        for _ in range(chance.choice([0, 0, 1, 3]))
+    ]
+    key, value = encoded(chance.choice(keys or contents)), encoded(chance.choice(contents))
+    return craft.record(chance.randint(-5, 99999), delta, key, value, varints.encode(len(headers)) + b"".join(headers))
+
+
+def random_batch(chance, offset, epoch):
+    """Return a batch of any kind and the offset after it."""
+    if chance.random() < 0.05:
+        return craft.message(b"old format", offset), offset + 1
+    attributes = chance.choice([0, 0, APPEND_TIME, TRANSACTIONAL, TRANSACTIONAL, TRANSACTIONAL | CONTROL])
+    keys = [struct.pack(">hh", 0, kind) for kind in (ABORT, ABORT, COMMIT, 9)] + [b""] if attributes & CONTROL else None
+    deltas = sorted(chance.sample(range(5), chance.choice([0, 1, 1, 1, 3])))
+    last, codec = max(deltas or [0]) + chance.choice([0, 0, 2]), chance.choice([0, 0] + craft.codecs())
+    data = craft.batch(
+        compression.compress(codec, b"".join(random_record(chance, delta, keys) for delta in deltas)),
+        base_offset=offset, last_offset_delta=last, count=len(deltas), attributes=attributes | codec,
+        leader_epoch=epoch, producer_id=chance.randint(1, 2), base_timestamp=chance.choice([offset, 2**63 - 1]),
+    )  # fmt: skip
+    return data, offset + last + 1
+
+
+def random_log(chance):
+    batches, offset, epoch = [], 0, 0
+    for _ in range(chance.randint(1, 20)):
+        epoch += chance.random() < 0.2
+        data, offset = random_batch(chance, max(0, offset + chance.choice([0, 0, 0, 7, -1])), epoch)
+        if chance.random() < 0.05:
+            data = flipped(data, chance.randrange(len(data)))
+            data = chance.choice([data, rechecked(data)])
+        batches.append(data)
+    return b"".join(batches), offset
+
+
+def observe(data, start, aborted, limit):
+    """Return everything that a consumer can learn from one fetch."""
+    reader = PartitionReader("events", 0, max_decompressed_bytes=limit)
+    reader.seek(start)
+    seen = [type(fed(reader, data, aborted)), reader.fetch_offset, reader.fetched_epoch]
+    for piece in iter(reader.peek, None):
+        if piece is not WORKING:
+            values = [piece.columns.values[piece.start]]
+            (record,) = piece.columns.records("events", 0, piece.timestamp_type, piece.start, values)
+            reader.take(1)
+            seen.append((tuple(record), reader.position, reader.epoch_before(reader.position)))
+    error = reader.error and (reader.error.offset, type(reader.error.cause))
+    return seen + [error, reader.position, reader.epoch_before(reader.position), reader.buffered, reader.open_bytes]
+
+
+@settings(max_examples=300, deadline=None)
+@given(st.randoms(use_true_random=True))
+def test_runs_match_the_python_decoder(chance):
+    data, end = random_log(chance)
+    aborted = [(chance.randint(1, 2), chance.randint(0, end)) for _ in range(chance.randint(0, 4))]
+    fetch = data, chance.choice([0, chance.randint(0, end)]), aborted, chance.choice([500, 10**6, 10**6])
+    compiled = observe(*fetch)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(chosen, "decode_run", None)
+        patch.setattr(chosen, "measure_run", None)
+        patch.setattr(chosen, "decode", pure.decode)
+        assert compiled == observe(*fetch)
+
+
+@pytest.mark.parametrize("codec", craft.codecs())
+def test_small_batches_share_one_set_of_columns(codec):
+    reader = reader_at(0)
+    fed(reader, b"".join(batch(offset, b"value", codec=codec) for offset in range(50)))
+    assert reader.peek().columns.offsets == list(range(50))
+
+
+def test_run_continues_across_transactions():
+    reader = reader_at(0, "committed")
+    log = [in_transaction(at, 7, b"value") + marker(at + 1, 7, ABORT if at == 2 else COMMIT) for at in (0, 2, 4)]
+    fed(reader, b"".join(log), [(7, 2)])
+    assert reader.peek().columns.offsets == [0, 4]
+
+
+@pytest.mark.parametrize("codec", craft.codecs())
+@pytest.mark.parametrize("size", [100000, 300000])
+def test_run_is_bounded_after_decompression(codec, size):
+    reader = reader_at(0)
+    fed(reader, b"".join(batch(offset, b"x" * size, codec=codec) for offset in range(10)))
+    assert taken(reader, 1) and reader.open_bytes < 512 * 1024
+    assert taken(reader) == [(offset, b"x" * size) for offset in range(1, 10)]
+
+
+def test_checksums_are_verified_without_the_crc_instruction(monkeypatch):
+    monkeypatch.setattr(crc32c, "crc32c", crc32c_pure.crc32c)
+    reader = reader_at(0)
+    fed(reader, batch(0, b"a") + batch(1, b"b") + flipped(batch(2, b"c"), -2))
+    assert len(reader.peek()) == 2 and taken(reader) == [(0, b"a"), (1, b"b")]
+    assert "checksum" in str(reader.error)
