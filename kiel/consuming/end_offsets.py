@@ -29,6 +29,7 @@ class EndOffsets(object):
         # type: (Any, Any, Any) -> None
         self._client, self._tasks, self._fetcher = client, tasks, fetcher
         self._wanted_until, self._is_running = float("-inf"), False
+        self._refreshing = None  # type: Any
 
     def are_wanted(self):
         # type: () -> None
@@ -48,13 +49,26 @@ class EndOffsets(object):
         self._is_running = True
         try:
             while clock.now() < self._wanted_until and not self._client.closing:
-                readers = yield futures.in_slices(self._unknown())
-                for start in range(0, len(readers), AT_A_TIME):
-                    some = readers[start : start + AT_A_TIME]
-                    yield self._look_up({(reader.topic, reader.partition): reader for reader in some})
+                yield self.refresh()
                 yield self._tasks.sleep_unless_closing(EVERY_SECONDS)
         finally:
             self._is_running = False
+
+    def refresh(self):
+        # type: () -> Any
+        """Look up the unknown end offsets now, and return a Future. Concurrent calls share one lookup."""
+        if self._refreshing is None or self._refreshing.done():
+            self._refreshing = self._refresh()
+            self._tasks.spawn(self._refreshing)
+        return self._refreshing
+
+    @gen.coroutine
+    def _refresh(self):
+        # type: () -> Any
+        readers = yield futures.in_slices(self._unknown())
+        for start in range(0, len(readers), AT_A_TIME):
+            some = readers[start : start + AT_A_TIME]
+            yield self._look_up({(reader.topic, reader.partition): reader for reader in some})
 
     def _unknown(self):
         # type: () -> Iterator[Any]

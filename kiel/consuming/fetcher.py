@@ -70,7 +70,7 @@ class Fetcher(object):
         self._stale = False
         self._tending = futures.Bell()
         self._absences = DeletionTracker()  # of topics
-        self._ends = EndOffsets(client, tasks, self)
+        self.end_offsets = EndOffsets(client, tasks, self)
         self._topic_ids = {}
 
     def start(self):
@@ -298,9 +298,9 @@ class Fetcher(object):
 
         What isn't being fetched (it is paused, or holds enough) is looked up as long as somebody asks.
         """
-        self._ends.are_wanted()
+        self.end_offsets.are_wanted()
         is_known = reader.loop is not None and reader.loop.knows_end(reader)
-        return reader.lag if is_known or self._ends.is_fresh(reader) else None
+        return reader.lag if is_known or self.end_offsets.is_fresh(reader) else None
 
     # -- following the metadata
 
