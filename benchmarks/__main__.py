@@ -1,62 +1,88 @@
 """Benchmark kiel against other Kafka clients.
 
-    python -m benchmarks                                   everything, in about 15 minutes
-    python -m benchmarks --only consume-6 --rounds 1       scenarios whose names have this prefix
+    python -m benchmarks                                   everything, within 12 minutes
+    python -m benchmarks --only consume-6 --rounds 1       one scenario, or all whose names have a prefix
     python -m benchmarks --only json --clients kiel,aiokafka
 
-Scenarios and clients are listed in benchmarks/scenarios.py.
+Scenarios and clients are listed in benchmarks/scenarios.py. --only also accepts the modules in benchmarks/suites.
 """
 import argparse
 import sys
+import time
 
-from benchmarks import goals, report
+from benchmarks import broker, goals, report, suites
 from benchmarks.runner import Runner
 from benchmarks.scenarios import CLIENTS, SCENARIOS
-from tests.support import kafka
+
+NAMES = list(SCENARIOS) + suites.NAMES
 
 
-def main():
+def main(arguments=None):
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--only", metavar="NAME,...", type=_names, default=[""], help="scenario name prefixes")
-    parser.add_argument("--clients", metavar="NAME,...", type=_names, default=list(CLIENTS), help="clients to run")
+    parser.add_argument("--only", metavar="NAME,...", type=_scenarios, default=NAMES, help="scenario names or prefixes")
+    parser.add_argument("--clients", metavar="NAME,...", type=_clients, default=list(CLIENTS), help="clients to run")
     parser.add_argument("--rounds", type=int, default=3, metavar="N")
-    parser.add_argument("--seconds", type=float, default=1.0, metavar="S", help="time limit per measurement")
+    parser.add_argument("--seconds", type=float, default=0.8, metavar="S", help="time limit per measurement")
+    parser.add_argument("--minutes", type=float, default=11.5, metavar="M", help="repeat no scenario after this time")
     parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
+    parser.add_argument("--smoke", action="store_true", help="one tiny round, to check that the scenarios run")
     parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
-    parser.add_argument("--save", metavar="FILE", help="save the results for python -m benchmarks.report")
-    options = parser.parse_args()
-    for name in options.only:
-        if not any(scenario.startswith(name) for scenario in SCENARIOS):
-            parser.error("no scenario starts with %r; choose from %s" % (name, ", ".join(SCENARIOS)))
-    for name in options.clients:
-        if name not in CLIENTS:
-            parser.error("unknown client %r; choose from %s" % (name, ", ".join(CLIENTS)))
+    parser.add_argument("--save", metavar="FILE", help="merge the results into this file")
+    parser.add_argument("--publish", action="store_true", help="update the documentation from the --save file")
+    options = parser.parse_args(arguments)
+    if options.publish and not options.save:
+        parser.error("--publish requires --save")
+    deadline = time.monotonic() + 60 * options.minutes
     if options.port:
-        return measure(options, options.port)
-    with kafka.KafkaServers(jvm=kafka.FAST_JVM) as servers:
-        return measure(options, servers.port(1))
+        return measure(options, broker.BenchmarkBroker({"plain": options.port}), deadline)
+    with broker.start() as started:
+        return measure(options, started, deadline)
 
 
-def _names(text):
+def _scenarios(text):
+    selected = []
+    for name in text.split(","):
+        matches = [name] if name in NAMES else [each for each in NAMES if each.startswith(name)]
+        if not matches:
+            raise argparse.ArgumentTypeError("no scenario starts with %r; choose from %s" % (name, ", ".join(NAMES)))
+        selected += matches
+    return [name for name in NAMES if name in selected]
+
+
+def _clients(text):
+    for name in text.split(","):
+        if name not in CLIENTS:
+            raise argparse.ArgumentTypeError("unknown client %r; choose from %s" % (name, ", ".join(CLIENTS)))
     return text.split(",")
 
 
-def measure(options, port):
-    runner, results = Runner(port, options.seconds, options.records), {}
-    print(report.about(report.machine()))
-    for scenario in SCENARIOS.values():
-        clients = [each for each in scenario.clients if each in options.clients]
-        if clients and scenario.name.startswith(tuple(options.only)):
-            results[scenario.name] = runner.run(scenario, clients, options.rounds)
-            print("\n" + report.text(scenario, results[scenario.name]))
-            sys.stdout.flush()
-    print("\n" + "\n".join(goals.lines(results)))
-    if options.save:
-        report.save(options.save, results)
-    for scenario, client in runner.failures:
-        print("no result: %s, %s" % (scenario, client))
+def measure(options, kafka, deadline):
+    """Run the first round of everything before any repetition, and save after each scenario."""
+    runner, machine = Runner(kafka, options.seconds, options.records, options.smoke), report.machine()
+    print(report.about(machine), flush=True)
+    for number in range(1 if options.smoke else options.rounds):
+        for name in options.only:
+            began = time.monotonic()
+            if number and (name not in SCENARIOS or began > deadline):
+                continue
+            if name in SCENARIOS:
+                runner.run(SCENARIOS[name], options.clients, number)
+            else:
+                runner.run_suite(name)
+            print("round %d of %s: %.1f s" % (number + 1, name, time.monotonic() - began), file=sys.stderr)
+            if options.save:
+                report.save(options.save, machine, runner.results, runner.suites)
+    for name, clients in runner.results.items():
+        print("\n" + report.text(SCENARIOS[name], clients))
+    for suite in filter(None, runner.suites.values()):
+        print("\n" + report.suite_text(suite))
+    print("\n" + "\n".join(goals.lines(runner.results)))
+    if options.publish:
+        report.publish(options.save)
+    for failure in runner.failures:
+        print("no result: %s, %s" % failure)
     return 1 if runner.failures else 0
 
 

@@ -1,7 +1,9 @@
 """The topics that are read: filled once, all batches of one alike, and left as they are."""
 import collections
 import json
+import os
 import random
+import struct
 
 from tornado import gen
 
@@ -12,10 +14,13 @@ from kiel.protocol import records
 from kiel.protocol.errors import lookup
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tests.support import batches
 
 TIMEOUT_MS = 30000
 # Requests that are on their way together, and about how many bytes one may have.
 AT_ONCE, REQUEST_BYTES = 8, 10 * 1024 * 1024
+HEADERS = [("content-type", b"application/json"), ("request-id", b"0123456789abcdef")]
+PRODUCER_ID = 10**9
 WORDS = "delayed cancelled boarding departed arrived diverted landed gate runway weather crew fuel".split()
 
 
@@ -51,8 +56,36 @@ def batch(data):
     builder = records.builder(2, compression.number(data.codec))
     drawn = keys(data.batch, data.keys) if data.keys else [None] * data.batch
     for number, (key, value) in enumerate(zip(drawn, values(data.batch, data.size))):
-        builder.append(1700000000000 + number, key, value, None)
+        builder.append(1700000000000 + number, key, value, HEADERS if data.headers else None)
+    if data.markers:
+        return builder.build(producer_id=PRODUCER_ID, producer_epoch=0, base_sequence=0, transactional=True)
     return builder.build()
+
+
+def preload(log_directory, topic, data):
+    """Write a topic's log segments before it is created. The broker then validates and indexes them.
+
+    Producing these small batches would take one request each, and a marker takes a whole transaction.
+    """
+    cycle = [(0, batch(data))]
+    if data.markers:
+        cycle.append((data.batch, _commit_marker()))
+    # A batch starts with its offset, length and leader epoch, which the checksum does not cover.
+    tails = [(delta, whole[8:12] + bytes(4) + whole[16:]) for delta, whole in cycle]
+    step = data.batch + data.markers
+    for partition in range(data.partitions):
+        directory = os.path.join(log_directory, "%s-%d" % (topic, partition))
+        os.mkdir(directory)
+        with open(os.path.join(directory, "%020d.log" % 0), "wb") as segment:
+            offsets = range(0, step * data.batches, step)
+            segment.writelines(struct.pack(">q", offset + delta) + tail for offset in offsets for delta, tail in tails)
+
+
+def _commit_marker():
+    builder = records.builder(2, compression.NONE)
+    builder.append(1700000000000, struct.pack(">hh", 0, batches.COMMIT), struct.pack(">hi", 0, 0), None)
+    marker = builder.build(producer_id=PRODUCER_ID, producer_epoch=0, base_sequence=0, transactional=True)
+    return batches.changed(marker, attributes=batches.TRANSACTIONAL | batches.CONTROL)
 
 
 class Filler(OffsetLookup):
@@ -84,10 +117,10 @@ class Filler(OffsetLookup):
 
 
 async def fill(brokers, topics, data):
-    """Fill `topics`, which are there and empty, with `data` (benchmarks/scenarios.py)."""
+    """Fill `topics`, which are there, with `data` (benchmarks/scenarios.py), or wait until it is loaded."""
     filler = Filler(brokers)
     await filler.connect()
     whole = batch(data)
     for topic in topics:
-        await filler.fill(topic, data.partitions, whole, data.batches)
+        await filler.fill(topic, data.partitions, whole, 0 if data.is_preloaded else data.batches)
     await filler.close()

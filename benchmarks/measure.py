@@ -26,7 +26,9 @@ def main(job):
     began = time.perf_counter()
     client = importlib.import_module("benchmarks.clients." + job.module)
     result = {"import_ms": 1000 * (time.perf_counter() - began)}
-    meter = Meter(job.total, job.seconds, job.value.encode("ascii"), job.warm_up)
+    if job.work is None:
+        return result
+    meter = Meter(job.total, job.seconds, job.value if job.json else job.value.encode("ascii"), job.warm_up)
     work = getattr(client, job.work)(job, meter)
     if job.beside_web:
         from benchmarks import web

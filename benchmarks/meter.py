@@ -11,7 +11,7 @@ CHUNK = 100
 class Meter:
     """Says when there was enough: after `total` records, or `seconds` after the first of them.
 
-    Of these seconds the share `warm_up` isn't counted: what comes at first.
+    The first batch isn't counted, nor the share `warm_up` of these seconds or records, whichever ends first.
 
     Who consumes calls ``add`` for each batch. Who produces takes ``values`` and calls ``stop`` when all is
     acknowledged; ``latencies`` are the seconds of those records that were waited for one by one.
@@ -21,6 +21,7 @@ class Meter:
         self.records, self.latencies, self.first_at = 0, [], None
         self._quiet_since = None
         self._left, self._seconds, self._value, self._warm_up = total, seconds, value, warm_up * seconds
+        self._counted = (1 - warm_up) * total
 
     def add(self, count):
         """Count a batch: whether another one is wanted."""
@@ -29,10 +30,11 @@ class Meter:
             return True
         if self.first_at is None:
             self.first_at = now
+        is_warming_up = now < self.first_at + self._warm_up and self._left > self._counted
         self._left -= count
-        if now < self.first_at + self._warm_up:
+        if is_warming_up:
             self._start()
-            return True
+            return self._left > 0
         self.records += count
         if self._left > 0 and now < self.first_at + self._seconds:
             return True

@@ -1,4 +1,4 @@
-"""Shows results: as text, and as the tables and the plot of docs/performance.rst.
+"""Shows results: as text, and as the figures of docs/performance.rst and the README.
 
     python -m benchmarks.report FILE     of a file that ``python -m benchmarks --save FILE`` has written
 """
@@ -6,16 +6,19 @@ import importlib.metadata
 import json
 import os
 import platform
+import re
 import sys
 import time
 
 import kiel
-from benchmarks import goals, plot
-from benchmarks.scenarios import BARE_LOOP, CLIENTS, CONFLUENT_AIO, FLOOR, KIEL, SCENARIOS
+from benchmarks import goals, plot, suites
+from benchmarks.scenarios import AIOKAFKA, BARE_LOOP, CLIENTS, CONFLUENT, CONFLUENT_AIO, FLOOR, KIEL, SCENARIOS
 from kiel.protocol import records
 from tests.support import maven
 
 DOCS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "docs")
+README = os.path.join(os.path.dirname(DOCS), "README.md")
+README_FIGURES = re.compile("(?<=<!-- benchmark figures -->).*(?=<!-- end of benchmark figures -->)", re.DOTALL)
 OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "orjson")
 
 # (figure, heading, format)
@@ -43,7 +46,7 @@ SINGLY = (
     ("produce-awaited", "latency_ms", "p50 ms"), ("produce-awaited", "cpu_us", "CPU µs"),
     ("produce-handled", "rate", "records/s"), ("produce-handled", "cpu_us", "CPU µs"),
     ("echo", "latency_ms", "p50 ms"), ("echo", "cpu_us", "CPU µs"),
-    ("quiet", "quiet_ms", "CPU ms/s"),
+    ("quiet", "quiet_ms", "CPU ms/s"), ("delayed-latency", "latency_ms", "p50 ms"),
 )  # fmt: skip
 # A handler for each record
 HANDLED = (
@@ -55,7 +58,18 @@ LATE = (
     ("answer_p50_ms", "HTTP p50"), ("answer_p99_ms", "p99"), ("answer_max_ms", "max"),
 )  # fmt: skip
 IN_BULK = [name for name in CLIENTS if name not in (CONFLUENT_AIO, FLOOR, BARE_LOOP)]
-PLOTTED = ("consume-6", "records-6", "consume-kib", "json", "orjson", "produce-many")
+PLOTTED = ("consume-6", "batch-1", "consume-kib", "usual-json-consume", "produce-many", "delayed-produce")
+# The README's rows: (scenario, figure, label)
+HEADLINES = (
+    ("consume-6", "rate", "Consume 100-byte values, 1,000 per batch (records/s)"),
+    ("batch-1", "rate", "Consume 100-byte values, one per batch (records/s)"),
+    ("consume-kib", "rate", "Consume 1 KiB values (records/s)"),
+    ("delayed-produce", "rate", "Produce 1 kB values over a 20 ms link (records/s)"),
+    ("transactions-1", "rate", "One-record transactions (per second)"),
+    ("produce-awaited", "latency_ms", "Await one record on loopback (p50, ms)"),
+    ("loop", "delay_p99_ms", "Event-loop lag while consuming (p99, ms)"),
+    ("import", "import_ms", "Import time (ms)"),
+)
 
 
 def machine():
@@ -87,6 +101,26 @@ def text(scenario, clients):
     return "\n".join(_lines(rows))
 
 
+def suite_text(suite):
+    return "\n".join([suite["title"]] + list(_lines(list(_suite_rows(suite))))[1:])
+
+
+def _suite_rows(suite):
+    yield ["\\", "measured", "goal"]
+    for row in suite["rows"]:
+        value, bounds = row["value"], (row.get("at_least"), row.get("at_most"))
+        goal = "" if bounds == (None, None) else "%s: %s" % goals.verdict(value, *bounds)
+        yield [row["label"], ("{:,.0f} {}" if abs(value) >= 100 else "{:.3g} {}").format(value, row["unit"]), goal]
+
+
+def _losses(results):
+    yield ["\\", KIEL, "best", "client"]
+    units = {figure: heading for figure, heading, _ in COLUMNS}
+    for scenario, figure, best in goals.losses(results):
+        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in (KIEL, best)])
+        yield ["%s: %s" % (SCENARIOS[scenario].title, units[figure])] + cells + [best]
+
+
 def _lines(rows):
     widths = [max(len(row[at]) for row in rows) for at in range(len(rows[0]))]
     for row in rows:
@@ -98,7 +132,7 @@ def _by_scenario(results, figure, form):
     """A figure of all scenarios in bulk that several clients were measured in, a column for each client."""
     yield ["\\"] + list(IN_BULK)
     for name, clients in results.items():
-        if len(clients) > 1 and name not in [each for each, _, _ in SINGLY + HANDLED]:
+        if len(clients) > 1 and name not in ["import"] + [each for each, _, _ in SINGLY + HANDLED]:
             yield [SCENARIOS[name].title] + _cells(results, [(name, client, figure, form) for client in IN_BULK])
 
 
@@ -134,10 +168,11 @@ def _cells(results, wanted):
     return ["" if value is None else form.format(value) for value, (_, _, _, form) in zip(values, wanted)]
 
 
-def rst(machine, results):
+def rst(machine, results, suite_results):
     """The tables of docs/performance.rst."""
     yield "Measured on %s with %s." % (machine["date"], about(machine))
     for title, rows in (
+        ("Where kiel is slower", _losses(results)),
         ("Throughput (records per second)", _by_scenario(results, "rate", "{:,.0f}")),
         ("CPU time per record (µs)", _by_scenario(results, "cpu_us", "{:.2f}")),
         ("Startup time and peak memory", _by_client(results, "consume-6", START)),
@@ -145,10 +180,14 @@ def rst(machine, results):
         ("Concurrent processing", _chosen(results, HANDLED)),
         ("Event-loop lag and HTTP latency while consuming (ms)", _by_client(results, "loop", LATE)),
         ("Scaling with partitions, topics and batch size", _growth(results)),
+        ("Goals", [("\\", "goal", "measured", "result")] + [row[1:] for row in goals.rows(results)]),
     ):  # fmt: skip
         rows = list(rows)
         if len(rows) > 1:
             yield "\n%s\n%s\n\n%s" % (title, "~" * len(title), _rst_table(rows))
+    for suite in filter(None, suite_results.values()):
+        title, table = suite["title"], _rst_table(list(_suite_rows(suite)))
+        yield "\n%s\n%s\n\n%s\n\n%s" % (title, "~" * len(title), suite["description"].strip(), table)
 
 
 def _rst_table(rows):
@@ -169,17 +208,58 @@ def picture(results):
 def write(saved, folder=DOCS):
     """Write both, of what ``save`` has kept."""
     with open(os.path.join(folder, "measured.inc"), "w", encoding="utf-8") as target:
-        target.write("\n".join(rst(saved["machine"], saved["results"])) + "\n")
+        target.write("\n".join(rst(saved["machine"], saved["results"], saved["suites"])) + "\n")
     with open(os.path.join(folder, "measured.svg"), "w", encoding="utf-8") as target:
         target.write(picture(saved["results"]))
 
 
-def save(path, results):
-    with open(path, "w") as target:
-        json.dump({"machine": machine(), "results": results}, target, indent=1)
+def headlines(results):
+    """The README's table, in Markdown."""
+    clients = [KIEL, CONFLUENT, AIOKAFKA]
+    rows = [[""] + clients, ["---"] + ["---:"] * len(clients)]
+    for scenario, figure, label in HEADLINES:
+        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in clients])
+        if cells[0]:
+            rows.append([label] + cells)
+    return "".join("| %s |\n" % " | ".join(row) for row in rows)
+
+
+def publish(path, folder=DOCS, readme=README):
+    """Update the performance page and the README from a file of results."""
+    saved = load(path)
+    write(saved, folder)
+    with open(readme, encoding="utf-8") as source:
+        updated, count = README_FIGURES.subn("\n\n%s\n" % headlines(saved["results"]), source.read())
+    if not count:
+        raise ValueError("%s lacks the comments that mark the benchmark figures" % readme)
+    with open(readme, "w", encoding="utf-8") as target:
+        target.write(updated)
+
+
+def load(path):
+    """Return the saved results of the scenarios, clients and suites that still exist."""
+    with open(path) as source:
+        saved = json.load(source)
+    results = {
+        name: {client: runs for client, runs in saved["results"][name].items() if client in each.clients + each.once}
+        for name, each in SCENARIOS.items()
+        if name in saved["results"]
+    }
+    kept = {name: suite for name, suite in saved.get("suites", {}).items() if name in suites.NAMES}
+    return dict(saved, results=results, suites=kept)
+
+
+def save(path, machine, results, suite_results):
+    """Merge results into a file. A failed measurement replaces the earlier one too, so no stale figure remains."""
+    saved = load(path) if os.path.exists(path) else {"results": {}, "suites": {}}
+    for name, clients in results.items():
+        saved["results"].setdefault(name, {}).update(clients)
+    saved["suites"].update(suite_results)
+    with open(path + ".new", "w") as target:
+        json.dump(dict(saved, machine=machine), target, indent=1)
         target.write("\n")
+    os.replace(path + ".new", path)
 
 
 if __name__ == "__main__":
-    with open(sys.argv[1]) as source:
-        write(json.load(source))
+    publish(sys.argv[1])

@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import traceback
 import uuid
 
 from benchmarks import data
@@ -12,42 +13,67 @@ from tests.support import admin
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # A measurement that takes so long never ends.
-LIMIT_SECONDS = 60
+LIMIT_SECONDS, SUITE_LIMIT_SECONDS = 60, 180
+SMOKE_SECONDS, SMOKE_RECORDS = 0.05, 30000
 # Room for batches of 10,000 records. With indexes of the usual 10 MiB a thousand partitions take minutes to fill.
 CONFIG = {"max.message.bytes": 10 * 1024 * 1024, "segment.index.bytes": 64 * 1024}
 
 
 class Runner:
-    """Measures at the broker at 127.0.0.1:`port`, each time for `seconds` at most.
+    """Measures against a BenchmarkBroker, each time for `seconds` at most. `most` bounds the records of a topic.
 
-    `most` bounds the records of a topic. ``failures`` are the measurements that gave no result.
+    ``results`` is {scenario: {client: [result of each round]}}, and ``suites`` is {name: result or None}. ``failures``
+    lists the (scenario, client) that failed; they are not repeated.
     """
 
-    def __init__(self, port, seconds, most=None):
-        self.failures = []
-        self._port, self._seconds, self._most = port, seconds, most
-        self._brokers = "127.0.0.1:%d" % port
-        self._there = set(admin.topics_of(port))
+    def __init__(self, broker, seconds, most=None, smoke=False):
+        self.results, self.suites, self.failures = {}, {}, []
+        self._broker, self._port, self._seconds = broker, broker.ports["plain"], seconds
+        self._smoke, self._most = smoke, SMOKE_RECORDS if smoke else most
+        self._brokers = "127.0.0.1:%d" % self._port
+        self._there = set(admin.topics_of(self._port))
 
-    def run(self, scenario, clients, rounds):
-        """{client: [result of each round]}"""
+    def run(self, scenario, wanted, number):
+        """Run round `number` of a scenario with those of its clients that are `wanted`."""
+        clients = scenario.clients + (() if number else scenario.once)
+        clients = [each for each in clients if each in wanted and (scenario.name, each) not in self.failures]
+        if not clients:
+            return
+        if self._broker.log_directory is None and ("link" in scenario.job or scenario.data.is_preloaded):
+            print("%s is skipped: it cannot run with --port" % scenario.name, file=sys.stderr)
+            return
+        results = self.results.setdefault(scenario.name, {client: [] for client in clients})
+        try:
+            job = self._job(scenario)
+        except Exception:  # The other scenarios can still run.
+            traceback.print_exc()
+            self.failures += [(scenario.name, client) for client in clients]
+            return
+        for client in clients[number % len(clients):] + clients[:number % len(clients)]:
+            result = self._measure(CLIENTS[client], job)
+            if result is None:
+                self.failures.append((scenario.name, client))
+            else:
+                results[client].append(result)
+
+    def run_suite(self, name):
+        arguments = ["benchmarks.suites", name, str(self._port)] + (["--smoke"] if self._smoke else [])
+        self.suites[name] = _run_module(arguments, {}, SUITE_LIMIT_SECONDS)
+        if self.suites[name] is None:
+            self.failures.append((name, "kiel"))
+
+    def _job(self, scenario):
         shape = scenario.data
         if self._most:
             shape = shape._replace(total=min(shape.total, self._most))
-        topics = self._topics(shape)
-        job = dict(
-            dict(JOB, seconds=self._seconds), brokers=self._brokers, topics=topics, partitions=shape.partitions,
-            total=shape.records or sys.maxsize, **scenario.job
+        job = {**JOB, "seconds": self._seconds, **scenario.job}
+        if self._smoke:
+            job["seconds"] = SMOKE_SECONDS
+        return dict(
+            job, brokers="127.0.0.1:%d" % self._broker.ports[job["link"]], topics=self._topics(shape),
+            ca_file=self._broker.ca_file if job["link"] == "tls" else None, partitions=shape.partitions,
+            total=shape.records or sys.maxsize,
         )  # fmt: skip
-        results = {client: [] for client in clients}
-        for number in range(rounds):
-            for client in clients[number % len(clients):] + clients[:number % len(clients)]:
-                result = self._measure(CLIENTS[client], job)
-                if result is None:
-                    self.failures.append((scenario.name, client))
-                else:
-                    results[client].append(result)
-        return results
 
     def _topics(self, shape):
         """The names of the topics that hold such data; what isn't there yet is made."""
@@ -56,7 +82,9 @@ class Runner:
         missing = [name for name in names if name not in self._there]
         try:
             for name in missing:
-                admin.create_topic(self._port, name, shape.partitions, 1, CONFIG)
+                if shape.is_preloaded:
+                    data.preload(self._broker.log_directory, name, shape)
+                admin.create_topic(self._port, name, shape.partitions, 1, {} if shape.is_preloaded else CONFIG)
                 self._there.add(name)
             for name in missing:
                 admin.wait_for_partitions([self._port], name, shape.partitions)
@@ -65,6 +93,7 @@ class Runner:
         except BaseException:
             # Nobody shall take one for whole that isn't.
             for name in self._there.intersection(missing):
+                self._there.remove(name)
                 admin.delete_topic(self._port, name)
             raise
         return names
@@ -74,15 +103,17 @@ class Runner:
         job = dict(job, **client.job)
         if job["group"]:
             job["group"] += "-" + uuid.uuid4().hex
-        command = [sys.executable, "-m", "benchmarks.measure", json.dumps(job)]
-        environment = dict(os.environ, **client.environment)
-        # What was imported once is compiled, as it is for users.
-        environment.pop("PYTHONDONTWRITEBYTECODE", None)
-        try:
-            out = subprocess.run(
-                command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, check=True, timeout=LIMIT_SECONDS
-            ).stdout
-        except subprocess.SubprocessError as error:
-            print(error, file=sys.stderr)
-            return None
-        return json.loads(out.splitlines()[-1])
+        return _run_module(["benchmarks.measure", json.dumps(job)], client.environment, LIMIT_SECONDS)
+
+
+def _run_module(arguments, variables, seconds):
+    """Return the JSON on the last line of a module's output, or print the error and return None."""
+    command, environment = [sys.executable, "-m"] + arguments, dict(os.environ, **variables)
+    # What was imported once is compiled, as it is for users.
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    try:
+        out = subprocess.check_output(command, cwd=ROOT, env=environment, timeout=seconds)
+        return json.loads(out.strip().rpartition(b"\n")[2])
+    except (subprocess.SubprocessError, ValueError) as error:
+        print(error, file=sys.stderr)
+        return None

@@ -5,6 +5,8 @@ import time
 
 # 200 records a second
 PAUSE_SECONDS = 0.005
+# 500 records a second
+PACED_SECONDS = 0.002
 HANDLERS = 100
 
 
@@ -31,6 +33,23 @@ async def echo(meter, send, take):
     meter.stop()
     receiving.cancel()
     await asyncio.gather(receiving, return_exceptions=True)
+
+
+async def paced(meter, produce):
+    """Produce at a fixed rate without waiting, and time each acknowledgement."""
+
+    async def timed(value):
+        began = time.perf_counter()
+        await produce(value)
+        meter.latencies.append(time.perf_counter() - began)
+
+    tasks, due = [], time.perf_counter()
+    for value in meter.values():
+        tasks.append(asyncio.ensure_future(timed(value)))
+        due += PACED_SECONDS
+        await asyncio.sleep(due - time.perf_counter())
+    await asyncio.gather(*tasks)
+    meter.stop()
 
 
 async def awaited(meter, produce):

@@ -1,10 +1,12 @@
 """aiokafka, with ``getmany``, which its documentation has for batches."""
 import asyncio
+import json
+import ssl
 
 import aiokafka
 
 from benchmarks.clients import singly, window
-from benchmarks.clients.batches import flat
+from benchmarks.clients.batches import flat, read_fields
 
 # It is fastest with so many at a time, and holds the loop for less.
 BATCH = 1000
@@ -12,23 +14,34 @@ BATCH = 1000
 TRANSACTION_BATCH_BYTES = 1000000
 
 
+def _tls(job):
+    if not job.ca_file:
+        return {}
+    return {"security_protocol": "SSL", "ssl_context": ssl.create_default_context(cafile=job.ca_file)}
+
+
 async def consume(job, meter):
     consumer = aiokafka.AIOKafkaConsumer(
         *job.topics, bootstrap_servers=job.brokers, group_id=job.group, value_deserializer=job.loads,
-        auto_offset_reset="earliest",
+        auto_offset_reset="earliest", isolation_level=job.isolation_level, **_tls(job),
     )  # fmt: skip
     await consumer.start()
     while True:
         batches = await consumer.getmany(timeout_ms=1000, max_records=BATCH)
-        if not meter.add(len(flat(batches, job.as_records))):
+        if not meter.add(len(read_fields(flat(batches, job.as_records), job))):
             break
     await consumer.stop()
 
 
 async def _producer(job):
-    producer = aiokafka.AIOKafkaProducer(bootstrap_servers=job.brokers, acks="all")
+    settings = dict(_tls(job), acks="all", enable_idempotence=job.idempotent)
+    if job.json:
+        settings["value_serializer"] = lambda value: json.dumps(value).encode()
+    if job.link == "delayed":
+        settings["max_batch_size"] = TRANSACTION_BATCH_BYTES
+    producer = aiokafka.AIOKafkaProducer(bootstrap_servers=job.brokers, **settings)
     await producer.start()
-    await producer.send_and_wait(job.topics[0], b"the first")
+    await producer.send_and_wait(job.topics[0], job.value if job.json else b"the first")
     return producer
 
 
@@ -43,7 +56,7 @@ async def produce_many(job, meter):
 
 async def produce_futures(job, meter):
     producer = await _producer(job)
-    futures = window.StreamBuffer()
+    futures = window.Window()
     for value in meter.values():
         await futures.add(await producer.send(job.topics[0], value))
     await futures.end()
@@ -70,6 +83,12 @@ async def transactions(job, meter):
 async def produce_awaited(job, meter):
     producer = await _producer(job)
     await singly.awaited(meter, lambda value: producer.send_and_wait(job.topics[0], value))
+    await producer.stop()
+
+
+async def produce_paced(job, meter):
+    producer = await _producer(job)
+    await singly.paced(meter, lambda value: producer.send_and_wait(job.topics[0], value))
     await producer.stop()
 
 

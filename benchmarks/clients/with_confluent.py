@@ -1,11 +1,13 @@
 """confluent-kafka. Of its producer's settings none made it faster than it comes."""
 import collections
+import functools
+import json
 import time
 from concurrent import futures
 
 import confluent_kafka
 
-from benchmarks.clients import window
+from benchmarks.clients import singly, window
 
 # Without it fetching rests for a second whenever 100,000 records are waiting.
 TUNED_CONSUMER = {"fetch.queue.backoff.ms": 1}
@@ -13,11 +15,16 @@ TUNED_CONSUMER = {"fetch.queue.backoff.ms": 1}
 BATCH = 1000
 
 
+def _connection(job):
+    tls = {"security.protocol": "SSL", "ssl.ca.location": job.ca_file} if job.ca_file else {}
+    return {"bootstrap.servers": job.brokers, **tls}
+
+
 def consume(job, meter):
     settings = {"group.id": job.group or "none", "auto.offset.reset": "earliest", "enable.auto.commit": bool(job.group)}
     if job.tuned:
         settings.update(TUNED_CONSUMER)
-    consumer = confluent_kafka.Consumer(settings, **{"bootstrap.servers": job.brokers})
+    consumer = confluent_kafka.Consumer(settings, **_connection(job))
     if job.group:
         consumer.subscribe(job.topics)
     else:
@@ -37,6 +44,8 @@ def _checked(messages):
 
 def _handled(messages, job):
     _checked(messages)
+    if job.fields:
+        return [(message.key(), message.value(), message.headers()) for message in messages]
     if job.as_records:
         return messages
     if job.loads:
@@ -78,7 +87,8 @@ def handle(job, meter):
 
 
 def _producer(job, **settings):
-    producer = confluent_kafka.Producer({"bootstrap.servers": job.brokers, "acks": "all"}, **settings)
+    settings.update({"acks": "all", "enable.idempotence": job.idempotent})
+    producer = confluent_kafka.Producer(_connection(job), **settings)
     producer.produce(job.topics[0], b"the first")
     producer.flush()
     return producer
@@ -86,7 +96,7 @@ def _producer(job, **settings):
 
 def produce_many(job, meter):
     producer = _producer(job)
-    _produce(producer, job.topics[0], meter.values())
+    _produce(producer, job.topics[0], map(json.dumps, meter.values()) if job.json else meter.values())
     producer.flush()
     meter.stop()
 
@@ -135,6 +145,23 @@ def produce_futures(job, meter):
         producer.produce(job.topics[0], value, on_delivery=delivered)
         while sent - delivered.count >= window.SIZE:
             producer.poll(1)
+    producer.flush()
+    meter.stop()
+
+
+def produce_paced(job, meter):
+    producer, check = _producer(job), Deliveries()
+
+    def delivered(began, error, message):
+        check(error, message)
+        meter.latencies.append(time.perf_counter() - began)
+
+    due = time.perf_counter()
+    for value in meter.values():
+        producer.produce(job.topics[0], value, on_delivery=functools.partial(delivered, time.perf_counter()))
+        due += singly.PACED_SECONDS
+        while time.perf_counter() < due:
+            producer.poll(0.001)
     producer.flush()
     meter.stop()
 

@@ -3,7 +3,12 @@ import asyncio
 
 import kiel
 from benchmarks.clients import handling, singly, window
+from benchmarks.clients.batches import read_fields
 from kiel.groups.classic import membership
+
+
+def _tls(job):
+    return {"ssl_options": {"ca_certs": job.ca_file}} if job.ca_file else {}
 
 
 async def consume(job, meter):
@@ -11,11 +16,14 @@ async def consume(job, meter):
     if job.group:
         consumer, start = member(job), {}
     else:
-        consumer = kiel.SingleConsumer(job.brokers, deserializer=job.loads or bytes)
+        consumer = kiel.SingleConsumer(
+            job.brokers, deserializer=None if job.json else job.loads or bytes, isolation_level=job.isolation_level,
+            **_tls(job),
+        )  # fmt: skip
         start = {"start": consumer.BEGINNING}
     await consumer.connect()
     take = consumer.consume_records if job.as_records else consumer.consume
-    while meter.add(len(await take(topic, **start))):
+    while meter.add(len(read_fields(await take(topic, **start), job))):
         pass
     await consumer.close()
 
@@ -45,9 +53,9 @@ async def handle(job, meter):
 
 
 async def _producer(job):
-    producer = kiel.Producer(job.brokers, serializer=bytes)
+    producer = kiel.Producer(job.brokers, serializer=None if job.json else bytes, **_tls(job))
     await producer.connect()
-    await producer.produce(job.topics[0], b"the first")
+    await producer.produce(job.topics[0], job.value if job.json else b"the first")
     return producer
 
 
@@ -60,7 +68,7 @@ async def produce_many(job, meter):
 
 async def produce_futures(job, meter):
     producer = await _producer(job)
-    futures = window.StreamBuffer()
+    futures = window.Window()
     for value in meter.values():
         await futures.add(producer.produce(job.topics[0], value))
     await futures.end()
@@ -88,6 +96,12 @@ async def transactions(job, meter):
 async def produce_awaited(job, meter):
     producer = await _producer(job)
     await singly.awaited(meter, lambda value: producer.produce(job.topics[0], value))
+    await producer.close()
+
+
+async def produce_paced(job, meter):
+    producer = await _producer(job)
+    await singly.paced(meter, lambda value: producer.produce(job.topics[0], value))
     await producer.close()
 
 

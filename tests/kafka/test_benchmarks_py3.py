@@ -1,10 +1,11 @@
 """benchmarks/ still measures, and shows what it has measured."""
-import subprocess
-import sys
 import xml.etree.ElementTree
 
+import pytest
+
 from benchmarks import goals, report
-from tests.support.embedded import ROOT
+from benchmarks.__main__ import main
+from benchmarks.scenarios import SCENARIOS
 
 MACHINE = {
     "date": "2026-12-01", "python": "3.13.0", "cores": 2, "kafka": "4.4.0", "kiel": "1.0", "records": "compiled",
@@ -31,35 +32,37 @@ RESULTS = {
 }  # fmt: skip
 
 
-def a_part(kafka, scenarios, clients):
-    """The lines that a short run with few records prints."""
-    part = ["--only", scenarios, "--clients", clients, "--rounds", "1", "--seconds", "0.05"]
-    command = [sys.executable, "-m", "benchmarks", "--port", str(kafka.port(1)), "--records", "100000"] + part
-    return subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout.decode("utf-8").splitlines()
+@pytest.mark.slow
+def test_failed_scenario_keeps_the_other_results(kafka, tmpdir, monkeypatch, capsys):
+    monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
+    path, working = str(tmpdir.join("results.json")), ["consume-1", "produce-futures", "transactions-1"]
+    options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
+    assert main(["--port", str(kafka.port(1))] + options) == 1
+    assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")
+    assert [name for name, clients in report.load(path)["results"].items() if clients["kiel"]] == working
 
 
-def test_a_part_of_it_runs(kafka):
-    lines = a_part(kafka, "consume-1", "kiel,confluent-kafka")
-    starts = [line.split("  ")[0] for line in lines[2:5]]
-    assert starts == ["raw values, 1 partition", "kiel", "confluent-kafka"]
-    assert lines[-1].startswith("2. ")
+def test_rerun_replaces_only_its_own_results(tmpdir):
+    path = str(tmpdir.join("results.json"))
+    report.save(path, MACHINE, RESULTS, {})
+    report.save(path, MACHINE, {"quiet": {"kiel": [{"quiet_ms": 1}]}}, {})
+    quiet = {"kiel": [{"quiet_ms": 1}], "aiokafka": [{"quiet_ms": 2.5}]}
+    assert report.load(path)["results"] == dict(RESULTS, quiet=quiet)
 
 
-def test_handlers_are_measured(kafka):
-    lines = a_part(kafka, "handle,zipf-nothing", "kiel,bare-loop,confluent-kafka")
-    assert [line.split("  ")[0] for line in lines[2:15] if line] == [
-        "100 ms handlers", "kiel", "bare-loop", "confluent-kafka",
-        "no-op handlers", "kiel", "bare-loop", "confluent-kafka",
-        "no-op handlers, Zipf keys", "kiel", "bare-loop",
-    ]  # fmt: skip
-    assert [line[:3] for line in lines[15:] if line] == ["6. "] * 3
+def test_publish_rewrites_the_readme_figures(tmpdir):
+    path, readme = str(tmpdir.join("results.json")), tmpdir.join("README.md")
+    readme.write("Before\n<!-- benchmark figures -->\nstale\n<!-- end of benchmark figures -->\nAfter")
+    report.save(path, MACHINE, RESULTS, {})
+    report.publish(path, str(tmpdir), str(readme))
+    text = readme.read()
+    assert text.startswith("Before") and text.endswith("After") and "stale" not in text
+    assert "| 2,000,000 | 500,000 | 200,000 |" in text
 
 
-def test_transactions_are_measured(kafka):
-    lines = a_part(kafka, "transactions-10000", "kiel,confluent-kafka")
-    starts = [line.split("  ")[0] for line in lines[2:5]]
-    assert starts == ["transactions of 10,000", "kiel", "confluent-kafka"]
-    assert lines[-1].startswith("7. ")
+def test_losses_name_the_best_other_client():
+    results = dict(RESULTS, json={"kiel": measured(100), "aiokafka": measured(200), "confluent-kafka": measured(150)})
+    assert list(goals.losses(results)) == [("json", "rate", "aiokafka"), ("json", "cpu_us", "aiokafka")]
 
 
 def test_goals():
@@ -68,11 +71,12 @@ def test_goals():
         "0.80: NOT MET", "4.00: met", "4.00: met", "30.00: NOT MET", "0.56: met", "2.00: NOT MET", "600.00: met",
         "2.50: NOT MET",
     ]  # fmt: skip
-    assert lines[0].startswith("1. idle group member, kiel") and "at most 0.5 times that of aiokafka" in lines[0]
+    assert lines[0].startswith("1. idle group member, CPU") and "at most 0.5 times that of aiokafka" in lines[0]
 
 
 def test_tables_and_plot(tmpdir):
-    report.write({"machine": MACHINE, "results": RESULTS}, str(tmpdir))
+    suite = {"title": "Stalls", "description": "", "rows": [{"label": "join", "value": 2, "unit": "s", "at_most": 1}]}
+    report.write({"machine": MACHINE, "results": RESULTS, "suites": {"stalls": suite}}, str(tmpdir))
     tables = tmpdir.join("measured.inc").read_text("utf-8").splitlines()
     (rates, costs) = [line.split() for line in tables if line.startswith("raw values, 6 partitions  ")][:2]
     assert rates[4:] == ["2,000,000", "600,000", "500,000", "200,000"]
@@ -80,5 +84,6 @@ def test_tables_and_plot(tmpdir):
     rows = [" ".join(line.split()) for line in tables]
     assert "idle group member: CPU ms/s 2.00 2.50" in rows
     assert "no-op handlers: CPU µs 50.00 20.00" in rows
+    assert "join 2 s at most 1: NOT MET" in rows
     picture = xml.etree.ElementTree.fromstring(tmpdir.join("measured.svg").read_text("utf-8"))
     assert len(picture.findall("{http://www.w3.org/2000/svg}rect")) == 5

@@ -1,0 +1,40 @@
+"""The benchmarks' Kafka broker, with a plaintext listener, a TLS listener and one behind a delayed link."""
+import contextlib
+import os
+import subprocess
+import sys
+import tempfile
+from typing import Dict, Iterator, NamedTuple, Optional
+
+from benchmarks import delayed_link
+from tests.support import certificates, kafka
+
+
+class BenchmarkBroker(NamedTuple):
+    """``ports`` is {link: port}. A broker that was already running has only the "plain" link, and no paths."""
+
+    ports: Dict[str, int]
+    ca_file: Optional[str] = None
+    log_directory: Optional[str] = None
+
+
+@contextlib.contextmanager
+def start() -> Iterator[BenchmarkBroker]:
+    with tempfile.TemporaryDirectory(prefix="kiel-bench-") as directory:
+        authority, logs = certificates.Authority(directory), os.path.join(directory, "logs")
+        servers = kafka.KafkaServers(jvm=kafka.FAST_JVM)
+        plain, (controller, tls, hidden, delayed) = servers.port(1), kafka.free_ports(4)
+        listeners = "PLAINTEXT://127.0.0.1:%d,SSL://127.0.0.1:%d,DELAYED://127.0.0.1:%d"
+        servers.config = {
+            "listeners": listeners % (plain, tls, hidden) + ",CONTROLLER://127.0.0.1:%d" % controller,
+            "advertised.listeners": listeners % (plain, tls, delayed),
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,DELAYED:PLAINTEXT,SSL:SSL",
+            "controller.quorum.voters": "1@127.0.0.1:%d" % controller,
+            "log.dirs": logs,
+            "ssl.keystore.location": authority.issue("server").replace(".pem", ".p12"),
+            "ssl.keystore.type": "PKCS12",
+            "ssl.keystore.password": certificates.STORE_PASSWORD,
+        }
+        relay = [sys.executable, "-I", delayed_link.__file__, str(delayed), str(hidden)]
+        with subprocess.Popen(relay, stdin=subprocess.PIPE), servers:
+            yield BenchmarkBroker({"plain": plain, "tls": tls, "delayed": delayed}, authority.path, logs)
