@@ -2,11 +2,8 @@
 
 __version__ = "0.10.0"
 
-import importlib  # noqa: E402
-
 import six  # noqa: E402
 
-from kiel.clients.grouped import GroupedConsumer  # noqa: E402
 from kiel.clients.managed import ManagedConsumer  # noqa: E402
 from kiel.clients.producer import Producer  # noqa: E402
 from kiel.clients.record import Record, RecordMetadata  # noqa: E402
@@ -16,16 +13,11 @@ from kiel.exc import *  # noqa: E402, F401, F403
 from kiel.exc import __all__ as _errors  # noqa: E402
 from kiel.groups import *  # noqa: E402, F401, F403
 from kiel.groups import __all__ as _protocols  # noqa: E402
-from kiel.zookeeper import PartitionAllocator, naive_allocator, steady_allocator  # noqa: E402
 
 if six.PY2:
+    from kiel.clients.grouped import GroupedConsumer  # noqa: F401
     from kiel.clients.python3 import Acl, Admin, Message, ProcessingEvent, run_until_stopped  # noqa: F401
-
-# What few programs use, and takes long to import
-_WHEN_ASKED_FOR = {
-    "Acl": "kiel.clients.admin", "Admin": "kiel.clients.admin", "Message": "kiel.processing.messages",
-    "ProcessingEvent": "kiel.processing.events", "run_until_stopped": "kiel.web.stopping",
-}  # fmt: skip
+    from kiel.zookeeper import PartitionAllocator, naive_allocator, steady_allocator  # noqa: F401
 
 __all__ = ["Acl", "Admin", "GroupedConsumer", "ManagedConsumer", "Message", "PartitionAllocator", "ProcessingEvent"]
 __all__ += ["Producer", "Record", "RecordMetadata", "SingleConsumer", "Transaction", "naive_allocator"]
@@ -33,12 +25,24 @@ __all__ += ["run_until_stopped", "steady_allocator"] + _protocols + _errors
 
 
 def __getattr__(name):
-    """(Python 3 asks for what isn't there yet.)"""
-    if name not in _WHEN_ASKED_FOR:
+    """Load the optional parts on first use (Python 3), by import statements that bundlers can follow."""
+    if name in ("Acl", "Admin"):
+        import kiel.clients.admin as module
+    elif name == "GroupedConsumer":
+        import kiel.clients.grouped as module
+    elif name in ("PartitionAllocator", "naive_allocator", "steady_allocator", "zookeeper"):
+        import kiel.zookeeper as module
+    elif name == "Message":
+        import kiel.processing.messages as module
+    elif name == "ProcessingEvent":
+        import kiel.processing.events as module
+    elif name == "run_until_stopped":
+        import kiel.web.stopping as module
+    else:
         raise AttributeError("module %r has no attribute %r" % (__name__, name))
-    found = globals()[name] = getattr(importlib.import_module(_WHEN_ASKED_FOR[name]), name)
+    found = globals()[name] = module if name == "zookeeper" else getattr(module, name)
     return found
 
 
 def __dir__():
-    return sorted(set(globals()).union(_WHEN_ASKED_FOR))
+    return sorted(set(globals()).union(__all__))

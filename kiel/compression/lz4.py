@@ -4,6 +4,8 @@ Java's client reads independent blocks only, and has frames of its own making fo
 header's checksum is taken over the frame's magic as well (KAFKA-3160, KIP-57).
 """
 
+from __future__ import absolute_import
+
 import struct
 
 import six
@@ -91,7 +93,9 @@ def decompressor(limit):
 
 
 def _library():
-    return libraries.load("lz4.frame", "lz4")
+    with libraries.required("lz4"):
+        import lz4.frame
+    return lz4.frame
 
 
 def _header(data, start, end):

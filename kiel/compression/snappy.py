@@ -4,6 +4,8 @@ Such a stream is a header of 16 bytes (a magic, the version of the format and th
 then blocks of raw snappy, each behind its length in bytes. Some clients write one raw block and no framing.
 """
 
+from __future__ import absolute_import
+
 import struct
 
 import six
@@ -69,7 +71,9 @@ def decompressor(limit):
 
 
 def _library():
-    return libraries.load("snappy", "python-snappy")
+    with libraries.required("python-snappy"):
+        import snappy
+    return snappy
 
 
 def _plain(library, block, limit):

@@ -5,6 +5,8 @@ block of a frame holds more than 128 KiB: they are found here by their headers, 
 a time.
 """
 
+from __future__ import absolute_import
+
 import struct
 
 import six
@@ -94,7 +96,9 @@ def decompressor(limit):
 
 
 def _library():
-    return libraries.load("zstandard", "zstandard")
+    with libraries.required("zstandard"):
+        import zstandard
+    return zstandard
 
 
 def _steps(data, start, end):
