@@ -9,10 +9,16 @@ if False:  # Python 2.7 has no typing module.
 # A frame between these sizes gets its own buffer, which avoids copying it. A larger frame is not allocated before its
 # bytes arrive, because the announced length is untrusted.
 LARGE_BYTES = 64 * 1024
-MOST_BUFFERED_BYTES = 4 * 1024 * 1024
+MOST_BUFFERED_BYTES = 5 * 1024 * 1024
 
-# The maximum read per event-loop iteration.
-MOST_READ = 256 * 1024
+# The maximum read per event-loop iteration. Decrypting this much takes about a millisecond.
+MOST_READ = 1024 * 1024
+
+# glibc returns free memory to the kernel once it exceeds twice the largest block freed so far (see M_MMAP_THRESHOLD in
+# mallopt(3)). Frames and their values cross that limit constantly, and each then pays a page fault per 4 KiB. Freeing
+# one larger block raises the limit. The compiled Blank does not touch its pages.
+if records.implementation == "compiled":
+    records.Blank(2 * MOST_BUFFERED_BYTES)
 
 
 class ReadBuffer(object):
@@ -32,7 +38,7 @@ class ReadBuffer(object):
             if wanted < LARGE_BYTES:
                 return self._buffer
             if wanted > MOST_BUFFERED_BYTES:
-                self._buffer = memoryview(bytearray(MOST_READ))
+                self._buffer = memoryview(records.Blank(MOST_READ))
             else:
                 begun = self._conversation.give_back()
                 self._frame = records.Blank(self._conversation.wanted)

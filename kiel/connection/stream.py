@@ -18,6 +18,9 @@ if False:  # Python 2.7 has no typing module.
 _WOULD_BLOCK = (errno.EAGAIN, errno.EWOULDBLOCK, errno.EINTR)
 _TLS_WOULD_BLOCK = (ssl.SSL_ERROR_WANT_READ, ssl.SSL_ERROR_WANT_WRITE)
 
+# A shorter TLS record usually ends a response, so another read would find nothing.
+_BULK_BYTES = 4096
+
 
 class BrokerStream(iostream.IOStream):
     """A plaintext stream. It reads nothing before `start_reading`."""
@@ -72,7 +75,7 @@ class BrokerStream(iostream.IOStream):
         if self._is_paused or self.closed():
             return
         try:
-            count = super(BrokerStream, self).read_from_fd(self._receive_buffer.get_buffer())
+            count = self._read_into(self._receive_buffer.get_buffer())
         except EnvironmentError as error:
             if not _would_block(error):
                 self._close_with(error)
@@ -86,13 +89,17 @@ class BrokerStream(iostream.IOStream):
         elif count == 0 or self._write_error is not None:
             self._close_with(self._write_error)
 
+    def _read_into(self, buffer):
+        # type: (memoryview) -> Optional[int]
+        return super(BrokerStream, self).read_from_fd(buffer)
+
     def _schedule_receive(self):
         # type: () -> None
         """Read again in the cases that polling does not report."""
-        if self._write_error is not None or self._has_decrypted_bytes():
+        if self._write_error is not None or self._has_unpolled_input():
             ioloop.IOLoop.current().add_callback(self._receive)
 
-    def _has_decrypted_bytes(self):
+    def _has_unpolled_input(self):
         # type: () -> bool
         return False
 
@@ -110,6 +117,9 @@ class BrokerStream(iostream.IOStream):
 
 class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
     """A TLS stream. Call `start_reading` after ``wait_for_handshake``."""
+
+    _is_at_end = False
+    _read_error = None  # type: Optional[Exception]
 
     @classmethod
     def upgrade(cls, plain, context, host):
@@ -149,9 +159,29 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
                 return error
         return super(TLSBrokerStream, self).get_fd_error()
 
-    def _has_decrypted_bytes(self):
+    def _read_into(self, buffer):
+        # type: (memoryview) -> Optional[int]
+        """OpenSSL returns one TLS record per call. Read on, so that each does not cost an event-loop iteration."""
+        if self._is_at_end:
+            if self._read_error is not None:
+                raise self._read_error
+            return 0
+        read = super(TLSBrokerStream, self)._read_into
+        total = count = read(buffer)
+        # The end of the stream or an error is reported by the next call, after these bytes are delivered.
+        try:
+            while count and total and _BULK_BYTES <= total < len(buffer):
+                count = read(buffer[total:])
+                total += count or 0
+            self._is_at_end = count == 0
+        except EnvironmentError as error:
+            if not _would_block(error):
+                self._is_at_end, self._read_error = True, error
+        return total
+
+    def _has_unpolled_input(self):
         # type: () -> bool
-        return not self.closed() and self.socket.pending() > 0
+        return not self.closed() and (self._is_at_end or self.socket.pending() > 0)
 
 
 def _would_block(error):

@@ -15,6 +15,8 @@ class OpenBatches(object):
     def __init__(self, limit=float("inf")):
         # type: (float) -> None
         self.size, self.limit = 0, limit
+        # Small batches are decompressed in runs. Each run gets a small share, so that many partitions can take turns.
+        self.run_budget = limit / 32.0
         self._topics = {}  # type: Dict[str, Dict[Any, None]]
 
     def resize(self, reader, size):

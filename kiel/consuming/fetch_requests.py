@@ -15,9 +15,8 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 # The minimum broker-side wait, so that a short max_wait_time does not cause busy polling.
 LEAST_WAIT_MS = 50
 
-# The response size limit, unless `max_bytes` is larger. Reading blocks the event loop while data keeps arriving: 16 MiB
-# took 150 ms.
-RESPONSE_BYTES = 2 * 1024 * 1024
+# The response size limit, unless `max_bytes` is larger. It bounds what one broker can deliver per round trip.
+RESPONSE_BYTES = 4 * 1024 * 1024
 
 # Limits encoding and decoding time, which blocks the event loop. A session gets the remaining partitions in the
 # following requests. Without a session, requests rotate through the partitions.

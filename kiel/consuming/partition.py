@@ -63,7 +63,7 @@ class Chunk(object):
     def _keep(self, size):
         """Keep no more than `size` bytes, and not the whole response for the sake of a small part of it."""
         start, end = self.span.start, self.span.start + size
-        if 4 * size < len(self.span.data):
+        if 5 * size < len(self.span.data):
             self.span = Span(self.span.data[start:end], 0, size)
         else:
             self.span = Span(self.span.data, start, end)
@@ -319,7 +319,9 @@ class PartitionReader(object):
         span, aborted = chunk.span, records.AbortedTransactions(chunk.aborted)
         cursor = span.start
         while cursor < span.end:
-            batch, hidden = records.next_run(span, cursor, self.position, aborted, self._max_decompressed_bytes)
+            batch, hidden = records.next_run(
+                span, cursor, self.position, aborted, self._max_decompressed_bytes, self._open_batches.run_budget
+            )
             cursor += batch.size
             for columns in () if hidden else batch.columns(max_decompressed_bytes=self._max_decompressed_bytes):
                 if batch.decompressed_size != self.open_bytes:

@@ -396,7 +396,9 @@ cdef list _headers(Row *row):
         name = PyUnicode_DecodeUTF8(<const char *>data + position, size, NULL)
         position = _read(data, position + size, end, INT32_BYTES, &raw)
         size = _unzigzag(raw)
-        headers.append((name, _nullable_bytes(data + position, size)))
+        header = name, _nullable_bytes(data + position, size)
+        PyObject_GC_UnTrack(<void *>header)
+        headers.append(header)
         position += max(size, 0)
     return headers
 

@@ -81,11 +81,13 @@ def measure_run(bytes data not None, Py_ssize_t position, Py_ssize_t end):
     return (position - start, next_offset, leader_epoch) if count else None
 
 
-def decode_run(bytes data not None, Py_ssize_t position, Py_ssize_t end, int64_t offset, aborted, limit, crc32c):
-    """Return the Run at `position`, or None. `limit` bounds the decompressed size of each batch."""
+def decode_run(
+    bytes data not None, Py_ssize_t position, Py_ssize_t end, int64_t offset, aborted, limit, double budget, crc32c
+):
+    """Return the Run at `position`, or None. See ``spans.next_run`` for the arguments."""
     cdef Header header
     cdef Run run = Run(data, offset, aborted, min(limit, RUN_BYTES), crc32c)
-    while not run._is_full() and _read_header(data, position, end, &header) and run._add(&header, position):
+    while not run._is_full(budget) and _read_header(data, position, end, &header) and run._add(&header, position):
         position += header.size
     return run if run.size else None
 
@@ -121,10 +123,11 @@ cdef class Run:
     def columns(self, max_decompressed_bytes=None):
         return (self._columns,) if self.count else ()
 
-    cdef inline bint _is_full(self) noexcept:
+    cdef inline bint _is_full(self, double budget) noexcept:
         return (
             max(self.size, self._plain_size) >= RUN_BYTES
             or self._decompressions >= RUN_DECOMPRESSIONS
+            or (self._decompressions > 0 and self._plain_size >= budget)
             or self._columns._header_count >= STEP_RECORDS
         )
 

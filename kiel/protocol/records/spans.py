@@ -33,14 +33,16 @@ def batches(span):
         yield found
 
 
-def next_run(span, position, offset, aborted, max_decompressed_bytes):
+def next_run(span, position, offset, aborted, limit, budget):
     """Return (batch, is_hidden) for the complete batch at byte `position` of the span's data.
 
     The compiled decoder returns a run of small batches as one. The application must not see a hidden batch: it ends
     before `offset`, is a control batch, or belongs to the AbortedTransactions `aborted`.
+
+    No batch in a run exceeds `limit` decompressed bytes, and a run ends once it has decompressed `budget` bytes.
     """
     if chosen.decode_run is not None:
-        run = chosen.decode_run(span.data, position, span.end, offset, aborted, max_decompressed_bytes, crc32c.crc32c)
+        run = chosen.decode_run(span.data, position, span.end, offset, aborted, limit, budget, crc32c.crc32c)
         if run is not None:
             return run, not run.count
     found = _batch_at(span.data, position, span.end)
