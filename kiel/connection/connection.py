@@ -12,7 +12,7 @@ from tornado import gen, ioloop, iostream
 from tornado.concurrent import Future, future_add_done_callback
 
 from kiel import clock, constants, futures
-from kiel.connection import disconnect_errors, handshake, reaching, tls
+from kiel.connection import address_map, disconnect_errors, handshake, reaching, tls
 from kiel.connection.idle_timeout import IdleTimeout
 from kiel.connection.pending_requests import PendingRequest, PendingRequests
 from kiel.connection.read_buffer import ReadBuffer
@@ -58,9 +58,10 @@ STAGES = {"securing": "tls", "handshaking": "handshake", "authenticating": "sasl
 
 # ``ssl`` is an SSLContext, or None without TLS; ``sasl`` is a Mechanism, or None. Times are in seconds.
 Settings = collections.namedtuple(
-    "Settings", ("client_id", "client_version", "request_timeout", "connect_timeout", "ssl", "sasl", "max_idle")
+    "Settings",
+    ("client_id", "client_version", "request_timeout", "connect_timeout", "ssl", "sasl", "max_idle", "address_map"),
 )
-Settings.__new__.__defaults__ = ("kiel", "", 30.0, 10.0, None, None, 540.0)
+Settings.__new__.__defaults__ = ("kiel", "", 30.0, 10.0, None, None, 540.0, None)
 
 
 class Connection(object):
@@ -81,6 +82,7 @@ class Connection(object):
         self.renewal = None
         self.peer, self.others = None, []
         self._loop = ioloop.IOLoop.current()
+        self._via = ""  # for error messages, if address_map redirects this connection
         self._stream = None
         self._awaited = None
         self._conversation = Conversation(settings.client_id)
@@ -153,13 +155,17 @@ class Connection(object):
     def _resolve_host(self, deadline):
         if not 0 < self.port < 65536:
             raise BrokerConnectionError(self.address, "resolve", "the port must be from 1 to 65535")
+        target = address_map.target(self.settings.address_map, self.host, self.port)
+        if target != (self.host, self.port):
+            self._via = " (mapped to %s)" % address_text(*target)
         try:
-            resolving = reaching.resolve(self.host, self.port)
+            resolving = reaching.resolve(*target)
             found = yield futures.within(deadline - clock.now(), self._unless_it_fails(resolving))
         except gen.TimeoutError:
-            raise BrokerConnectionError(self.address, "resolve", "the DNS lookup timed out")
+            raise BrokerConnectionError(self.address, "resolve", "the DNS lookup timed out" + self._via)
         except (IOError, UnicodeError) as error:
-            raise BrokerConnectionError(self.address, "resolve", "cannot resolve the hostname: %s" % error)
+            reason = "cannot resolve the hostname%s: %s" % (self._via, error)
+            raise BrokerConnectionError(self.address, "resolve", reason)
         raise gen.Return(found)
 
     @gen.coroutine
@@ -169,16 +175,19 @@ class Connection(object):
             connecting.add_done_callback(self._connected)
             yield self._unless_it_fails(connecting)
         except gen.TimeoutError:
-            raise BrokerConnectionError(self.address, "connect", "the connection attempt timed out")
+            raise BrokerConnectionError(self.address, "connect", "the connection attempt timed out" + self._via)
         except (IOError, iostream.StreamClosedError) as error:
             reason = getattr(error, "real_error", None) or error
-            raise BrokerConnectionError(self.address, "connect", "cannot connect: %s" % reason)
+            raise BrokerConnectionError(self.address, "connect", "cannot connect%s: %s" % (self._via, reason))
 
     @gen.coroutine
     def _secure(self, deadline):
         """Speak TLS from now on."""
         try:
-            self._stream = TLSBrokerStream.upgrade(self._stream, self.settings.ssl, self.host)
+            loading = tls.current(self.settings.ssl)
+            if not loading.done():
+                yield futures.within(deadline - clock.now(), self._unless_it_fails(loading))
+            self._stream = TLSBrokerStream.upgrade(self._stream, loading.result(), self.host)
             yield futures.within(deadline - clock.now(), self._unless_it_fails(self._stream.wait_for_handshake()))
         except gen.TimeoutError:
             raise
