@@ -17,7 +17,7 @@ PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_c
     )  # fmt: skip
 )
 if six.PY3:
-    names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata"
+    names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata", "schedule"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
 # From top to bottom: what is imported stands further down, or in the same room.
 FLOORS = ["cli", "web", "properties", "clients", "processing", "coordination", "consuming", "producing", "cluster"]

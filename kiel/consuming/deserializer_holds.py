@@ -13,7 +13,7 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import Retry, text_of
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
 
 log = logging.getLogger(__name__)
 
@@ -23,11 +23,50 @@ MAX_BACKOFF_MS = 5000
 SLOW_SECONDS = 10.0
 
 
-def retry_delay(attempt, first_ms, error):
-    # type: (int, float, BaseException) -> float
-    """Seconds to wait after transient failure number `attempt` (from 0)."""
-    delay_ms = backoff.delay(attempt, first_ms, max(first_ms, MAX_BACKOFF_MS), random.random())
-    return float(max(delay_ms, error.after_ms if isinstance(error, Retry) else 0)) / 1000.0
+class HoldStatus(object):
+    """The backoff, logging and health report of one hold. consume() and process() share it."""
+
+    def __init__(self, holds, tp, offset):
+        # type: (Holds, Tuple[str, int], int) -> None
+        self.tp, self.offset = tp, offset
+        self.since, self.attempts = clock.now(), 0
+        self.last_error = None  # type: Optional[str]
+        self._holds, self._is_logged = holds, False
+
+    def failed(self, error):
+        # type: (Exception) -> float
+        """Record a transient failure, and return the seconds until the next attempt."""
+        first_ms = self._holds.client.retry_backoff_ms
+        delay_ms = backoff.delay(self.attempts, first_ms, max(first_ms, MAX_BACKOFF_MS), random.random())
+        self.attempts += 1
+        self.last_error = "%s: %s" % (type(error).__name__, text_of(error))
+        self.warn("raised %s (attempt %d); retrying with backoff" % (self.last_error, self.attempts))
+        return float(max(delay_ms, error.after_ms if isinstance(error, Retry) else 0)) / 1000.0
+
+    def warn(self, what):
+        # type: (str) -> None
+        (topic, partition), text = self.tp, "%s[%d] is held at offset %d: the deserializer %s"
+        self._is_logged |= self._holds.warnings.warn(topic, text, topic, partition, self.offset, what)
+
+    def ended(self):
+        # type: () -> None
+        if self._is_logged:
+            text = "%s[%d] is no longer held at offset %d, after %.1f s"
+            log.info(text, self.tp[0], self.tp[1], self.offset, clock.now() - self.since)
+
+
+def report(statuses):
+    # type: (Iterable[HoldStatus]) -> Dict[str, Dict[int, Dict[str, Any]]]
+    """Return the ``held`` entry of a consumer's ``health()``."""
+    found, now = {}, clock.now()  # type: Dict[str, Dict[int, Dict[str, Any]]], float
+    for status in statuses:
+        found.setdefault(status.tp[0], {})[status.tp[1]] = {
+            "offset": status.offset,
+            "held_ms": (now - status.since) * 1000,
+            "attempts": status.attempts,
+            "error": status.last_error,
+        }
+    return found
 
 
 class Holds(object):
@@ -47,17 +86,7 @@ class Holds(object):
 
     def health(self):
         # type: () -> Dict[str, Dict[int, Dict[str, Any]]]
-        """The ``held`` entry of the consumer's ``health()``."""
-        found, now = {}, clock.now()  # type: Dict[str, Dict[int, Dict[str, Any]]], float
-        for hold in self.active:
-            if hold.reader.held or hold.attempts:
-                found.setdefault(hold.reader.topic, {})[hold.reader.partition] = {
-                    "offset": hold.offset,
-                    "held_ms": (now - hold.since) * 1000,
-                    "attempts": hold.attempts,
-                    "error": hold.last_error,
-                }
-        return found
+        return report(hold.status for hold in self.active if hold.reader.held or hold.status.attempts)
 
 
 class Hold(object):
@@ -69,13 +98,12 @@ class Hold(object):
     def __init__(self, holds, reader, offset, deserializer):
         # type: (Holds, Any, int, Callable[[bytes], Any]) -> None
         self.reader, self.offset, self.deserializer = reader, offset, deserializer
-        self.since, self.attempts = clock.now(), 0
-        self.last_error = None  # type: Optional[str]
+        self.status = HoldStatus(holds, (reader.topic, reader.partition), offset)
         self._holds = holds
         self._running = None  # type: Optional[RunningCallback]
         self._error = None  # type: Optional[Exception]
         self._timer = None  # type: Any
-        self._bytes_kept, self._is_logged = 0, False
+        self._bytes_kept = 0
         holds.active.add(self)
         reader.hold = self
 
@@ -109,16 +137,13 @@ class Hold(object):
     def wait_for_attempt(self):
         # type: () -> None
         """Hold the partition until the running attempt finishes."""
-        self._block(SLOW_SECONDS, lambda: self._warn("has not returned after %g s" % SLOW_SECONDS))
+        self._block(SLOW_SECONDS, lambda: self.status.warn("has not returned after %g s" % SLOW_SECONDS))
         self.pending.add_done_callback(lambda _: self._unblock())
 
     def back_off(self, error):
         # type: (Exception) -> None
         """Hold the partition until the next attempt is due."""
-        self._block(retry_delay(self.attempts, self._holds.client.retry_backoff_ms, error), self._unblock)
-        self.attempts += 1
-        self.last_error = "%s: %s" % (type(error).__name__, text_of(error))
-        self._warn("raised %s (attempt %d); retrying with backoff" % (self.last_error, self.attempts))
+        self._block(self.status.failed(error), self._unblock)
 
     def end(self):
         # type: () -> None
@@ -130,14 +155,7 @@ class Hold(object):
             self._running.abandon()
         self.reader.hold = self._running = self._error = None
         self._holds.active.discard(self)
-        if self._is_logged:
-            text = "%s[%d] is no longer held at offset %d, after %.1f s"
-            log.info(text, self.reader.topic, self.reader.partition, self.offset, clock.now() - self.since)
-
-    def _warn(self, what):
-        # type: (str) -> None
-        topic, text = self.reader.topic, "%s[%d] is held at offset %d: the deserializer %s"
-        self._is_logged |= self._holds.warnings.warn(topic, text, topic, self.reader.partition, self.offset, what)
+        self.status.ended()
 
     def _block(self, seconds, callback):
         # type: (float, Callable[[], None]) -> None

@@ -22,3 +22,8 @@ class Processor(object):
         # type: (Any, Set[TP], Set[TP]) -> Any
         """Adopt the assignment `new`, then call the application's callback and return its result."""
         raise NotImplementedError
+
+    def retry_topics(self, names):
+        # type: (Set[str]) -> Set[str]
+        """Return those of `names` that it reads as retry topics."""
+        raise NotImplementedError

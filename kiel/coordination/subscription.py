@@ -1,5 +1,6 @@
 """Which topics a consumer shares with its group: a list of them, or all whose names match a pattern."""
 import logging
+import re
 
 import six
 from tornado import gen
@@ -15,6 +16,9 @@ MISSING_SECONDS = 1.0
 # So long one is looked for that an expression had found: a broker that is behind may not have known it.
 LOST_SECONDS = 30.0
 
+# The default name of a retry topic of process(). A pattern matches these only if it contains "retry".
+_RETRY_TOPIC = re.compile(r"retry\..+\.\d+m?s$")
+
 
 class Subscription(object):
     """:param topics: a list, or a compiled regular expression; ConfigurationError if it is neither
@@ -25,7 +29,7 @@ class Subscription(object):
     def __init__(self, topics):
         self._pattern = _check_pattern(topics) if hasattr(topics, "match") else None
         self.topics = [] if self._pattern else _check_topics(topics)
-        self._left_out = ()  # how the names begin of topics that an expression doesn't mean
+        self._is_excluded = _is_retry_topic
         self._at_first = None  # {topic: the partitions that the first metadata told}, without those that went
         self._topic_ids = {}  # {topic of these: its id then, or None}
         self._lost = {}  # {topic that an expression had found and that is gone: until when it is looked for}
@@ -41,14 +45,12 @@ class Subscription(object):
         """Whether there may be topics that nobody has named."""
         return self._pattern is not None
 
-    def leave_out(self, *beginnings):
-        """Have an expression find no topics whose names begin so: a group makes them of what it consumes."""
-        self._left_out = beginnings
+    def exclude(self, is_excluded):
+        """Make a pattern ignore each topic for which ``is_excluded(topic, the pattern's text)`` is true."""
+        self._is_excluded = is_excluded
 
     def _matches(self, topic):
-        if topic.startswith(self._left_out):
-            return False
-        return self._pattern.match(topic) is not None
+        return self._pattern.match(topic) is not None and not self._is_excluded(topic, self._pattern.pattern)
 
     def follow(self, cluster):
         """Have the cluster ask for the topics' metadata; gives whether that can't wait for the next time."""
@@ -107,6 +109,10 @@ class Subscription(object):
                         "group %s: topic %s does not exist; waiting for it to be created", consumer.group_name, topic
                     )
                     warned.add(topic)
+
+
+def _is_retry_topic(topic, pattern):
+    return _RETRY_TOPIC.match(topic) is not None and "retry" not in pattern.lower()
 
 
 def _check_pattern(pattern):

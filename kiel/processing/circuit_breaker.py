@@ -1,61 +1,113 @@
-"""Distinguishes individual failing records from an outage in which every record fails."""
+"""Distinguishes bad records from an outage in which every record fails.
+
+Only a success tells them apart, so the breaker never delays a record's first attempt: every new record is a probe.
+While it is open, failures use no attempts, and failed records are suspended instead of retried. One of them at a time
+probes too, because there may be no new records.
+
+Any success closes the breaker. Which record succeeded decides what the suspended records' next failures mean:
+
+- A new record: the others may be bad. Their failures count, and cannot open the breaker again.
+- A suspended record: it was an outage. If the others fail again, the outage is back and they reopen the breaker.
+"""
 from __future__ import annotations
 
-from typing import Callable, Optional, Set, Tuple
+import collections
+import math
+from typing import Callable, Deque, List, Optional, Set, Tuple
 
-from kiel.processing.partition import RUNNING, TP, Task
+from kiel.processing.partition import NONE, RUNNING, TP, Task
 
-# The breaker opens after this many distinct records fail in a row. It then probes with one at a time until one
-# succeeds.
-FAILURE_THRESHOLD = 20
+# The longest pause between two probes with suspended records
+MAX_PROBE_SECONDS = 1.0
+
+# Its multiples, modulo 1, spread evenly.
+_GOLDEN_RATIO = 0.6180339887
 
 
 class CircuitBreaker:
-    """While ``is_open``, only one record runs at a time, as a probe.
+    """Callers pass `now` in seconds.
 
     :param backoff: number of failed attempts (from 1) -> seconds until the next one
+    :param threshold: it opens after this many distinct records fail in a row; None disables it
+    :param max_open: after this many seconds it expires: failures count, and it stays closed until the next success
     """
 
-    def __init__(self, backoff: Callable[[int], float]) -> None:
-        self._backoff = backoff
-        self.is_open = False
+    def __init__(
+        self, backoff: Callable[[int], float], threshold: Optional[int] = 20, max_open: Optional[float] = None
+    ) -> None:
+        self._backoff, self._threshold = backoff, math.inf if threshold is None else threshold
+        self._max_open = math.inf if max_open is None else max_open
+        self.is_open = self.is_expired = False
+        self.opened_at = 0.0
+        self.suspended: Deque[Task] = collections.deque()
         self._failed: Set[Tuple[TP, int]] = set()
-        # The current probe, and the earliest time for the next one
+        # Open periods are numbered from 1: the current one, and the last one that proved to be an outage.
+        self._period = self._last_outage = 0
         self._probe: Optional[Task] = None
-        self._times, self.next_try = 0, 0.0
+        self._probes, self._next_probe = 0, 0.0
 
-    def has_failed(self, task: Task) -> bool:
-        """Whether the record is among the consecutive failures."""
-        return (task.tp, task.offset) in self._failed
-
-    def may_try(self) -> bool:
-        """Whether a record may start once the backoff ends. Handlers from before the breaker opened are ignored."""
-        probe = self._probe
-        return not self.is_open or probe is None or probe.state != RUNNING or probe.partition.is_over
-
-    def started(self, task: Task) -> None:
-        if self.is_open:
-            self._probe = task
-
-    def failed(self, task: Task, now: float, is_first: bool) -> None:
-        """Record a handler failure. Only a record's first failure counts towards the threshold."""
-        if is_first:
+    def failed(self, task: Task, now: float) -> bool:
+        """Record a retriable failure, and return whether it counts as an attempt."""
+        # Repeated failures do not indicate an outage. Nor do records from retry topics, most of which fail permanently.
+        is_new = task.partition.delay == NONE and (not task.has_failed or 0 < task.open_period <= self._last_outage)
+        if is_new and not (self.is_open or self.is_expired or self._threshold == math.inf):
             self._failed.add((task.tp, task.offset))
-            self.is_open = len(self._failed) >= FAILURE_THRESHOLD
-        if self.is_open and (task is self._probe or not self._times):
-            self._back_off(now)
+            if len(self._failed) >= self._threshold:
+                self.is_open, self.opened_at, self._probes = True, now, 0
+                self._period += 1
+                self._back_off(now)
+        self.end_probe(task, now)
+        task.has_failed, task.open_period = True, self._period if self.is_open else 0
+        return not self.is_open
 
-    def hangs(self, task: Task, now: float) -> None:
-        """Allow another probe because this task's handler ignores cancellation."""
+    def succeeded(self, task: Task) -> None:
+        """Close the breaker."""
+        if task.open_period > self._last_outage:
+            self._last_outage = task.open_period
+        if self._failed:
+            self._failed.clear()
+            self.is_open = self.is_expired = False
+
+    def suspend(self, task: Task) -> bool:
+        """Keep a record whose backoff has ended if the breaker is open. Return whether it was kept."""
+        if not (self.is_open and task.has_failed):
+            return False
+        task.open_period = self._period
+        self.suspended.append(task)
+        return True
+
+    def release(self, now: float, slots: int) -> List[Task]:
+        """Return the suspended records to retry now, given the number of free concurrency slots."""
+        if self.is_open and now >= self.opened_at + self._max_open:
+            self.is_open, self.is_expired = False, True
+        suspended = self.suspended
+        if not self.is_open:
+            # A few at a time, so that new records do not queue behind all of them
+            return [suspended.popleft() for _ in range(min(slots, len(suspended)))]
+        if slots <= 0 or not suspended or now < self._next_probe or self._is_probing():
+            return []
+        # Every second probe is the longest-waiting record. The others sample the rest, to get past a run of bad ones.
+        self._probes += 1
+        index = 0 if self._probes % 2 else int(self._probes // 2 * _GOLDEN_RATIO % 1 * len(suspended))
+        self._back_off(now)
+        self._probe = suspended[index]
+        del suspended[index]
+        return [self._probe]
+
+    def next_due(self) -> float:
+        """Return when ``release`` has a record for a free slot; infinity if that does not depend on time."""
+        if not self.is_open:
+            return 0.0 if self.suspended else math.inf
+        can_probe = self.suspended and not self._is_probing()
+        return min(self._next_probe if can_probe else math.inf, self.opened_at + self._max_open)
+
+    def end_probe(self, task: Task, now: float) -> None:
+        """Allow another probe if this one has failed, or its handler ignores cancellation."""
         if task is self._probe:
             self._back_off(now)
 
-    def _back_off(self, now: float) -> None:
-        self._times += 1
-        self.next_try, self._probe = now + self._backoff(self._times), None
+    def _is_probing(self) -> bool:
+        return self._probe is not None and self._probe.state == RUNNING and not self._probe.partition.is_over
 
-    def end(self) -> None:
-        """Close the breaker after a success."""
-        if self._failed:
-            self._failed.clear()
-            self.is_open, self._probe, self._times, self.next_try = False, None, 0, 0.0
+    def _back_off(self, now: float) -> None:
+        self._probe, self._next_probe = None, now + min(MAX_PROBE_SECONDS, self._backoff(self._probes + 1))

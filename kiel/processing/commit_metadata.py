@@ -7,20 +7,23 @@ varints, deflated and base64-encoded:
 - the committed offset, and the number of times processing has started at that offset
 - the number of runs, then each run's length: unfinished, finished, unfinished, ..., starting at that offset
 - the number of failed records, then for each its distance from the previous one and its failed attempts
+- optionally the number of records in backoff, the earliest of their retry times in tenths of a second since the epoch,
+  then for each its distance from the previous one and its retry time relative to the earliest. Older members stop
+  reading before this section
 
 The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered.
 """
 from __future__ import annotations
 
 import base64
+import math
 import zlib
-from typing import Dict, Iterator, List, NamedTuple, Tuple
+from typing import Dict, Iterator, List, Mapping, NamedTuple, Tuple
 
+from kiel.coordination.stranded_retries import MARK
 from kiel.exc import ProtocolError
 from kiel.protocol.primitives import uvarint
 from kiel.protocol.records import varints
-
-MARK = "kiel1:"
 
 # The brokers' default offset.metadata.max.bytes
 MAX_CHARACTERS = 4096
@@ -34,6 +37,9 @@ _MAX_BYTES = 1024 * 1024
 # An upper bound on the bytes besides the runs: counts, zlib framing, and growth of the last run
 _OTHER_BYTES = 48
 
+# Retry times are rounded up to this fraction of a second.
+_TICKS = 10
+
 # Precomputed one-byte varints, which cover nearly all values
 _SMALL = [uvarint(number) for number in range(128)]
 
@@ -42,50 +48,46 @@ class CommitMetadata(NamedTuple):
     """A partition's progress beyond ``offset``.
 
     ``done`` lists the finished offsets as ascending half-open ranges. ``attempts`` is {offset: failed attempts}.
-    ``begun`` counts how often processing has started at ``offset``.
+    ``begun`` counts how often processing has started at ``offset``. ``not_before`` is {offset: earliest retry, in
+    seconds since the epoch}.
     """
 
     offset: int
     begun: int
     done: List[Tuple[int, int]]
     attempts: Dict[int, int]
+    not_before: Mapping[int, float] = {}
 
 
-def write(metadata: CommitMetadata, most: int = MAX_CHARACTERS, is_exact: bool = False) -> str:
-    """Encode the metadata in at most `most` characters. Return "" if there is nothing to record.
+def write(
+    metadata: CommitMetadata, most: int = MAX_CHARACTERS, is_exact: bool = False, is_required: bool = False
+) -> str:
+    """Encode the metadata in at most `most` characters. Return "" if it is empty, unless it `is_required`.
 
-    The highest ranges are dropped to fit, so their records may be redelivered. With `is_exact`, only attempts are
+    The highest offsets are dropped to fit, so their records may be redelivered. With `is_exact`, only failures are
     dropped, and the result may exceed the limit.
     """
-    if not (metadata.begun or metadata.done or metadata.attempts):
+    if not (metadata.begun or metadata.done or metadata.attempts or metadata.not_before or is_required):
         return ""
     text = _write(metadata)
     if len(text) <= most:
         return text
-    longest, fitting, too_many = "", 0, len(metadata.attempts if is_exact else metadata.done)
-    if is_exact and metadata.done:
-        longest = _write(_with_attempts(metadata, 0))
-    while fitting < too_many:
-        count = (fitting + too_many) // 2
-        text = _write(_with_attempts(metadata, count) if is_exact else _with_ranges(metadata, count))
-        if len(text) <= most:
-            longest, fitting = text, count + 1
-        else:
-            too_many = count
-    return longest
+    ranges = [] if is_exact else [first for first, _ in metadata.done]
+    offsets = sorted({*ranges, *metadata.attempts, *metadata.not_before})
+    count = len(offsets)
+    while count and len(text) > most:
+        # The length is nearly proportional to the count. A binary search would block the event loop for too long.
+        count = int(0.98 * count * most / len(text))
+        text = _write(_truncated(metadata, offsets[count], is_exact))
+    return text if len(text) <= most or (is_exact and metadata.done) else ""
 
 
-def _with_attempts(metadata: CommitMetadata, count: int) -> CommitMetadata:
-    """Return a copy with only the first `count` entries of ``attempts``."""
-    return metadata._replace(attempts=dict(sorted(metadata.attempts.items())[:count]))
-
-
-def _with_ranges(metadata: CommitMetadata, count: int) -> CommitMetadata:
-    """Return a copy with only the first `count` ranges and the attempts before their end."""
-    done = metadata.done[:count]
-    end = done[-1][1] if done else metadata.offset
+def _truncated(metadata: CommitMetadata, end: int, is_exact: bool) -> CommitMetadata:
+    """Return a copy without the entries from offset `end` on. A record's attempts and retry time go together."""
     return metadata._replace(
-        done=done, attempts={offset: times for offset, times in metadata.attempts.items() if offset < end}
+        done=metadata.done if is_exact else [each for each in metadata.done if each[0] < end],
+        attempts={offset: times for offset, times in metadata.attempts.items() if offset < end},
+        not_before={offset: due for offset, due in metadata.not_before.items() if offset < end},
     )
 
 
@@ -94,15 +96,28 @@ def _write(metadata: CommitMetadata) -> str:
     for first, behind in metadata.done:
         runs += [first - at, behind - first]
         at = behind
-    failed = sorted(metadata.attempts.items())
-    numbers = [metadata.offset, metadata.begun, len(runs)] + runs + [len(failed)]
-    at = metadata.offset
-    for offset, times in failed:
-        numbers += [offset - at, times]
-        at = offset
+    numbers = [metadata.offset, metadata.begun, len(runs), *runs]
+    numbers += [len(metadata.attempts), *_pairs(metadata.attempts, metadata.offset)]
+    if metadata.not_before:
+        # round() keeps an inherited time from growing by a tick with each owner.
+        ticks = {offset: math.ceil(round(min(due, 2**40) * _TICKS, 1)) for offset, due in metadata.not_before.items()}
+        earliest = min(ticks.values())
+        numbers += [len(ticks), earliest, *_pairs(ticks, metadata.offset, earliest)]
     octets = [_SMALL[number] if number < len(_SMALL) else uvarint(number) for number in numbers]
-    packed = zlib.compress(b"".join(octets), 9)
+    packed = zlib.compress(b"".join(octets))
     return MARK + base64.b64encode(packed).decode("ascii")
+
+
+def _pairs(values: Dict[int, int], at: int, base: int = 0) -> Iterator[int]:
+    for offset, value in sorted(values.items()):
+        yield offset - at
+        yield value - base
+        at = offset
+
+
+def is_reset(text: str) -> bool:
+    """Whether a commit with this metadata came from an offset reset, rather than from a kiel consumer."""
+    return not text.startswith((MARK, "committed by "))
 
 
 def padded(offset: int, text: str, most: int) -> str:
@@ -148,7 +163,7 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
         found = _read(_varints(data), offset)
     except (ValueError, IndexError, ProtocolError, StopIteration, zlib.error):
         return nothing
-    last = max([behind - 1 for _, behind in found.done] + list(found.attempts), default=offset)
+    last = max([behind - 1 for _, behind in found.done] + [*found.attempts, *found.not_before], default=offset)
     return found if found.offset == offset and last < max(end, offset + 1) else nothing
 
 
@@ -159,11 +174,18 @@ def _read(numbers: Iterator[int], offset: int) -> CommitMetadata:
     for undone, length in zip(runs[::2], runs[1::2]):
         done.append((behind + undone, behind + undone + length))
         behind += undone + length
-    attempts, failed_at = {}, at
-    for _ in range(next(numbers)):
-        failed_at += next(numbers)
-        attempts[failed_at] = next(numbers)
-    return CommitMetadata(at, begun, done, attempts)
+    attempts = _read_pairs(numbers, next(numbers), at)
+    count, earliest = next(numbers, 0), next(numbers, 0)
+    not_before = {offset: (earliest + ticks) / _TICKS for offset, ticks in _read_pairs(numbers, count, at).items()}
+    return CommitMetadata(at, begun, done, attempts, not_before)
+
+
+def _read_pairs(numbers: Iterator[int], count: int, at: int) -> Dict[int, int]:
+    found = {}
+    for _ in range(count):
+        at += next(numbers)
+        found[at] = next(numbers)
+    return found
 
 
 def _varints(data: bytes) -> Iterator[int]:

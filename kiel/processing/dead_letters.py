@@ -1,51 +1,54 @@
-"""Writes permanently failed records to the dead-letter topic, ``dlq.GROUP.TOPIC``."""
+"""Writes permanently failed records to the dead-letter topic, by default ``dlq.GROUP.TOPIC``."""
 from __future__ import annotations
 
 import time
 import traceback
 from typing import Any, Dict, List, Optional, Tuple
 
-from kiel.exc import ProduceError, RecordTooLargeError
+from kiel.exc import ConfigurationError, ProduceError, RecordTooLargeError
 from kiel.processing import retry_topics
 from kiel.processing.events import message_of
-from kiel.processing.failure_topics import DEAD_LETTERS, FailureTopics, name_of
+from kiel.processing.failure_topics import FailureTopics
 from kiel.processing.partition import Partition
+from kiel.processing.topic_admin import TopicSpec
+from kiel.processing.topic_names import RENAME, TopicNames, check_distinct
 
 # Headers keep this much of the start of an error message and of the end of its traceback.
 ERROR_CHARACTERS = 4096
+
+# If the record is then too large, they keep this much of the message and no traceback.
+SHORT_ERROR_CHARACTERS = 200
 
 # Header prefixes: Kafka's standard dead-letter headers (KIP-1191), and kiel's own
 KAFKA, KIEL = "__dlq.errors.", "kiel."
 # The headers that identify the original record and its error
 ORIGIN_FIELDS = "topic", "partition", "offset"
 ERROR_TYPE, ERROR_MESSAGE = KIEL + "error.type", KAFKA + "message"
+# The headers from which `kiel replay` derives the retry topic. The template is present if the group has its own.
+GROUP, RETRY_TEMPLATE = KAFKA + "group", KIEL + "retry.topic"
 
 
-def topic_of(group: str, topic: str) -> str:
-    """Return the name of the dead-letter topic."""
-    return name_of(DEAD_LETTERS, group, topic)
-
-
-def headers_of(record: Any, group: str, attempts: int, error: BaseException, with_traceback: bool = True) -> List[Any]:
+def headers_of(record: Any, names: TopicNames, attempts: int, error: BaseException, is_short: bool) -> List[Any]:
     """Return the record's headers followed by those that describe its origin and failure."""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
     fields: Dict[str, Optional[str]] = {
         KAFKA + "topic": record.topic,
         KAFKA + "partition": str(record.partition),
         KAFKA + "offset": str(record.offset),
-        KAFKA + "group": group,
+        GROUP: names.group,
         KAFKA + "delivery.count": str(attempts),
-        ERROR_MESSAGE: message_of(error)[:ERROR_CHARACTERS],
+        ERROR_MESSAGE: message_of(error)[: SHORT_ERROR_CHARACTERS if is_short else ERROR_CHARACTERS],
         ERROR_TYPE: type(error).__name__,
-        KIEL + "error.traceback": trace[-ERROR_CHARACTERS:] if with_traceback else None,
+        KIEL + "error.traceback": None if is_short else trace[-ERROR_CHARACTERS:],
         KIEL + "timestamp": str(int(time.time() * 1000)),
         KIEL + "record.timestamp": str(record.timestamp),
+        RETRY_TEMPLATE: names.retry_template,
     }
     made: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in fields]
     return made + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
 
 
-def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
+def for_replay(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
     """Return a dead letter's original record and the headers for replaying it through a retry topic.
 
     Raises ValueError if the record is not a dead letter.
@@ -54,6 +57,7 @@ def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
     try:
         topic, partition, offset = [(fields[KAFKA + name] or b"").decode("ascii") for name in ORIGIN_FIELDS]
         timestamp = int(fields.get(KIEL + "record.timestamp") or dead.timestamp)
+        group = (fields.get(GROUP) or b"").decode("utf-8") or None
         own = [(name, value) for name, value in dead.headers if name not in fields]
         record = dead._replace(
             topic=topic, partition=int(partition), offset=int(offset), timestamp=timestamp, headers=own
@@ -62,27 +66,41 @@ def sent_again(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
         text = "%s[%d] at offset %d is not a dead letter: its __dlq.errors headers are missing or invalid"
         raise ValueError(text % (dead.topic, dead.partition, dead.offset)) from None
     sent_from = b"%d:%d:%d" % (dead.partition, dead.offset, dead.timestamp)
-    return record, retry_topics.headers_of(record, 0) + [(retry_topics.SENT_FROM, sent_from)]
+    return record, retry_topics.headers_of(record, 0, group) + [(retry_topics.SENT_FROM, sent_from)]
 
 
 class DeadLetters:
-    """The dead-letter topics of the consumer group named `group`."""
+    """The dead-letter topics of a consumer group."""
 
-    def __init__(self, group: str, topics: FailureTopics) -> None:
-        self._group, self._topics = group, topics
+    def __init__(self, names: TopicNames, topics: FailureTopics) -> None:
+        self._names, self._topics = names, topics
+
+    def check_names(self, topics: List[str]) -> None:
+        """Raise ConfigurationError if the names for these source topics collide. A custom name may be shared."""
+        named = [(self._names.dead_letter(topic), topic) for topic in topics]
+        if self._names.dead_letter_template is None:
+            check_distinct(named)
+        elif not set(topics).isdisjoint(name for name, _ in named):
+            raise ConfigurationError("group %s would consume its own dead letters; %s" % (self._names.group, RENAME))
 
     async def prepare(self, topics: List[str]) -> None:
         """Create the missing dead-letter topics for these source topics."""
-        await self._topics.prepare({topic_of(self._group, topic): topic for topic in topics})
+        await self._topics.admin.prepare([TopicSpec(self._names.dead_letter(topic), topic) for topic in topics])
 
     async def put(self, record: Any, attempts: int, error: BaseException, origin: Partition) -> None:
         """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""
         await self.prepare([record.topic])
-        name = topic_of(self._group, record.topic)
-        try:
-            await self._topics.put(name, record, headers_of(record, self._group, attempts, error), origin)
-        except ProduceError as failure:
-            if not isinstance(failure.cause, RecordTooLargeError):
-                raise
-            headers = headers_of(record, self._group, attempts, error, with_traceback=False)
-            await self._topics.put(name, record, headers, origin)
+        name = self._names.dead_letter(record.topic)
+        for is_short in False, True:
+            try:
+                headers = headers_of(record, self._names, attempts, error, is_short)
+                return await self._topics.put(name, record, headers, origin=origin)
+            except ProduceError as failure:
+                if is_short or not is_too_large(failure.cause):
+                    raise
+
+
+def is_too_large(error: BaseException) -> bool:
+    """Whether the producer or a broker refused a record for its size."""
+    name = getattr(error, "name", None)
+    return isinstance(error, RecordTooLargeError) or name in ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE")

@@ -1,44 +1,34 @@
 """Deserializes records just before their handler runs, and holds a partition while the deserializer is unavailable.
 
-Records stay raw until then, so every attempt gets a fresh value and dead letters keep the original bytes.
+Records stay raw until then, so every attempt gets a fresh value and dead letters keep the original bytes. The
+deserializer call, the classification of its errors and the status of a hold are those of consume().
 """
 from __future__ import annotations
 
 import asyncio
-import logging
-from typing import Any, Callable, Dict, List
+from typing import Any, Callable, Dict, List, Optional, Tuple
 
 from tornado import gen
 
-from kiel import callbacks, clock, futures
-from kiel.consuming.deserializing import is_transient
+from kiel import clock, futures
+from kiel.consuming.deserializer_holds import Holds, HoldStatus, report
+from kiel.consuming.deserializing import RunningCallback, deserialize, is_transient
 from kiel.exc import DeserializationError
-from kiel.processing.events import describe, summarize
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import PartitionHold, Task
 from kiel.protocol.records import Record
 
-log = logging.getLogger(__name__)
-
-# The shortest time between two warnings about an outage
-WARNING_SECONDS = 30.0
-
 
 class Deserialization:
-    """:param group: the consumer group's name
-    :param deserialize: the application's deserializer
-    :param delay: (earlier failures, error) -> seconds until the next retry
+    """:param deserializer: the application's deserializer
+    :param holds: the consumer's Holds
     :param changed: called when a hold begins or ends, which may let other records start
     """
 
     def __init__(
-        self, group: str, deserialize: Callable[[bytes], Any], tracker: OffsetTracker,
-        delay: Callable[[int, Exception], float], changed: Callable[[], None],
-    ) -> None:  # fmt: skip
-        self._group, self._deserialize, self._tracker = group, deserialize, tracker
-        self._delay, self._changed = delay, changed
-        self._plain_type: type = bytes  # of the last value that was not awaitable
-        self._failures, self._next_warning = 0, float("-inf")
+        self, deserializer: Callable[[bytes], Any], holds: Holds, tracker: OffsetTracker, changed: Callable[[], None]
+    ) -> None:
+        self._deserializer, self._holds, self._tracker, self._changed = deserializer, holds, tracker, changed
 
     async def records(self, tasks: List[Task], reject: Callable[[Task, DeserializationError], None]) -> List[Any]:
         """Return the Records for one handler call, in order.
@@ -52,11 +42,9 @@ class Deserialization:
             if hold is not None and hold.is_blocking and hold.task not in tasks:
                 self._tracker.cancelled(self._remove_rest(tasks, len(records)))
                 continue
-            try:
-                value = None if raw.value is None else self._deserialize(raw.value)
-                if type(value) is not self._plain_type:
-                    value = await self._resolve(value)
-            except Exception as cause:  # the deserializer may raise anything
+            values, obstacle = deserialize(self._deserializer, [raw.value], float, 0.0)  # one value needs no clock
+            value, cause = (values[0], None) if obstacle is None else await self._outcome(obstacle)
+            if cause is not None:
                 self._failed(tasks, len(records), cause, reject)
                 continue
             if hold is not None:
@@ -69,12 +57,20 @@ class Deserialization:
             )
         return records
 
-    async def _resolve(self, value: Any) -> Any:
-        if not callbacks.is_awaitable(value):
-            self._plain_type = type(value)
-            return value
-        # Other records may be waiting for the same Future.
-        return await (asyncio.shield(futures.keep_quiet(callbacks.as_future(value))) if gen.is_future(value) else value)
+    async def _outcome(self, obstacle: Any) -> Tuple[Any, Optional[Exception]]:
+        """Return (value, None) or (None, error) for the deserializer's exception or awaitable."""
+        if isinstance(obstacle, Exception):
+            return None, obstacle
+        if gen.is_future(obstacle):
+            # Other records may be waiting for the same Future, so a cancellation must not reach it.
+            running = RunningCallback(obstacle, self._holds.tasks)
+            if not running.future.done():
+                await asyncio.wait([futures.keep_quiet(running.future)])
+            return running.outcome()
+        try:
+            return await obstacle, None
+        except Exception as error:  # the deserializer may raise anything
+            return None, error
 
     def _failed(
         self, tasks: List[Task], index: int, cause: Exception, reject: Callable[[Task, DeserializationError], None]
@@ -110,31 +106,17 @@ class Deserialization:
             # A concurrent call has failed first.
             self._tracker.cancelled(tasks)
             return
-        since, failures = (now, 0) if before is None else (before.since, before.failures)
-        hold = PartitionHold(task, since, failures + 1, summarize(cause))
-        self._tracker.hold(hold, tasks, now + self._delay(failures, cause))
-        self._failures += 1
-        if now >= self._next_warning:
-            self._next_warning = now + WARNING_SECONDS
-            log.warning(
-                "group %s: the deserializer is unavailable; holding %s[%d] at offset %d and retrying "
-                "(failures so far: %d): %s", self._group, *task.tp, task.offset, self._failures, describe(cause),
-            )  # fmt: skip
+        status = HoldStatus(self._holds, task.tp, task.offset) if before is None else before.status
+        status.offset = task.offset
+        self._tracker.hold(PartitionHold(task, status), tasks, now + status.failed(cause))
 
     def _release(self, task: Task) -> None:
+        hold = task.partition.hold
+        if hold is not None and hold.task is task:
+            hold.status.ended()
         self._tracker.release(task)
         self._changed()
 
     def health(self) -> Dict[str, Dict[int, Dict[str, Any]]]:
         """Return {topic: {partition: details}} for the held partitions."""
-        held: Dict[str, Dict[int, Dict[str, Any]]] = {}
-        for partition in self._tracker.partitions():
-            hold = partition.hold
-            if hold is not None:
-                held.setdefault(partition.tp[0], {})[partition.tp[1]] = {
-                    "offset": hold.task.offset,
-                    "held_ms": (clock.now() - hold.since) * 1000,
-                    "attempts": hold.failures,
-                    "error": hold.error,
-                }
-        return held
+        return report(each.hold.status for each in self._tracker.partitions() if each.hold is not None)

@@ -14,6 +14,7 @@ from tornado import gen
 from kiel import callbacks, clock
 from kiel.exc import text_of
 from kiel.metrics.durations import HANDLER, Durations
+from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import Task
 
@@ -28,6 +29,9 @@ MAX_PENDING_EVENTS = 1000
 
 # When process() ends, on_event coroutines get this long to finish.
 EVENT_DRAIN_SECONDS = 1.0
+
+# The shortest time between two warnings about an open circuit breaker
+BREAKER_WARNING_SECONDS = 30.0
 
 # Directories that do not contain application code
 _KIEL = os.path.dirname(os.path.dirname(os.path.abspath(__file__))) + os.sep
@@ -128,6 +132,32 @@ class Reporter:
     def counts(self) -> Dict[str, int]:
         """Return the number of events of each kind."""
         return dict(self._counts)
+
+
+class BreakerLog:
+    """Logs the circuit breaker's state with the remedy. While it is open, this replaces the warning per failure."""
+
+    def __init__(self, group: str, breaker: CircuitBreaker) -> None:
+        self._group, self._breaker = group, breaker
+        self._failures, self._quiet_until = 0, float("-inf")
+        self._expiry_logged_for: Optional[float] = None
+
+    def failed(self, error: BaseException) -> None:
+        """Call this after each handler failure."""
+        breaker, now = self._breaker, clock.now()
+        if breaker.is_expired and self._expiry_logged_for != breaker.opened_at:
+            self._expiry_logged_for = breaker.opened_at
+            text = "group %s: the circuit breaker was open for circuit_breaker_max_open_ms; failures count again"
+            log.warning(text, self._group)
+        self._failures += breaker.is_open
+        if breaker.is_open and now >= self._quiet_until:
+            log.warning(
+                "group %s: circuit breaker open for %d s because no record succeeds; retrying without counting "
+                "attempts (%d failures since the last warning): %s. Bad records at the head of every key look the same "
+                "as an outage. For those, raise kiel.Reject, add the error to dont_retry, or set "
+                "circuit_breaker_max_open_ms", self._group, now - breaker.opened_at, self._failures, describe(error),
+            )  # fmt: skip
+            self._failures, self._quiet_until = 0, now + BREAKER_WARNING_SECONDS
 
 
 def message_of(error: BaseException) -> str:

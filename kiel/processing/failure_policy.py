@@ -5,15 +5,19 @@ import asyncio
 import logging
 from typing import Any, Callable, Collection, Dict, List, Optional, Union
 
-from kiel.exc import KielError, RecordTooLargeError, UnsupportedVersionError
+from kiel.exc import AuthorizationError, ConfigurationError, KielError, UnsupportedVersionError
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
-from kiel.processing.dead_letters import DeadLetters
+from kiel.processing.dead_letters import DeadLetters, is_too_large
 from kiel.processing.events import describe
+from kiel.processing.outbox import RECORD_ERRORS
 from kiel.processing.partition import TP, Task
 from kiel.processing.retry_topics import RetryTopics
 
 log = logging.getLogger(__name__)
+
+# process() ends after a write is refused this often. A new ACL or topic config takes a moment to reach every broker.
+MAX_REFUSALS = 3
 
 
 class FailurePolicy:
@@ -49,13 +53,15 @@ class FailurePolicy:
         """
         if delay is None and self._on_failure == "raise":
             assert error is not None
-            # The handler must receive the record again after a restart.
-            task.attempts = 0
-            self._stop(error)
-            return
+            return self._end_with(task, error)
         job = asyncio.ensure_future(self._handle(task, error, delay))
         self._in_flight[job] = task
         job.add_done_callback(self._in_flight.pop)
+
+    def _end_with(self, task: Task, error: BaseException) -> None:
+        # The handler must receive the record again after a restart.
+        task.attempts = 0
+        self._stop(error)
 
     def of(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
         """Return the jobs in flight for these partitions."""
@@ -69,7 +75,7 @@ class FailurePolicy:
         return jobs
 
     async def _handle(self, task: Task, error: Optional[BaseException], delay: Optional[int]) -> None:
-        record, attempt = task.record, 0
+        record, attempt, refusals = task.record, 0, 0
         what = "group %s: %s[%d] at offset %d" % (self._group, record.topic, record.partition, record.offset)
         while not task.partition.is_over:
             try:
@@ -84,20 +90,21 @@ class FailurePolicy:
                     # Retrying cannot help: headers require Kafka 0.11, and a generator never runs.
                     self._stop(failure)
                     return
-                if isinstance(cause, RecordTooLargeError) and delay is not None:
+                if is_too_large(cause) and delay is not None:
                     # The retry topic cannot store it, so it fails permanently.
                     return self.begin(task, error or cause)
-                attempt += 1
+                is_write = delay is not None or self._dead_letters is not None
+                fatal = _refusal(failure, what) if is_write else None
+                attempt, refusals = attempt + 1, refusals + (fatal is not None)
+                if fatal is not None and refusals >= MAX_REFUSALS:
+                    return self._end_with(task, fatal)
                 text = "%s: failure handling (dead-letter topic, retry topic or on_failure) failed; retrying: %s"
                 log.warning(text, what, describe(failure))
                 await asyncio.sleep(self._backoff(attempt))
         self._done(task)
 
     async def _put(self, task: Task, delay: int, error: Optional[BaseException], what: str) -> None:
-        await self._retries.put(
-            task.record, task.all_attempts, delay, task.partition,
-            lambda metadata: self._note_retry(task, delay, metadata.offset),
-        )  # fmt: skip
+        await self._retries.put(task, delay, lambda metadata: self._note_retry(task, delay, metadata.offset))
         if error is not None:
             text = "%s failed and was sent to the retry topic (delay %g s): %s"
             log.warning(text, what, delay / 1000.0, describe(error))
@@ -114,6 +121,25 @@ class FailurePolicy:
         else:
             log.warning("%s failed and was skipped: %s", what, describe(error))
         self._reporter.emit(events.SKIPPED, task, error)
+
+
+def _refusal(failure: Exception, what: str) -> Optional[Exception]:
+    """Return the error to raise for a write that cannot succeed without an operator, or None for any other."""
+    if isinstance(failure, (AuthorizationError, ConfigurationError)):
+        return failure
+    cause, topic = getattr(failure, "cause", failure), getattr(failure, "topic", None)
+    text = "%s cannot be written to topic %s and stays uncommitted; " % (what, topic)
+    error: Exception
+    if isinstance(cause, AuthorizationError):
+        error = AuthorizationError(cause.code, cause.name, False, text=text + "grant the Write permission on it")
+    elif is_too_large(cause):
+        error = ConfigurationError(text + "raise the topic's max.message.bytes, or change on_failure (%s)" % cause)
+    elif getattr(cause, "name", None) in RECORD_ERRORS:
+        error = ConfigurationError(text + "check the topic's configs, or change on_failure (%s)" % cause)
+    else:
+        return None
+    error.__cause__ = failure
+    return error
 
 
 async def _call_on_failure(on_failure: Callable[..., Any], record: Any, error: BaseException) -> None:

@@ -2,17 +2,21 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
+import contextvars
 from functools import partial
 from types import CoroutineType
 from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
 
-from kiel import clock
+from kiel import clock, futures
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
-from kiel.processing.callback_results import is_work, resolve
+from kiel.processing.attempts import CURRENT_TASKS
+from kiel.processing.callback_results import RefusedResultError, is_work, resolve
 from kiel.processing.deserialization import Deserialization
 from kiel.processing.messages import NotSentError, are_any
 from kiel.processing.partition import Task
 from kiel.processing.spans import Spans
+from kiel.processing.time_slices import SLICE_SECONDS, TimeSlices
 
 # How long to wait for a cancelled handler before continuing without it
 CANCELLED_SECONDS = 1.0
@@ -21,22 +25,25 @@ CANCELLED_SECONDS = 1.0
 class Job:
     """One handler call.
 
-    - ``has_records``: deserialization has finished, and the timeout runs from ``since``
+    - ``is_called``: the handler has been called, and the timeout runs from ``since``
     - ``has_returned``: the handler's result is being produced
     - ``is_overdue``: it has exceeded the timeout
     - ``is_cancelled``: kiel has cancelled it for a rebalance or shutdown
     - ``span``: its tracing span, or None
+    - ``submitted``: its Future in the executor, or None
     """
 
     __slots__ = (
-        "tasks", "handling", "since", "has_begun", "has_records", "has_returned", "is_overdue", "is_cancelled", "span",
+        "tasks", "handling", "since", "has_begun", "is_called", "has_returned", "is_overdue", "is_cancelled", "span",
+        "submitted",
     )  # fmt: skip
 
     def __init__(self, tasks: List[Task]) -> None:
         self.tasks, self.since = tasks, clock.now()
-        self.has_begun = self.has_records = self.has_returned = self.is_overdue = self.is_cancelled = False
+        self.has_begun = self.is_called = self.has_returned = self.is_overdue = self.is_cancelled = False
         self.handling: asyncio.Future[None]
         self.span: Any = None
+        self.submitted: Optional[concurrent.futures.Future[Any]] = None
 
     @property
     def counts(self) -> bool:
@@ -53,6 +60,7 @@ class Handlers:
     :param timeout: seconds that one call may take
     :param spans: traces the calls
     :param send: produces a handler's result; None without transactions
+    :param executor: runs the handler; None for the event loop
     :param ended: called with the Tasks, the error and the duration in seconds. The error is None on success, and
         CancelledError if kiel cancelled the call
     """
@@ -61,10 +69,12 @@ class Handlers:
         self, handler: Callable[..., Any], takes_batches: bool, deserialization: Deserialization, timeout: float,
         spans: Spans, ended: Callable[[List[Task], Optional[BaseException], float], None],
         send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
+        executor: Optional[concurrent.futures.Executor] = None,
     ) -> None:  # fmt: skip
         self._handler, self._takes_batches, self._deserialization = handler, takes_batches, deserialization
         self._timeout, self._spans, self._ended, self._send = timeout, spans, ended, send
         self._loop = asyncio.get_running_loop()
+        self._executor, self._slices = executor, TimeSlices()
         self._active: Dict[Job, None] = {}
         self.stuck: List[Job] = []
 
@@ -81,18 +91,30 @@ class Handlers:
     async def _handle(self, job: Job) -> None:
         job.has_begun, error = True, None
         try:
+            if self._slices.is_active or clock.now() - job.since > SLICE_SECONDS:
+                await self._slices.wait()
+                job.since = clock.now()
             records = await self._deserialization.records(job.tasks, self._reject)
-            job.has_records, job.since = True, clock.now()
             if records:
+                now = clock.now()
+                if now - job.since > SLICE_SECONDS:
+                    # An asynchronous deserializer may release many calls at once.
+                    await self._slices.wait()
+                    now = clock.now()
+                job.is_called, job.since = self._executor is None, now
                 if self._spans.are_wanted:
                     job.span = await self._spans.begin([task.record for task in job.tasks])
-                result = self._handler(records if self._takes_batches else records[0])
+                CURRENT_TASKS.set(job.tasks)
+                argument = records if self._takes_batches else records[0]
+                result = self._handler(argument) if self._executor is None else await self._submit(job, argument)
                 if type(result) is CoroutineType:
                     # The usual case avoids the cost of resolve().
                     result = await result
                     is_final = result is None or not is_work(result)
                 else:
-                    is_final = result is None
+                    is_final, seconds = result is None, clock.now() - now
+                    if seconds > SLICE_SECONDS and self._executor is None:
+                        self._slices.pause(seconds)
                 if not is_final:
                     result = await resolve("the handler", result, partial(self._await_uncancellable, job))
                 if result is not None and not job.is_overdue:
@@ -110,6 +132,35 @@ class Handlers:
         else:
             # A done callback would delay the key's next record by one event-loop iteration.
             self._handled(job, error)
+
+    async def _submit(self, job: Job, argument: Any) -> Any:
+        """Return the handler's result from the executor."""
+        assert self._executor is not None
+        try:
+            job.submitted = self._executor.submit(contextvars.copy_context().run, self._call_in_thread, job, argument)
+        except RuntimeError as error:
+            raise _executor_error(str(error)) from error
+        try:
+            return await self._await_uncancellable(job, futures.keep_quiet(asyncio.wrap_future(job.submitted)))
+        except concurrent.futures.BrokenExecutor as error:
+            if job.is_called:
+                raise
+            raise _executor_error(str(error)) from error
+        except asyncio.CancelledError:
+            if job.submitted.cancelled() and not job.is_cancelled:
+                raise _executor_error("it cancelled the call") from None
+            job.submitted.cancel()
+            raise
+
+    def _call_in_thread(self, job: Job, argument: Any) -> Any:
+        # The wait for a free thread does not count towards the timeout.
+        job.since = clock.now()
+        job.is_called = True
+        try:
+            return self._handler(argument)
+        except StopIteration as error:
+            # A Future cannot hold a StopIteration.
+            raise RuntimeError("the handler raised %r" % error) from error
 
     async def _send_result(self, job: Job, result: Any) -> None:
         """Produce the handler's result. The handler timeout does not apply to this."""
@@ -157,9 +208,10 @@ class Handlers:
         """Cancel these tasks' jobs and return their Futures."""
         return self._cancel(self.of(tasks))
 
-    def cancel_deserializing(self, tasks: Iterable[Task]) -> None:
+    def cancel_waiting(self, tasks: Iterable[Task]) -> None:
         """Cancel the jobs of these tasks whose handler has not been called yet."""
-        self._cancel([job for job in self.of(tasks) if not job.has_records])
+        waiting = [job for job in self.of(tasks) if not job.is_called]
+        self._cancel([job for job in waiting if job.submitted is None or job.submitted.cancel()])
 
     def _cancel(self, jobs: List[Job]) -> List[asyncio.Future[None]]:
         for job in jobs:
@@ -181,13 +233,17 @@ class Handlers:
         before = clock.now() - self._timeout
         self.stuck = []
         for job in self._active:
-            if job.has_returned or not job.has_records:
+            if job.has_returned or not job.is_called:
                 continue
             if job.since < before and not job.is_overdue:
                 job.is_overdue = True
                 job.handling.cancel()
             elif job.since < before - CANCELLED_SECONDS and job.counts:
                 self.stuck.append(job)
+
+
+def _executor_error(reason: str) -> RefusedResultError:
+    return RefusedResultError("the executor cannot run the handler (%s); keep it running while process() runs" % reason)
 
 
 def _are_revoked(tasks: List[Task]) -> bool:

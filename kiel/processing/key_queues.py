@@ -7,7 +7,8 @@ topics with a shorter delay must follow them.
 from __future__ import annotations
 
 import collections
-from typing import Deque, Dict, Generic, Hashable, List, Optional, Protocol, TypeVar
+import itertools
+from typing import Deque, Dict, Generic, Hashable, Iterator, List, Optional, Protocol, TypeVar
 
 
 class Origin(Protocol):
@@ -39,8 +40,8 @@ class KeyQueues(Generic[T]):
         self.partitions: Dict[int, Origin] = {}
         self._first: Dict[Hashable, T] = {}
         self._waiting: Dict[Hashable, Deque[T]] = {}
-        # {key: {delay: offset of the key's last record in that retry topic}}
-        self._retry_offsets: Dict[Hashable, Dict[int, int]] = {}
+        # {delay: {key: offset of the key's last record in that retry topic}}
+        self._retry_offsets: Dict[int, Dict[Hashable, int]] = {}
 
     def enter(self, task: T) -> bool:
         """Add a record and return whether it is the head of its key's queue, and so may start."""
@@ -59,8 +60,9 @@ class KeyQueues(Generic[T]):
         if is_new and (not queue or queue[-1].partition.delay >= delay):
             queue.append(task)
         else:
-            longer = [other.partition.delay for other in queue if other.partition.delay >= delay]
-            queue.insert(len(longer) if is_new else len(longer) - longer.count(delay), task)
+            shortest = delay if is_new else delay + 1
+            ahead = itertools.takewhile(lambda other: other.partition.delay >= shortest, queue)
+            queue.insert(sum(1 for _ in ahead), task)
 
     def leave(self, task: T) -> Optional[T]:
         """Remove a finished or dropped record. Return its key's next record, which may now start."""
@@ -81,6 +83,10 @@ class KeyQueues(Generic[T]):
         """Return the head of the queue for the task's key."""
         return self._first[task.key]
 
+    def behind(self, task: T) -> Iterator[T]:
+        """Yield the records that wait for the head of the task's key, newest first."""
+        return reversed(self._waiting.get(task.key, ()))
+
     def older(self, task: T) -> Optional[T]:
         """If an older record of the key has arrived, make it the head, requeue `task`, and return the new head."""
         queue = self._waiting.get(task.key)
@@ -95,6 +101,7 @@ class KeyQueues(Generic[T]):
     def drop(self, partition: Origin) -> List[T]:
         """Remove a partition. Return the records of other partitions that this unblocks."""
         del self.partitions[partition.delay]
+        self._retry_offsets.pop(partition.delay, None)
         found = [self.leave(task) for task in list(self._first.values()) if task.partition is partition]
         return [task for task in found if task is not None]
 
@@ -125,28 +132,30 @@ class KeyQueues(Generic[T]):
         partition = self.partitions.get(delay)
         # No record may follow it to a topic that is not being read because it was deleted.
         if key is not None and partition is not None and offset >= partition.position:
-            offsets = self._retry_offsets.setdefault(key, {})
-            offsets[delay] = max(offset, offsets.get(delay, 0))
+            offsets = self._retry_offsets.setdefault(delay, {})
+            offsets[key] = max(offset, offsets.get(key, 0))
+
+    def note_scanned(self, delay: int, offsets: Dict[Hashable, int]) -> None:
+        """Adopt {key: offset of its last record}, the result of scanning the retry topic for `delay`."""
+        for key, offset in self._retry_offsets.get(delay, {}).items():
+            offsets[key] = max(offset, offsets.get(key, 0))
+        self._retry_offsets[delay] = offsets
 
     def received(self, key: Optional[Hashable], delay: int, offset: int) -> None:
         """Record that the key's record at `offset` was read back from that retry topic."""
-        offsets = self._retry_offsets.get(key)
-        if offsets is not None and offsets.get(delay, offset + 1) <= offset:
-            del offsets[delay]
-            if not offsets:
-                del self._retry_offsets[key]
+        offsets = self._retry_offsets.get(delay)
+        if offsets is not None and offsets.get(key, offset + 1) <= offset:
+            del offsets[key]
 
     def delay_to_follow(self, task: T) -> Optional[int]:
         """Return the shortest delay whose retry topic has older, unread records of the task's key, or None."""
-        offsets = self._retry_offsets.get(task.key)
-        if offsets is None:
-            return None
-        for delay in sorted(offsets):
-            if delay not in self.partitions or offsets[delay] < self.partitions[delay].position:
+        found = None
+        for delay, offsets in self._retry_offsets.items():
+            if task.key not in offsets:
+                continue
+            if offsets[task.key] < self.partitions[delay].position:
                 # They have been read.
-                del offsets[delay]
-            elif delay > task.partition.delay:
-                return delay
-        if not offsets:
-            del self._retry_offsets[task.key]
-        return None
+                del offsets[task.key]
+            elif delay > task.partition.delay and (found is None or delay < found):
+                found = delay
+        return found

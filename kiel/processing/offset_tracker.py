@@ -6,22 +6,19 @@ This is a deterministic state machine without I/O or a clock: callers pass `now`
 - Records with the same key and partition run one at a time, in order. A record keeps its key during retry backoff.
 - An outcome that arrives after its partition was dropped is ignored, even if the same offset is read again.
 - A new owner commits a start count before its first handler runs. This detects poison pills that crash the process.
+- A failed record and those behind it are parked: they take little buffer space, so that other keys are still read.
 """
 from __future__ import annotations
 
 import collections
-import heapq
-import itertools
-from typing import Any, Callable, Collection, Dict, Hashable, Iterable, List, Optional, Set, Tuple
+from typing import Any, Callable, Collection, Dict, Hashable, Iterable, List, Optional, Set
 
 from kiel.processing import commit_metadata
-from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.key_queues import KeyQueues
 from kiel.processing.partition import (
     DONE,
     GIVEN_UP,
     NONE,
-    RESTING,
     RUNNING,
     TO_FOLLOW,
     TP,
@@ -31,6 +28,7 @@ from kiel.processing.partition import (
     PartitionHold,
     Task,
 )
+from kiel.processing.schedule import Schedule
 
 
 class OffsetTracker:
@@ -38,36 +36,27 @@ class OffsetTracker:
 
     :param concurrency: maximum number of running records
     :param max_attempts: number of attempts before a record's retries are exhausted
-    :param backoff: number of failed attempts (from 1) -> seconds until the next one
+    :param schedule: times the retries and limits the rate
     :param max_characters: maximum length of the commit metadata
     :param is_exact: whether the metadata must list every finished record. A record then starts only if its completion
         is certain to fit
+    :param parked_weight: replaces the 1 that each record adds to its weight, once the record is parked
     """
 
     def __init__(
-        self,
-        concurrency: int,
-        max_attempts: int,
-        backoff: Callable[[int], float],
-        max_characters: int = commit_metadata.MAX_CHARACTERS,
-        is_exact: bool = False,
-    ) -> None:
-        self._concurrency, self._max_attempts, self._backoff = concurrency, max_attempts, backoff
-        self.max_characters, self._is_exact, self._room = (
-            max_characters,
-            is_exact,
-            commit_metadata.room(max_characters),
-        )
-        self.running = self.load = 0
-        self.breaker = CircuitBreaker(backoff)
+        self, concurrency: int, max_attempts: int, schedule: Schedule,
+        max_characters: int = commit_metadata.MAX_CHARACTERS, is_exact: bool = False, parked_weight: float = 1.0,
+    ) -> None:  # fmt: skip
+        self._concurrency, self._max_attempts, self._is_exact = concurrency, max_attempts, is_exact
+        self.max_characters, self._room = max_characters, commit_metadata.room(max_characters)
+        self._schedule, self.breaker, self._parking_relief = schedule, schedule.breaker, 1 - parked_weight
+        self.running, self.load = 0, 0.0
         self._partitions: Dict[TP, Partition] = {}
         self._queues: Dict[TP, KeyQueues[Task]] = {}
         # Partitions with ready records, in round-robin order
         self._turns: Dict[Partition, None] = collections.OrderedDict()
-        self._resting: List[Tuple[float, int, Task]] = []
         # Partitions that may have changed since their last commit
         self._dirty: Dict[Partition, None] = collections.OrderedDict()
-        self._numbers = itertools.count()
 
     def limit_metadata(self, max_characters: int) -> None:
         """Lower the maximum metadata length to what the brokers accept."""
@@ -118,6 +107,7 @@ class OffsetTracker:
                 self._make_ready(task)
             if not partition.queues.partitions:
                 del self._queues[partition.source]
+        self._schedule.prune()
 
     # -- records
 
@@ -141,18 +131,22 @@ class OffsetTracker:
         """Return the tracked partitions, sorted by topic and number."""
         return [self._partitions[tp] for tp in sorted(self._partitions)]
 
+    def partition(self, tp: TP) -> Partition:
+        """Return a tracked partition."""
+        return self._partitions[tp]
+
     def position(self, tp: TP) -> int:
         """Return the offset after the last received record."""
         return self._partitions[tp].position
 
     def add(
-        self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: int = 1, now: float = 0.0,
-        before: int = 0,
+        self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: float = 1, now: float = 0.0,
+        before: int = 0, error: Optional[str] = None,
     ) -> bool:  # fmt: skip
         """Add a partition's next record, in offset order. Return False if a previous owner finished it.
 
         Records with the same `key` run sequentially, and those with None concurrently. `weight` counts towards
-        ``is_full``. `before` is the number of attempts that failed before the record entered this topic.
+        ``is_full``. `before` and `error` describe the attempts that failed before the record entered this topic.
         """
         partition = self._partitions[tp]
         attempts = partition.received(offset)
@@ -161,18 +155,36 @@ class OffsetTracker:
         if attempts is None:
             self._dirty[partition] = None
             return False
-        task = partition.tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before)
+        task = partition.tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before, error)
+        if partition.not_before:
+            task.not_before = partition.not_before.pop(offset, 0.0)
         partition.load += weight
         self.load += weight
         if partition.queues.enter(task):
             self._make_ready(task)
-        elif partition.delay != NONE:
-            # This record goes first if a newer one holds its key and has no metadata budget to start.
-            holder = partition.queues.holder(task)
-            if holder.state == WAITING and holder.partition is not partition:
-                holder.partition.may_block_older = True
-                self._give_turn(holder.partition)
+            return True
+        holder = partition.queues.holder(task)
+        if holder.has_failed or holder.not_before:
+            self._park(task)
+        # This record goes first if a newer one holds its key and has no metadata budget to start.
+        if partition.delay != NONE and holder.state == WAITING and holder.partition is not partition:
+            holder.partition.may_block_older = True
+            self._give_turn(holder.partition)
         return True
+
+    def _park(self, task: Task) -> None:
+        if not (task.is_parked or task.partition.is_over):
+            task.is_parked = True
+            task.weight -= self._parking_relief
+            task.partition.load -= self._parking_relief
+            self.load -= self._parking_relief
+
+    def _park_key(self, head: Task) -> None:
+        self._park(head)
+        for task in head.partition.queues.behind(head):
+            if task.is_parked:
+                break
+            self._park(task)
 
     def passed(self, tp: TP, position: int, is_done: bool = False) -> None:
         """Advance to `position`, past transaction markers or compacted offsets.
@@ -219,14 +231,14 @@ class OffsetTracker:
         """
         partition = self._partitions[tp]
         left, fair = most - (self.load - partition.load), most / len(self._partitions)
-        return partition.load > 0 and partition.load >= max(left / 2, fair / 4)
+        return bool(partition.tasks) and partition.load >= max(left / 2, fair / 4)
 
     def room(self, most: int) -> int:
         """Return how many records to request for a buffer of `most`. Never 0, so that new partitions can start."""
         if self.load >= 2 * most:
             # Large records: ten of every partition would exceed the memory limit many times over.
             return 1
-        return max(10, min(most // 4, most - self.load))
+        return max(10, min(most // 4, int(most - self.load)))
 
     # -- handlers
 
@@ -236,42 +248,29 @@ class OffsetTracker:
         Two states bypass the handler: GIVEN_UP, whose retries a previous owner exhausted, and TO_FOLLOW, which follows
         older records to a retry topic.
         """
-        while self._resting and self._resting[0][0] <= now:
-            _, _, rested = heapq.heappop(self._resting)
-            if rested.state == RESTING and not rested.partition.is_over:
-                self._make_ready_again(rested)
-        started = []
-        while self._turns and self._has_slot(now):
+        schedule, started = self._schedule, []
+        for due in schedule.take(now, self._concurrency - self.running):
+            self._make_ready_again(due)
+        while self._turns and self.running < self._concurrency and now >= schedule.next_start:
             partition = next(iter(self._turns))
             del self._turns[partition]
-            task = self._next(partition)
+            task = self._next(partition, now)
             if task is not None:
                 started.append(task)
                 self._give_turn(partition)
-                if task.state == RUNNING:
-                    self.breaker.started(task)
+                if schedule.rate is not None and task.state == RUNNING:
+                    schedule.started(1, now)
         return started
 
-    def _has_slot(self, now: float) -> bool:
-        return self._may_try() and (now >= self.breaker.next_try or not self.breaker.is_open)
-
-    def _may_try(self) -> bool:
-        return self.running < self._concurrency and self.breaker.may_try()
-
-    def _next(self, partition: Partition) -> Optional[Task]:
+    def _next(self, partition: Partition, now: float) -> Optional[Task]:
         """Return the next Task of a partition with ready records, or None if it must wait."""
         if partition.hold is not None and partition.hold.is_blocking:
             return None
         if partition.isolating and partition.running:
             return None
-        if self.breaker.is_open and not partition.isolating:
-            # Prefer a record that has not failed: the failures may be specific to the other records.
-            fresh = next((each for each in partition.ready if not self.breaker.has_failed(each)), None)
-            if fresh is not None:
-                partition.ready.remove(fresh)
-                partition.ready.appendleft(fresh)
-        if partition.ready[0].offset >= partition.limit and not self._choose_fitting(partition):
-            return None
+        if partition.ready[0].offset >= partition.limit:
+            if not partition.choose_fitting(self._room, self._yield_to_older):
+                return None
         task = partition.ready[0]
         if len(partition.queues.partitions) > 1 and task.key is not None:
             older = partition.queues.older(task)
@@ -284,6 +283,10 @@ class OffsetTracker:
                 partition.ready.popleft()
                 task.state = TO_FOLLOW
                 return task
+        if task.not_before and self._schedule.inherit(task, now):
+            self._park_key(partition.ready.popleft())
+            self._give_turn(partition)
+            return None
         if task.attempts >= self._max_attempts and not task.is_counted:
             partition.ready.popleft()
             task.state = GIVEN_UP
@@ -298,29 +301,6 @@ class OffsetTracker:
         partition.announced = None
         self._run(task)
         return task
-
-    def _choose_fitting(self, partition: Partition) -> bool:
-        """Move a record whose completion fits in the metadata to the front. Return whether there is one."""
-        first = partition.ready[0]
-        if first.offset not in partition.harmless:
-            if first.offset >= partition.seen or not partition.chances:
-                if partition.running > partition.few:
-                    return False
-                partition.plan_budget(self._room)
-            if first.offset < partition.limit:
-                return True
-            if partition.chances:
-                partition.chances -= 1
-            else:
-                found = next((each for each in partition.ready if each.offset in partition.harmless), None)
-                if found is None:
-                    self._yield_to_older(partition)
-                    return False
-                partition.ready.remove(found)
-                partition.ready.appendleft(found)
-                first = found
-        partition.reach = max(partition.reach, first.offset + 1)
-        return True
 
     def _yield_to_older(self, partition: Partition) -> None:
         """Release keys to older records from retry topics, because no ready record has the budget to start.
@@ -349,6 +329,7 @@ class OffsetTracker:
         following = task.partition.queues.take(task, most)
         for each in following:
             self._run(each)
+        self._schedule.started(len(following))
         return following
 
     def done(self, task: Task) -> None:
@@ -357,7 +338,7 @@ class OffsetTracker:
         if partition.is_over:
             return
         if task.state == RUNNING:
-            self.breaker.end()
+            self.breaker.succeeded(task)
         if partition.hold is not None:
             self.release(task)
         self._free(task)
@@ -381,31 +362,25 @@ class OffsetTracker:
         partition = task.partition
         if partition.is_over:
             return False
-        # Repeated failures do not indicate an outage. Nor do records from retry topics, most of which fail permanently.
-        is_first = not is_final and partition.delay == NONE and task.attempts == task.is_counted
-        self.breaker.failed(task, now, is_first)
         self._free(task)
-        if self.breaker.is_open and not is_final:
-            task.attempts -= task.is_counted
-        else:
+        if is_final or self.breaker.failed(task, now):
             task.attempts += not task.is_counted
+        else:
+            task.attempts -= task.is_counted
         task.is_counted = False
         if is_final or task.attempts >= self._max_attempts:
             task.state = GIVEN_UP
         else:
-            self._rest(task, now + max(after, self._backoff(max(1, task.attempts))))
+            self._schedule.back_off(task, now, after)
+            self._park_key(task)
         self._give_turn(partition)
         return task.state == GIVEN_UP
 
-    def _rest(self, task: Task, due: float) -> None:
-        task.state = RESTING
-        heapq.heappush(self._resting, (due, next(self._numbers), task))
-
-    def part(self, tasks: List[Task], due: float) -> None:
-        """Split a failed batch. From `due`, its records are retried individually to isolate the failure."""
+    def split(self, tasks: List[Task], now: float, after: float = 0.0) -> None:
+        """Split a failed batch. After `after` seconds, its records are retried one by one to isolate the failure."""
         for task in tasks:
             task.is_alone = True
-        self._put_back(tasks, lambda task: self._rest(task, due))
+        self._put_back(tasks, lambda task: self._schedule.add(task, now + after, is_committed=bool(after)))
 
     def cancelled(self, tasks: List[Task]) -> None:
         """Requeue records whose handler a rebalance or shutdown cancelled, without using an attempt."""
@@ -416,7 +391,9 @@ class OffsetTracker:
         """Put `tasks` back without using an attempt, and hold their partition. The hold's task is retried at `due`."""
         hold.task.partition.hold = hold
         _refund_attempts(tasks)
-        self._put_back(tasks, lambda task: self._rest(task, due) if task is hold.task else self._make_ready_again(task))
+        self._put_back(
+            tasks, lambda task: self._schedule.add(task, due) if task is hold.task else self._make_ready_again(task)
+        )
 
     def release(self, task: Task) -> None:
         """End the hold on the task's partition, if it waits for this task."""
@@ -449,14 +426,11 @@ class OffsetTracker:
 
     def next_due(self) -> Optional[float]:
         """Return when a backoff ends and ``take`` may have more Tasks, or None."""
-        due = [self._resting[0][0]] if self._resting else []
-        if self.breaker.is_open and self._turns and self._may_try():
-            due.append(self.breaker.next_try)
-        return min(due, default=None)
+        return self._schedule.next_due(self.running < self._concurrency, bool(self._turns))
 
     def counts(self) -> Dict[str, int]:
         """Return the numbers of "running", "waiting" and "retrying" records."""
-        resting = sum(task.state == RESTING and not task.partition.is_over for _, _, task in self._resting)
+        resting = len(self._schedule)
         undone = sum(len(partition.tasks) for partition in self._partitions.values())
         return {"running": self.running, "waiting": undone - self.running - resting, "retrying": resting}
 
@@ -480,7 +454,10 @@ class OffsetTracker:
         found = {}
         for partition in list(self._dirty):
             metadata = partition.metadata()
-            commit = Commit(metadata.offset, commit_metadata.write(metadata, self.max_characters, self._is_exact))
+            # The metadata shows a later consume() that records may be waiting in retry topics.
+            has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1
+            text = commit_metadata.write(metadata, self.max_characters, self._is_exact, is_required=has_retries)
+            commit = Commit(metadata.offset, text)
             if partition.is_held or commit != partition.committed:
                 found[partition.tp] = partition.offered = commit
             else:

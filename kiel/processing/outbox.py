@@ -37,7 +37,7 @@ RETRY_SECONDS = 0.2
 REFUSED_SECONDS = 30.0
 
 # Errors caused by the record or its topic. Any other broker error may be transient.
-_OF_RECORDS = (
+RECORD_ERRORS = (
     "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP", "POLICY_VIOLATION",
     "UNSUPPORTED_FOR_MESSAGE_FORMAT", "UNSUPPORTED_COMPRESSION_TYPE", "INVALID_TOPIC_EXCEPTION",
     "TOPIC_AUTHORIZATION_FAILED",
@@ -359,7 +359,7 @@ def _is_at_fault(error: BaseException) -> bool:
 def _is_of_broker(error: BaseException) -> bool:
     """Whether this is a broker error that the message did not cause."""
     cause = _cause(error)
-    return isinstance(cause, BrokerError) and not isinstance(cause, UnknownTopicError) and cause.name not in _OF_RECORDS
+    return isinstance(cause, BrokerError) and not (isinstance(cause, UnknownTopicError) or cause.name in RECORD_ERRORS)
 
 
 def _cause(error: BaseException) -> Optional[BaseException]:

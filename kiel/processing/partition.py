@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import collections
 import itertools
-from typing import Any, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
+from typing import Any, Callable, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
 
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
 from kiel.processing.key_queues import KeyQueues
@@ -35,22 +35,26 @@ class Task:
     - ``is_counted``: ``attempts`` already includes the current attempt
     - ``is_alone``: it must not be batched
     - ``is_following``: it is in a batch behind the previous record of its key
+    - ``is_parked``: its ``weight`` was reduced because its key has failed
+    - ``has_failed``: it has failed since this member received it
+    - ``open_period``: the circuit breaker's open period in which it last failed or was suspended, or 0
+    - ``not_before``: the retry time to commit, in seconds since the epoch, or 0
     """
 
     __slots__ = (
         "partition", "offset", "number", "key", "record", "weight", "since", "attempts", "before", "error", "state",
-        "is_counted", "is_alone", "is_following",
+        "is_counted", "is_alone", "is_following", "is_parked", "has_failed", "open_period", "not_before",
     )  # fmt: skip
 
     def __init__(
-        self, partition: Partition, offset: int, key: Optional[Hashable], record: Any, weight: int, since: float,
-        attempts: int, before: int,
+        self, partition: Partition, offset: int, key: Optional[Hashable], record: Any, weight: float, since: float,
+        attempts: int, before: int, error: Optional[str],
     ) -> None:  # fmt: skip
         self.partition, self.offset, self.key, self.record, self.weight = partition, offset, key, record, weight
         self.number = partition.received_count
         self.since, self.attempts, self.before, self.state = since, attempts, before, WAITING
-        self.error: Optional[str] = None
-        self.is_counted = self.is_alone = self.is_following = False
+        self.error, self.open_period, self.not_before = error, 0, 0.0
+        self.is_counted = self.is_alone = self.is_following = self.is_parked = self.has_failed = False
 
     @property
     def all_attempts(self) -> int:
@@ -67,9 +71,7 @@ class PartitionHold(NamedTuple):
     """A deserializer outage on a partition. Only ``task`` is retried until its value can be deserialized."""
 
     task: Task
-    since: float
-    failures: int
-    error: str
+    status: Any  # its HoldStatus
 
     @property
     def is_blocking(self) -> bool:
@@ -103,7 +105,7 @@ class Partition:
         self.tp, self.position, self.queues, self.source, self.delay = tp, earlier.offset, queues, source, delay
         self.tasks: collections.OrderedDict[int, Task] = collections.OrderedDict()
         self.ready: Deque[Task] = collections.deque()
-        self.running = self.load = self.received_count = 0
+        self.running, self.received_count, self.load = 0, 0, 0.0
         self.is_closing = self.is_over = self.may_block_older = False
         self.limit, self.seen, self.chances, self.few, self.reach = NO_LIMIT, 0, 0, NO_LIMIT, 0
         self.harmless: Set[int] = set()
@@ -118,6 +120,7 @@ class Partition:
         self.isolating = concurrency if self._begun > MAX_STARTS else 0
         # The previous owner's metadata for records that have not been received yet
         self._done, self._attempts = collections.deque(earlier.done), dict(earlier.attempts)
+        self.not_before = dict(earlier.not_before)
 
     @property
     def confirmed_offset(self) -> int:
@@ -131,6 +134,10 @@ class Partition:
         While a poison pill is being isolated, the count is kept even if the offset advances.
         """
         return self._begun - self.is_closing if self.isolating or self.offset == self._began_at else 0
+
+    def skip(self, ranges: Iterable[Tuple[int, int]]) -> None:
+        """Mark half-open ranges of offsets as finished before they are received."""
+        self._done = collections.deque(_joined(sorted([*self._done, *ranges])))
 
     def received(self, offset: int) -> Optional[int]:
         """Register the next record. Return its earlier failed attempts, or None if it is already finished."""
@@ -155,23 +162,53 @@ class Partition:
     def metadata(self) -> CommitMetadata:
         """Return the commit metadata. A gap between unfinished records is listed only if it contained a record."""
         done, attempts, at, number = [], {}, self.offset, self.received_count
+        unread = max(at, self.position)
+        not_before = {offset: due for offset, due in self.not_before.items() if offset >= unread}
         for offset, task in self.tasks.items():
             if number < task.number:
                 done.append((at, offset))
             if task.attempts:
                 attempts[offset] = task.attempts
+            if task.not_before:
+                not_before[offset] = task.not_before
             at, number = offset + 1, task.number + 1
         if self.tasks and number <= self.received_count:
             done.append((at, self.position))
         if self._done:
-            done = _joined(done + [(max(first, self.position, self.offset), behind) for first, behind in self._done])
-        attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= self.position)
-        return CommitMetadata(self.offset, self.begun, done, attempts)
+            done = _joined(done + [(max(first, unread), behind) for first, behind in self._done])
+        attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
+        return CommitMetadata(self.offset, self.begun, done, attempts, not_before)
 
     def reset_budget(self) -> None:
         """Invalidate the result of ``plan_budget``."""
         self.reach = max(self.reach, min(self.limit, self.position))
         self.limit, self.chances, self.few = 0, 0, NO_LIMIT
+
+    def choose_fitting(self, room: int, on_blocked: Callable[[Partition], None]) -> bool:
+        """Move a record whose completion fits in the metadata to the front. Return whether there is one.
+
+        `on_blocked` is called if even a new budget allows none.
+        """
+        first = self.ready[0]
+        if first.offset not in self.harmless:
+            if first.offset >= self.seen or not self.chances:
+                if self.running > self.few:
+                    return False
+                self.plan_budget(room)
+            if first.offset < self.limit:
+                return True
+            if self.chances:
+                self.chances -= 1
+            else:
+                found = next((each for each in self.ready if each.offset in self.harmless), None)
+                if found is None:
+                    on_blocked(self)
+                    return False
+                self.ready.remove(found)
+                self.ready.appendleft(found)
+                first = found
+        self.reach = max(self.reach, first.offset + 1)
+        return True
 
     def plan_budget(self, room: int) -> None:
         """Decide which records may start so that the metadata fits in whatever order they finish.

@@ -136,8 +136,9 @@ class RecordFeeder:
         ownership = self._group.ownership
         return tp in ownership.tps and tp not in ownership.withheld
 
-    def weight(self, record: Any) -> int:
-        return 1 + size_of(record) * self._capacity // int(self._consumer.prefetch_bytes)
+    def weight(self, record: Any) -> float:
+        """Return the buffer space that a record takes: 1, plus its share of `prefetch_bytes`."""
+        return 1 + size_of(record) * self._capacity / int(self._consumer.prefetch_bytes)
 
     def started(self, tp: TP, offset: int, _: Optional[int]) -> None:
         """Commit the offset that `auto_offset_reset` chose, because "latest" would later resolve differently."""

@@ -4,21 +4,33 @@ from __future__ import annotations
 import asyncio
 import collections
 import heapq
+import itertools
 import logging
+import operator
 import time
 from typing import Any, Callable, Collection, Deque, Dict, List, Mapping, NamedTuple, Optional, Set, Tuple
 
 from kiel import clock, futures
+from kiel.coordination import stranded_retries
 from kiel.exc import KielError
+from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP
 from kiel.processing.record_feeder import size_of, taken
+from kiel.processing.retry_scan import RetryScan
 from kiel.processing.retry_topics import Original, RetryTopics, original
+from kiel.processing.topic_admin import needs_permission
 
 log = logging.getLogger(__name__)
 
 # The number of records per read. They are buffered until they are due.
 AT_A_TIME = 100
+
+# The number of records per read during a scan, which keeps none of them
+SCANNED_AT_A_TIME = 1000
+
+# How long a rebalance waits for scans. Partitions with longer ones start later.
+SCAN_SECONDS = 0.5
 
 # The number of partitions to start per event-loop iteration
 BEGUN_AT_A_TIME = 50
@@ -28,11 +40,10 @@ CHECK_SECONDS = 10.0
 
 
 class _Source(NamedTuple):
-    """A retry partition's source partition and delay, and the source's committed offset on assignment."""
+    """A retry partition's source partition and delay."""
 
     tp: TP
     delay: int
-    committed: int
 
 
 class DelayQueue:
@@ -118,11 +129,10 @@ class RetryConsumer:
         self._reading: Dict[str, asyncio.Future[None]] = {}
         self._due = DelayQueue()
         self._timer: Optional[asyncio.TimerHandle] = None
-        # {partition being scanned: the offset at which the scan ends}
-        self._ends: Dict[TP, int] = {}
-        self._scanned = asyncio.Event()
+        self._scans: Dict[TP, RetryScan] = {}
+        self._scanned: asyncio.Future[None] = self._loop.create_future()
         # {source partition: {offset: timestamp}} of uncommitted records that are already in a retry topic
-        self._forwarded: Dict[TP, Dict[int, int]] = {}
+        self._forwarded: Dict[TP, Dict[int, Optional[int]]] = {}
         # It may fail before `run` awaits it.
         self._failed: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
 
@@ -137,7 +147,8 @@ class RetryConsumer:
             if vanished:
                 self._gone(vanished)
             try:
-                await self._discover({tp: 0 for tp in self._group.ownership.tps if self._is_owned(tp)})
+                started = [tp for tp in self._tracker.sources() if self._tracker.has(tp) and self._is_owned(tp)]
+                await self._discover(dict.fromkeys(started))
             except KielError as error:
                 log.warning("group %s: cannot look up the retry topics; retrying: %s", self._group.name, error)
             if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
@@ -147,25 +158,34 @@ class RetryConsumer:
 
     # -- assignment
 
-    async def begin(self, committed: Mapping[TP, int]) -> Set[TP]:
-        """Start reading the retry partitions for `committed`, which is {source partition: committed offset}.
+    async def begin(self, committed: Mapping[TP, Any]) -> Set[TP]:
+        """Start reading the retry partitions for `committed`, which is {source partition: its Committed or None}.
 
-        Waits until they are scanned. Returns the source partitions whose retry partitions cannot be scanned yet.
+        Returns the source partitions whose retry partitions are not scanned yet.
         """
         lacking = await self._discover(committed, is_new=True)
-        while not self._failed.done() and any(self._sources[tp].tp in committed for tp in self._ends):
-            self._scanned.clear()
-            await self._scanned.wait()
-        return lacking
+        end = clock.now() + SCAN_SECONDS
+        while not self._failed.done() and clock.now() < end and not self._unscanned().isdisjoint(committed):
+            await self.wait_for_scan(end - clock.now())
+        return lacking | self._unscanned().intersection(committed)
 
-    async def _discover(self, committed: Mapping[TP, int], is_new: bool = False) -> Set[TP]:
+    def _unscanned(self) -> Set[TP]:
+        return {self._sources[tp].tp for tp in self._scans}
+
+    async def wait_for_scan(self, seconds: float) -> None:
+        """Wait until the next scan ends, for at most `seconds`."""
+        if self._scanned.done():
+            self._scanned = self._loop.create_future()
+        await asyncio.wait([self._scanned], timeout=seconds)
+
+    async def _discover(self, committed: Mapping[TP, Any], is_new: bool = False) -> Set[TP]:
         """Start reading new retry partitions. Return the source partitions of those that have no leader."""
         highest: Dict[str, int] = {}
         for topic, partition in committed:
             highest[topic] = max(partition, highest.get(topic, 0))
         existing = await self._topics.find(highest, is_new)
         new = {
-            (name, tp[1]): _Source(tp, delay, committed[tp])
+            (name, tp[1]): _Source(tp, delay)
             for tp in sorted(committed)
             for name, (delay, partitions) in existing[tp[0]].items()
             if tp[1] < partitions and (name, tp[1]) not in self._sources
@@ -174,25 +194,51 @@ class RetryConsumer:
             return set()
         if not self._reader.is_connected:
             await self._reader.connect()
-        extents = await self._reader.extents(new)
-        known = await self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0)
+        with needs_permission("Read", ", ".join(sorted({name for name, _ in new}))):
+            extents = await self._reader.extents(new)
+            known = await self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0)
+        redelivered = await self._redelivered({source.tp: committed[source.tp] for source in new.values()})
         for count, (tp, (first, end)) in enumerate(extents.items()):
             if count % BEGUN_AT_A_TIME == 0:
                 await asyncio.sleep(0)
-            if self._is_owned(new[tp].tp) and tp not in self._sources:
-                offset, text = first, ""
-                if known[tp] is not None and first <= known[tp].offset <= end:
-                    offset, text = known[tp].offset, known[tp].metadata or ""
+            source, delay = new[tp]
+            if self._is_owned(source) and source in redelivered and tp not in self._sources:
+                offset, text = self._start_of(tp, known[tp], first, end)
                 self._begin(tp, new[tp], offset, text, end)
-        return {source.tp for tp, source in new.items() if tp not in extents}
+                if offset < end and (delay or redelivered[source]):
+                    start = committed[source].offset if committed[source] else 0
+                    self._scans[tp] = RetryScan(source[0], self._group.name, end, start, redelivered[source])
+        return {source.tp for tp, source in new.items() if tp not in extents or source.tp not in redelivered}
+
+    async def _redelivered(self, committed: Mapping[TP, Any]) -> Dict[TP, range]:
+        """Return the offsets that each source partition redelivers after a reset. Omit it if that is not known yet."""
+        reset = {tp for tp, each in committed.items() if each and commit_metadata.is_reset(each.metadata or "")}
+        found = {tp: range(0) for tp in committed if tp not in reset}
+        for tp, (first, end) in (await self._reader.extents(reset)).items() if reset else ():
+            # If the offset has expired, `auto_offset_reset` may skip the source records.
+            found[tp] = range(committed[tp].offset, end) if committed[tp].offset >= first else range(0)
+        return found
+
+    def _start_of(self, tp: TP, committed: Any, first: int, end: int) -> Tuple[int, str]:
+        """Return a retry partition's starting offset and commit metadata. Warn if waiting records have expired."""
+        offset = 0 if committed is None else committed.offset
+        if offset < first:
+            text = "group %s: up to %d records in retry topic %s[%d] expired or were deleted before their retry "
+            text += "(offsets %d to %d); raise the topic's retention.ms"
+            log.warning(text, self._group.name, first - offset, *tp, offset, first - 1)
+        return (offset, committed.metadata or "") if committed is not None and first <= offset <= end else (first, "")
+
+    def warn_if_stranded(self) -> None:
+        """Warn about the records that remain in the retry partitions."""
+        offsets, ends = self._tracker.offsets(), {tp: self._reader.end(tp) for tp in self._sources}
+        lags = {tp: end - offsets[tp] for tp, end in ends.items() if end is not None}
+        stranded_retries.warn(self._group.name, lags)
 
     def _begin(self, tp: TP, source: _Source, offset: int, text: str, end: int) -> None:
         self._sources[tp] = source
         self._group.offsets.commits.hold([tp])
         self._tracker.begin(tp, offset, text, end, source.tp, source.delay)
         self._reader.assign(tp, offset)
-        if source.delay and offset < end:
-            self._ends[tp] = end
         if tp[0] not in self._reading:
             reading = self._reading[tp[0]] = asyncio.ensure_future(self._read(tp[0]))
             reading.add_done_callback(self._ended)
@@ -207,60 +253,82 @@ class RetryConsumer:
         self._due.drop(gone)
         for tp in gone:
             del self._sources[tp]
-            self._ends.pop(tp, None)
+            self._scans.pop(tp, None)
         for tp in tps:
             self._forwarded.pop(tp, None)
-        self._scanned.set()
+        futures.resolve(self._scanned, None)
 
     # -- records
 
     def has(self, record: Any) -> bool:
         """Whether the record is already in a retry topic although its offset was not committed."""
-        forwarded = self._forwarded.get((record.topic, record.partition))
+        forwarded = self._forwarded.get((record.topic, record.partition)) if self._forwarded else None
         return forwarded is not None and forwarded.pop(record.offset, None) == record.timestamp
 
     async def _read(self, name: str) -> None:
-        while True:
-            records = await taken(self._group, lambda: self._reader.consume_records(name, max_records=self._limit()))
-            if records is None:
-                return
-            self._take(name, records)
+        def read() -> Any:
+            return self._reader.consume_records(name, max_records=self._limit(name))
 
-    def _limit(self) -> int:
+        with needs_permission("Read", name):
+            while True:
+                records = await taken(self._group, read)
+                if records is None:
+                    return
+                self._take(name, records)
+
+    def _limit(self, name: str) -> int:
         """How many records to read next. One per partition is enough to know when it is due."""
+        if any(topic == name for topic, _ in self._scans):
+            return SCANNED_AT_A_TIME
         return AT_A_TIME if self._due.size < self._reader.prefetch_bytes else 1
 
     def _take(self, name: str, records: List[Any]) -> None:
-        for record in records:
-            tp = name, record.partition
-            if tp in self._ends:
-                self._note(tp, record)
-            elif tp in self._sources and record.offset < self._tracker.position(tp):
-                # The topic was recreated. It will be discovered again as a new one.
-                self._gone([tp])
-            elif tp in self._sources:
-                self._due.add(tp, (record.timestamp + self._sources[tp].delay) / 1000.0, record, size_of(record))
+        runs: Dict[int, List[Any]] = {}
+        for number, run in itertools.groupby(records, operator.attrgetter("partition")):
+            runs.setdefault(number, []).extend(run)
+        for number, found in runs.items():
+            if (name, number) in self._scans:
+                self._scans[name, number].add(found)
+            elif (name, number) in self._sources:
+                self._enqueue((name, number), found)
         # An empty read may still have advanced past offsets without records.
-        numbers = {record.partition for record in records}
-        for tp in [tp for tp in self._sources if tp[0] == name and (tp[1] in numbers or not records)]:
+        for tp in [tp for tp in self._sources if tp[0] == name and (tp[1] in runs or not records)]:
             self._follow(tp)
         self.deliver_due()
+
+    def _enqueue(self, tp: TP, records: List[Any]) -> None:
+        if records[0].offset < self._tracker.position(tp):
+            # The topic was recreated. It will be discovered again as a new one.
+            self._gone([tp])
+            return
+        most = len(records) if self._due.size < self._reader.prefetch_bytes else 1
+        for record in records[:most]:
+            self._due.add(tp, (record.timestamp + self._sources[tp].delay) / 1000.0, record, size_of(record))
+        if len(records) > most:
+            # The read was sized for another partition's scan.
+            self._reader.seek(tp[0], tp[1], records[most].offset)
 
     def _ended(self, reading: asyncio.Future[None]) -> None:
         """Propagate a reader's error to ``run``."""
         if not reading.cancelled() and not self._failed.done():
             futures.pass_on(reading, self._failed)
-            self._scanned.set()
+            futures.resolve(self._scanned, None)
 
-    def _note(self, tp: TP, record: Any) -> None:
-        """Register a record that a previous owner sent to the retry topic, so that its key's later ones follow."""
-        source = self._sources[tp]
-        found = original(record, source.tp[0])
-        if found is None:
-            return
-        self._tracker.note_retry(source.tp, record.key, source.delay, record.offset)
-        if found.record.offset >= source.committed:
-            self._forwarded.setdefault(source.tp, {})[found.record.offset] = found.record.timestamp
+    def _end_scan(self, tp: TP) -> None:
+        scan, source, partition = self._scans.pop(tp), self._sources[tp], self._tracker.partition(tp)
+        # No record follows a replayed one.
+        if source.delay:
+            partition.queues.note_scanned(source.delay, scan.keys)
+            if scan.forwarded:
+                self._forwarded.setdefault(source.tp, {}).update(scan.forwarded)
+        if scan.stale:
+            text = "group %s: %s[%d] was reset; skipping the copies of its redelivered records in %s"
+            log.info(text, self._group.name, *source.tp, tp[0])
+            partition.skip(scan.stale)
+            self._tracker.passed(tp, partition.offset)
+            self._tracker.commit_again([tp])
+        self._reader.seek(tp[0], tp[1], partition.position)
+        futures.resolve(self._scanned, None)
 
     def _follow(self, tp: TP) -> None:
         """Detect the end of the partition's scan, and pause it while it has buffered records.
@@ -268,12 +336,11 @@ class RetryConsumer:
         No consume call for its topic may be in progress: it could hold records that have not arrived here.
         """
         position = self._reader.position(*tp)
-        if tp in self._ends:
+        if tp in self._scans:
             # The topic may have been recreated or truncated.
-            if position is not None and position >= min(self._ends[tp], self._reader.end(tp)):
-                del self._ends[tp]
-                self._reader.seek(tp[0], tp[1], self._tracker.position(tp))
-                self._scanned.set()
+            end = self._reader.end(tp)
+            if position is not None and (position >= self._scans[tp].end or (end is not None and position >= end)):
+                self._end_scan(tp)
         elif self._due.has(tp):
             self._reader.pause(tp[0], [tp[1]])
         elif position is not None:
@@ -286,7 +353,7 @@ class RetryConsumer:
 
     def deliver_due(self) -> None:
         """Deliver the due records that have buffer space, and schedule the next delivery."""
-        now, unsure = time.time(), {self._sources[tp].tp for tp in self._ends}
+        now, unsure = time.time(), self._unscanned()
 
         def has_room(tp: TP) -> bool:
             # An unscanned retry partition may hold older records of the same key.
@@ -301,7 +368,7 @@ class RetryConsumer:
         self._timer = None if due is None else self._loop.call_later(max(0.0, due - now), self.deliver_due)
 
     def _deliver(self, tp: TP, record: Any) -> None:
-        found = original(record, self._sources[tp].tp[0])
+        found = original(record, self._sources[tp].tp[0], self._group.name)
         if found is None:
             self._tracker.passed(tp, record.offset + 1)
         else:

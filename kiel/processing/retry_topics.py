@@ -1,4 +1,4 @@
-"""Names, headers and creation of retry topics. There is one per delay, such as ``retry.GROUP.TOPIC.60s``.
+"""Headers and creation of retry topics. There is one per delay, such as ``retry.GROUP.TOPIC.60s``.
 
 A record keeps its partition number, key, value and headers. Additional headers identify the original record, and are
 removed before a handler receives it. All records in a topic have the same delay, so they become due in order.
@@ -7,40 +7,36 @@ removed before a handler receives it. All records in a topic have the same delay
 """
 from __future__ import annotations
 
-import re
 from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
-from kiel.processing.failure_topics import DEAD_LETTERS, RETRIES, FailureTopics, name_of
-from kiel.processing.partition import Partition
+from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.partition import Task
+from kiel.processing.topic_admin import TopicSpec
+from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_distinct
 
 # Headers with the original record's topic, offset and timestamp, and its failed attempts so far
 TOPIC, OFFSET = "kiel.record.topic", "kiel.record.offset"
 TIMESTAMP, ATTEMPTS = "kiel.record.timestamp", "kiel.record.attempts"
+# Optional headers: the consumer group that the record is for, and its last error
+GROUP, ERROR = "kiel.record.group", "kiel.record.error"
 # The header that identifies a replayed dead letter: "partition:offset:timestamp"
 SENT_FROM = "kiel.sent.from"
-OWN = TOPIC, OFFSET, TIMESTAMP, ATTEMPTS, SENT_FROM
+OWN = frozenset((TOPIC, OFFSET, TIMESTAMP, ATTEMPTS, GROUP, ERROR, SENT_FROM))
 
-# The delay of replayed records
-AT_ONCE = 0
-
-
-def topic_of(group: str, topic: str, delay: int) -> str:
-    """Return the name of the retry topic for `delay`, in ms."""
-    return name_of(RETRIES, group, topic, ".%ds" % (delay // 1000) if delay % 1000 == 0 else ".%dms" % delay)
+# The ERROR header keeps this much of the error.
+ERROR_CHARACTERS = 512
 
 
-def topic_for(dead_letters: str) -> Optional[str]:
-    """Return the replay topic for a dead-letter topic, or None if the name is not that of a dead-letter topic."""
-    kind, _, name = dead_letters.partition(".")
-    group, _, topic = name.partition(".")
-    return topic_of(group, topic, AT_ONCE) if kind == DEAD_LETTERS and topic else None
-
-
-def headers_of(record: Any, attempts: int) -> List[Tuple[str, Optional[bytes]]]:
+def headers_of(
+    record: Any, attempts: int, group: Optional[str] = None, error: Optional[str] = None
+) -> List[Tuple[str, Optional[bytes]]]:
     """Return the record's headers followed by those that identify the original record."""
-    fields = {OFFSET: record.offset, TIMESTAMP: record.timestamp, ATTEMPTS: attempts}
-    numbers = [(name, b"%d" % number) for name, number in fields.items()]
-    return _without_own(record.headers) + [(TOPIC, record.topic.encode("ascii"))] + numbers
+    fields = {
+        TOPIC: record.topic, OFFSET: record.offset, TIMESTAMP: record.timestamp, ATTEMPTS: attempts, GROUP: group,
+        ERROR: error and error[:ERROR_CHARACTERS],
+    }  # fmt: skip
+    own = [(name, str(value).encode("utf-8", "replace")) for name, value in fields.items() if value is not None]
+    return [*_without_own(record.headers), *own]
 
 
 def _without_own(headers: Iterable[Tuple[str, Optional[bytes]]]) -> List[Tuple[str, Optional[bytes]]]:
@@ -54,22 +50,30 @@ def _first_headers(headers: List[Tuple[str, Optional[bytes]]]) -> List[Tuple[str
 
 
 class Original(NamedTuple):
-    """A record restored from a retry topic, and its failed attempts so far."""
+    """A record restored from a retry topic, its failed attempts so far, and the last error."""
 
     record: Any
     attempts: int
+    error: Optional[str]
 
 
-def original(record: Any, topic: str) -> Optional[Original]:
-    """Restore the original record of `topic`. Without kiel's headers, it keeps its own offset and timestamp.
+def is_for(headers: Mapping[str, Optional[bytes]], topic: bytes, group: bytes) -> bool:
+    """Whether a retry record belongs to this source topic and group.
 
-    Returns None if it came from another topic: topic "a" of group "b.c" shares its retry topics with topic "c.a" of
-    group "b".
+    Groups may share a retry topic: by a custom name, or as topic "a" of group "b.c" and topic "c.a" of group "b".
     """
-    fields = {name: value for name, value in record.headers if name in OWN}
-    if fields.get(TOPIC) not in (None, topic.encode("ascii")):
+    return headers.get(TOPIC) in (topic, None) and headers.get(GROUP) in (group, None)
+
+
+def original(record: Any, topic: str, group: str) -> Optional[Original]:
+    """Restore the original record, or return None if it is for another topic or group.
+
+    Without kiel's headers, it keeps its own offset and timestamp.
+    """
+    fields = dict(record.headers)
+    if not is_for(fields, topic.encode(), group.encode()):
         return None
-    offset, timestamp, attempts = [_number(fields.get(name)) for name in (OFFSET, TIMESTAMP, ATTEMPTS)]
+    offset, timestamp, attempts = [header_number(fields.get(name)) for name in (OFFSET, TIMESTAMP, ATTEMPTS)]
     return Original(
         record._replace(
             topic=topic,
@@ -78,23 +82,36 @@ def original(record: Any, topic: str) -> Optional[Original]:
             headers=_first_headers(record.headers),
         ),
         attempts or 0,
+        fields[ERROR].decode("utf-8", "replace") if fields.get(ERROR) else None,
     )
 
 
-def _number(value: Optional[bytes]) -> Optional[int]:
-    return int(value) if value is not None and re.match(rb"-?\d{1,19}$", value) else None
+def header_number(value: Optional[bytes]) -> Optional[int]:
+    """Return a header's integer, or None if it is missing or invalid."""
+    try:
+        return int(value) if value is not None and len(value) <= 20 else None
+    except ValueError:
+        return None
 
 
 class RetryTopics:
     """The retry topics of a consumer group.
 
-    :param group: the group's name
     :param delays: the configured delays in ms, ascending
+    :param subscribed: returns the source topics
     """
 
-    def __init__(self, group: str, topics: FailureTopics, delays: Sequence[int]) -> None:
-        self._group, self._topics, self._delays = group, topics, delays
-        self._names: Dict[str, Dict[str, int]] = {}
+    def __init__(
+        self, names: TopicNames, topics: FailureTopics, delays: Sequence[int], subscribed: Callable[[], List[str]]
+    ) -> None:
+        self._names, self._topics, self._delays, self._subscribed = names, topics, delays, subscribed
+        # {source topic: {name: delay}}, including the replay topic and former delays
+        self._candidates: Dict[str, Dict[str, int]] = {}
+
+    def check_names(self, delays: Iterable[int] = ()) -> None:
+        """Raise ConfigurationError if source topics would share a retry topic, for a configured delay or `delays`."""
+        topics, used = self._subscribed(), {*self._delays, *delays}
+        check_distinct((self._names.retry(topic, delay), topic) for topic in topics for delay in used)
 
     async def find(self, highest: Mapping[str, int], is_new: bool = False) -> Dict[str, Dict[str, Tuple[int, int]]]:
         """Return {source topic: {retry topic: (delay, partition count)}}.
@@ -102,49 +119,34 @@ class RetryTopics:
         `highest` is {source topic: highest partition number}. The topics for the configured delays are created with all
         partitions. `is_new` means that some partitions came from another member, which may have used other delays.
         """
-        if not self._topics.are_possible:
+        admin, name_of = self._topics.admin, self._names.retry
+        if not admin.has_headers:
             return {topic: {} for topic in highest}
-        if is_new or any(topic not in self._names for topic in highest):
-            existing = await self._topics.list()
-            self._names.update({topic: self._named(topic, existing) for topic in highest})
-        named = {topic_of(self._group, topic, delay): (topic, delay) for topic in highest for delay in self._delays}
-        needed = {name: highest[topic] + 1 for name, (topic, _) in named.items()}
-        await self._topics.prepare(
-            {name: topic for name, (topic, _) in named.items()},
-            {name: delay for name, (_, delay) in named.items()},
-            needed,
-        )
-        names = [name for topic in highest for name in self._names[topic]]
-        partitions = await self._topics.find(names, needed)
+        if is_new or any(topic not in self._candidates for topic in highest):
+            self._candidates.update(self._names.retry_topics(highest, await admin.list()))
+            for topic in highest:
+                self._candidates[topic].update({name_of(topic, each): each for each in (REPLAY_DELAY, *self._delays)})
+        specs = [
+            TopicSpec(name_of(topic, delay), topic, delay, highest[topic] + 1)
+            for topic in highest
+            for delay in self._delays
+        ]
+        await admin.prepare(specs)
+        delays = {name: delay for topic in highest for name, delay in self._candidates[topic].items()}
+        counts = await admin.find(delays, {spec.name: spec.partitions for spec in specs})
+        self.check_names(delays[name] for name in counts)
         return {
-            topic: {name: (delay, partitions[name]) for name, delay in self._names[topic].items() if name in partitions}
+            topic: {name: (delay, counts[name]) for name, delay in self._candidates[topic].items() if name in counts}
             for topic in highest
         }
-
-    def _named(self, topic: str, existing: List[str]) -> Dict[str, int]:
-        """Return {name: delay} of the topic's retry topics, including the replay topic and former delays."""
-        found = {topic_of(self._group, topic, delay): delay for delay in (AT_ONCE, *self._delays)}
-        beginning = topic_of(self._group, topic, AT_ONCE)[: -len("0s")]
-        for name in existing:
-            ending = re.match(r"(\d+)(m?)s$", name[len(beginning) :]) if name.startswith(beginning) else None
-            if ending is not None:
-                delay = int(ending.group(1)) * (1 if ending.group(2) else 1000)
-                # A truncated name may belong to another topic.
-                if topic_of(self._group, topic, delay) == name:
-                    found[name] = delay
-        return found
 
     def next_delay(self, delay: int) -> Optional[int]:
         """Return the next longer delay, or None if `delay` was the last."""
         return next((each for each in self._delays if each > delay), None)
 
-    async def put(
-        self, record: Any, attempts: int, delay: int, origin: Partition, stored: Callable[[Any], None]
-    ) -> None:
-        """Produce a record of `origin` to a retry topic and pass its RecordMetadata to `stored`.
-
-        Raises KielError on failure.
-        """
-        name = topic_of(self._group, record.topic, delay)
-        await self._topics.prepare({name: record.topic}, {name: delay}, {name: record.partition + 1})
-        await self._topics.put(name, record, headers_of(record, attempts), origin, record.partition, stored)
+    async def put(self, task: Task, delay: int, stored: Callable[[Any], None]) -> None:
+        """Produce a record to a retry topic and pass its RecordMetadata to `stored`. Raises KielError on failure."""
+        record, name = task.record, self._names.retry(task.record.topic, delay)
+        await self._topics.admin.prepare([TopicSpec(name, record.topic, delay, record.partition + 1)])
+        headers = headers_of(record, task.all_attempts, self._names.group, task.error)
+        await self._topics.put(name, record, headers, origin=task.partition, partition=record.partition, stored=stored)

@@ -1,32 +1,35 @@
-"""Carries out the OffsetTracker's decisions on the event loop: handlers, failures, commits and rebalances."""
+"""Carries out the OffsetTracker's decisions on the event loop: handlers, failures and commits."""
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import contextvars
 import logging
-from typing import Any, Callable, Collection, Dict, List, NamedTuple, Optional, Sequence, Set, Tuple, Type, Union
+import time
+from typing import Any, Callable, Dict, List, Optional
 
 from kiel import clock, futures
-from kiel.consuming.deserializer_holds import retry_delay
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry
 from kiel.processing import events
 from kiel.processing.batches import Batches
 from kiel.processing.callback_results import RefusedResultError
-from kiel.processing.circuit_breaker import FAILURE_THRESHOLD
-from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalCommitter
+from kiel.processing.circuit_breaker import CircuitBreaker
+from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.deserialization import Deserialization
 from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
-from kiel.processing.handlers import CANCELLED_SECONDS, Handlers
+from kiel.processing.handlers import Handlers
 from kiel.processing.messages import NotSentError, to_messages
 from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.options import Options
 from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import RUNNING, TO_FOLLOW, TP, Task
-from kiel.processing.record_feeder import FINAL, RETRY_SECONDS, RecordFeeder
+from kiel.processing.rebalancer import Rebalancer
+from kiel.processing.record_feeder import RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
+from kiel.processing.schedule import Schedule
 from kiel.processing.spans import Spans, in_trace_of
 
 log = logging.getLogger(__name__)
@@ -37,22 +40,8 @@ CHECK_SECONDS = 0.5
 # The buffer holds this many records, or twice as many as can run if that is more. One partition gets at most half.
 MIN_BUFFERED_RECORDS = 1000
 
-
-class Options(NamedTuple):
-    """The validated arguments of process(). Times are in seconds, except ``retry_later``, which is in ms."""
-
-    concurrency: int
-    ordering: str
-    timeout: float
-    max_attempts: int
-    backoff: Callable[[int], float]
-    dont_retry: Tuple[Type[BaseException], ...]
-    on_failure: Union[str, Callable[..., Any]]
-    retry_later: Sequence[int]
-    batch_size: Optional[int]
-    batch_wait: float
-    on_event: Optional[Callable[[events.ProcessingEvent], Any]]
-    drain: float
+# Parked records are limited by `prefetch_bytes` instead. Each takes about this much memory besides its contents.
+PARKED_RECORD_BYTES = 512
 
 
 class Runner:
@@ -75,9 +64,13 @@ class Runner:
         self._consumer, self._group, self._options, self._retries = consumer, group, options, retries
         active = options.concurrency * (options.batch_size or 1)
         limit = max(MIN_BUFFERED_RECORDS, 2 * active)
+        breaker = CircuitBreaker(options.backoff, options.breaker_threshold, options.breaker_max_open)
+        schedule = Schedule(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
         self._tracker = tracker = OffsetTracker(
-            active, options.max_attempts, options.backoff, is_exact=transactions is not None
+            active, options.max_attempts, schedule, is_exact=transactions is not None,
+            parked_weight=min(1.0, PARKED_RECORD_BYTES * limit / consumer.prefetch_bytes),
         )  # fmt: skip
+        self._breaker_log = events.BreakerLog(group.name, breaker)
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
@@ -85,37 +78,37 @@ class Runner:
         self._reporter = events.Reporter(options.on_event, consumer._durations, self._start_soon)
         self._committer, self._outbox = Committer(consumer, group, tracker), None
         if transactions is not None:
-            self._serialize = transactions.serialize
+            self._serialize, self._topics = transactions.serialize, transactions.topics
             self._outbox = transactions.outbox(tracker, lambda: committer.hurry(), self._stop)
             self._committer = committer = TransactionalCommitter(consumer, group, tracker, self._outbox)
-        self._deserialization = Deserialization(
-            group.name, deserialize, tracker,
-            lambda failures, error: retry_delay(failures, consumer.retry_backoff_ms, error), self._start_soon,
-        )  # fmt: skip
+        self._deserialization = Deserialization(deserialize, group.assignment.fetcher.holds, tracker, self._start_soon)
         self._handlers = Handlers(
             handler, self._batches is not None, self._deserialization, options.timeout,
             Spans(group.name, consumer.client_id, self._batches is not None), self._ended,
-            self._send if transactions is not None else None,
+            self._send if transactions is not None else None, options.executor,
         )  # fmt: skip
         self._failure_policy = FailurePolicy(
             group.name, options.on_failure, dead_letters, retries, options.backoff, self._reporter,
             self._failure_handled, self._note_retry, self._stop,
         )  # fmt: skip
         self._retry_consumer = RetryConsumer(
-            retries, reader, group, tracker, limit, self._is_owned, self._add_original, self._abandon
+            retries, reader, group, tracker, limit, lambda tp: self.rebalancer.is_owned(tp), self._add_original,
+            lambda tps: self.rebalancer.abandon(tps),
         )  # fmt: skip
         self.feeder = RecordFeeder(
             consumer, group, take, tracker, limit, self._key_of, self._retry_consumer.has,
-            lambda tp: self._abandon([tp]), self._start_soon,
+            lambda tp: self.rebalancer.abandon([tp]), self._start_soon,
+        )  # fmt: skip
+        self.rebalancer: Rebalancer = Rebalancer(
+            group, tracker, self.feeder, self._retry_consumer, self._handlers, self._failure_policy, self._committer,
+            options.drain, self._start_soon, self._stop,
         )  # fmt: skip
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
         # It may fail before `run` awaits it.
         self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
         self._timer: Optional[asyncio.TimerHandle] = None
         self._due: Optional[float] = None  # when the timer fires
-        self._revoked: Set[TP] = set()  # revoked and not assigned again
-        self._offset_loads: Set[asyncio.Future[None]] = set()
-        self._is_to_start = self._is_over = self._has_logged_breaker = False
+        self._is_to_start = self._is_over = False
 
     async def run(self, connect: Callable[[], Any]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
@@ -139,7 +132,7 @@ class Runner:
                 await asyncio.sleep(0.02)
         finally:
             self._is_over = True
-            jobs += self._offset_loads
+            jobs += self.rebalancer.close()
             for job in jobs:
                 job.cancel()
             if self._timer is not None:
@@ -161,13 +154,14 @@ class Runner:
     def _release_partitions(self) -> None:
         """Rewind the consumer to the first unfinished record of each partition."""
         if not self._consumer.closing:
+            self._retry_consumer.warn_if_stranded()
             # With transactions, a record is unfinished until its transaction commits.
             if self._outbox is None:
                 self.feeder.rewind(self._tracker.offsets())
             else:
                 self.feeder.rewind(self._tracker.confirmed(), self._outbox.is_in_doubt)
         # Handlers that are still running can no longer change any state.
-        self._drop(self._tracker.of(self._tracker.sources()))
+        self.rebalancer.drop(self._tracker.of(self._tracker.sources()))
 
     def _stop(self, error: BaseException) -> None:
         """Make ``run`` raise `error`."""
@@ -187,7 +181,7 @@ class Runner:
         """Produce the messages that the tasks' handler returned."""
         assert self._outbox is not None
         messages = to_messages(result, self._serialize)
-        await self._outbox.send({task.partition for task in tasks}, messages)
+        await self._topics.with_compression_fallback(self._outbox.send, {task.partition for task in tasks}, messages)
 
     def _start_soon(self) -> None:
         """Schedule one `_start` call for everything that finishes in this event-loop iteration."""
@@ -204,7 +198,6 @@ class Runner:
         if self._reporter.is_backlogged:
             self._committer.wake()
             return
-        self.feeder.resume_ready()
         self._retry_consumer.resume_ready()
         now = clock.now()
         for task in self._tracker.take(now):
@@ -214,6 +207,7 @@ class Runner:
                 self._batches.add(task, now)
             else:
                 self._handlers.start([task])
+        self.feeder.resume_ready()
         due = self._tracker.next_due()
         if self._batches is not None:
             slots = self._options.concurrency - len(self._handlers)
@@ -243,24 +237,26 @@ class Runner:
             in_trace_of(task.record, self._handle_failure, task, error)
 
     def _ended(self, tasks: List[Task], error: Optional[BaseException], seconds: float) -> None:
-        is_attempt = not isinstance(error, (NotSentError, RefusedResultError, asyncio.CancelledError))
-        if is_attempt and not all(task.partition.is_over for task in tasks):
+        is_attempt = error is None or not isinstance(error, (NotSentError, RefusedResultError, asyncio.CancelledError))
+        if is_attempt and not (tasks[0].partition.is_over and all(task.partition.is_over for task in tasks)):
             self._reporter.time(tasks, seconds, error)
-        if isinstance(error, (NotSentError, RefusedResultError)):
-            self._tracker.cancelled(tasks)
-            self._stop(error)
-        elif error is None:
+        if error is None:
             for task in tasks:
                 if not task.partition.is_over:
                     self._reporter.emit(events.DONE, task, None, seconds)
                 self._tracker.done(task)
-            self._has_logged_breaker = False
+        elif isinstance(error, (NotSentError, RefusedResultError)):
+            self._tracker.cancelled(tasks)
+            self._stop(error)
         elif isinstance(error, asyncio.CancelledError):
             self._tracker.cancelled(tasks)
         elif len(tasks) > 1:
             text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
             log.warning(text, self._group.name, len(tasks), describe(error))
-            self._tracker.part(tasks, clock.now() + _pause_of(error))
+            summary = summarize(error)
+            for task in tasks:
+                task.error = summary
+            self._tracker.split(tasks, clock.now(), _pause_of(error))
         else:
             self._failed(tasks[0], error, seconds)
         self._start_soon()
@@ -276,15 +272,10 @@ class Runner:
         )
         if is_given_up:
             self._handle_failure(task, error, is_final)
-            return
-        log.warning(
-            "group %s: the handler failed for %s[%d] at offset %d; retrying: %s",
-            self._group.name, record.topic, record.partition, record.offset, describe(error),
-        )  # fmt: skip
-        if self._tracker.breaker.is_open and not self._has_logged_breaker:
-            self._has_logged_breaker = True
-            text = "group %s: circuit breaker open after %d records failed in a row; trying one at a time"
-            log.warning(text, self._group.name, FAILURE_THRESHOLD)
+        elif not self._tracker.breaker.is_open:
+            text = "group %s: the handler failed for %s[%d] at offset %d; retrying: %s"
+            log.warning(text, self._group.name, record.topic, record.partition, record.offset, describe(error))
+        self._breaker_log.failed(error)
 
     def _handle_failure(self, task: Task, error: BaseException, is_final: bool = False) -> None:
         """Send the record to its next retry topic. Apply `on_failure` if there is none or the error `is_final`."""
@@ -303,7 +294,7 @@ class Runner:
             stuck = self._handlers.stuck
             for job in stuck:
                 for task in job.tasks:
-                    self._tracker.breaker.hangs(task, clock.now())
+                    self._tracker.breaker.end_probe(task, clock.now())
                 self._start_soon()
             if len(stuck) >= self._options.concurrency:
                 text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation; "
@@ -320,118 +311,10 @@ class Runner:
         """Add a record from a retry topic. `tp` and `offset` refer to that topic."""
         record = found.record
         self._tracker.add(
-            tp, offset, self._key_of(record), record, self.feeder.weight(record), clock.now(), found.attempts
-        )
+            tp, offset, self._key_of(record), record, self.feeder.weight(record), clock.now(), found.attempts,
+            found.error,
+        )  # fmt: skip
         self._start_soon()
-
-    # -- assignment
-
-    def _is_owned(self, tp: TP) -> bool:
-        return tp in self._group.ownership.tps and tp not in self._revoked and not self._is_over
-
-    async def own(self, tps: Collection[TP]) -> None:
-        """Make `tps` the complete assignment."""
-        feeder = self.feeder
-        had = feeder.begun.union(feeder.known)
-        await self._lose(had.union(self._tracker.sources()).difference(tps))
-        gained = set(tps) - had
-        if not gained:
-            return
-        self._revoked.difference_update(gained)
-        feeder.unready.update(gained)
-        lacking = await self._load_offsets(gained)
-        if lacking:
-            # The rebalance does not wait for the retries.
-            job = asyncio.ensure_future(self._retry_load_offsets(lacking))
-            self._offset_loads.add(job)
-            job.add_done_callback(self._offset_loads.discard)
-
-    async def _retry_load_offsets(self, tps: Set[TP]) -> None:
-        while tps and not self._is_over:
-            await asyncio.sleep(RETRY_SECONDS)
-            tps = await self._load_offsets(tps)
-
-    async def _load_offsets(self, tps: Set[TP]) -> Set[TP]:
-        """Fetch committed offsets and scan the retry topics. Return the partitions that need another attempt."""
-        # Some may have been revoked meanwhile.
-        owned = {tp for tp in tps if self._is_owned(tp)}
-        lacking = set(owned)
-        try:
-            known = await self._group.offsets.fetch(owned, self._consumer.api_timeout_ms / 1000.0)
-            lacking = await self._retry_consumer.begin({tp: known[tp].offset if known[tp] else 0 for tp in owned})
-            self.feeder.known.update({tp: known[tp] for tp in owned - lacking if self._is_owned(tp)})
-        except KielError as error:
-            if self._is_over:
-                # A rebalance callback can outlive process() and its internal clients.
-                return set()
-            if isinstance(error, FINAL):
-                self._stop(error)
-                return set()
-            text = "group %s: cannot determine the starting offsets of newly assigned partitions; retrying: %s"
-            log.warning(text, self._group.name, error)
-        self.feeder.unready.difference_update(tps - lacking)
-        self._start_soon()
-        return lacking
-
-    async def revoke(self, tps: Collection[TP]) -> None:
-        """Revoke partitions gracefully: drain their handlers and commit the finished records."""
-        self._revoked.update(tps)
-        owned = self._tracker.of(tps)
-        tasks = self._tracker.close(owned)
-        self._handlers.cancel_deserializing(tasks)
-        # The drain and the later stages must all fit within the rebalance callback's timeout.
-        stages = 2 if self._outbox is None else 3
-        limit = self._group.ownership.callback_seconds - stages * LAST_SECONDS - CANCELLED_SECONDS
-        await self._wait(lambda: self._handlers.handling(tasks, has_returned=False), min(self._options.drain, limit))
-        # Output in flight gets as long as the final commit.
-        await self._wait(lambda: self._handlers.handling(tasks, has_returned=True), LAST_SECONDS)
-        await self._handlers.end(tasks)
-        await self._wait(lambda: self._failure_policy.of(owned), LAST_SECONDS)
-        await self._committer.commit_last()
-        self._drop({*tps, *self._tracker.of(tps)})
-
-    async def _wait(self, find: Callable[[], Collection[asyncio.Future[None]]], seconds: float) -> None:
-        """Wait up to `seconds` until `find` returns no jobs. Closing the consumer may shorten the wait."""
-        end, jobs = clock.now() + seconds, find()
-        while jobs:
-            left = min(end, self._group.ownership.commits_end) - clock.now()
-            if left <= 0:
-                return
-            await asyncio.wait(jobs, timeout=min(left, CHECK_SECONDS))
-            jobs = find()
-
-    async def _lose(self, tps: Collection[TP]) -> None:
-        """Drop lost partitions without committing, because another member may already own them."""
-        handling = self._abandon({*tps, *self._tracker.of(tps)})
-        if handling:
-            await asyncio.wait(handling, timeout=CANCELLED_SECONDS)
-
-    def topic_recreated(self, topic: str) -> None:
-        """Discard the topic's state and running records, and commit offset 0.
-
-        Otherwise the next owner would skip records because of the old topic's committed offsets.
-        """
-        feeder = self.feeder
-        tps = {tp for tp in feeder.begun.union(feeder.known) if tp[0] == topic}
-        self._abandon(tps)
-        feeder.known.update(dict.fromkeys(tps))
-        for tp in tps:
-            # Brokers reject commits for partitions that the new topic does not have.
-            if tp[1] in self._consumer.cluster.topics.get(topic, ()):
-                feeder.begin(tp, 0)
-        self._start_soon()
-
-    def _abandon(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
-        """Drop the partitions, cancel their handlers and ignore the outcomes. Return the handlers' Futures."""
-        begun = [tp for tp in tps if self._tracker.has(tp)]
-        tasks = self._tracker.close(begun)
-        self._drop(tps)
-        return self._handlers.cancel(tasks)
-
-    def _drop(self, tps: Collection[TP]) -> None:
-        self._tracker.drop([tp for tp in tps if self._tracker.has(tp)])
-        self._retry_consumer.drop(tps)
-        self.feeder.drop(tps)
 
     def health(self) -> Dict[str, Any]:
         """Return the status that docs/processing.rst describes, with the keys of INITIAL_HEALTH."""

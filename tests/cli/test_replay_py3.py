@@ -32,7 +32,7 @@ def test_dead_letters_come_again_once(kafka, tmpdir, logbook):
         nonlocal is_bad
         async with kiel.Producer(kafka.bootstrap) as producer:
             for number in range(40):
-                producer.produce("baskets", number, key=str(number % 5), headers={"from": "test"})
+                producer.produce("baskets", number, key="k", partition=number % 3, headers={"from": "test"})
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "shop", ["baskets"], **TIMES)
         processing = consumer.process(handle, max_attempts=1)
         await until(lambda: len(seen) == 40 and consumer.health()["processing"]["events"]["dead_lettered"] == 4)
@@ -60,6 +60,8 @@ def test_what_is_no_dead_letter(tmpdir):
         cluster.create_topic("dlq.shop.baskets")
         cluster.create_topic("retry.shop.baskets.0s")
         commands.fill(cluster, "dlq.shop.baskets", [{"message": b"\x1b[31m"}])
+        cluster.create_topic("orders")
+        commands.fill(cluster, "orders", [{"message": b"1"}])
         said = "dlq.shop.baskets: 0 records replayed to retry.shop.baskets.0s; 1 skipped (not dead-letter records)\n"
         assert replayed(tmpdir, cluster) == said
         for topic, problem in (("orders", "not a dead-letter topic"), ("dlq.shop.none", "topic dlq.shop.none")):

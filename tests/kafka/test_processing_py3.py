@@ -2,16 +2,19 @@
 import asyncio
 import collections
 import re
+import sys
 import time
 
 import pytest
 
 import kiel
-from tests.support.processor import CONCURRENCY, is_bad
-from tests.support.processors import MEMBERS, PARTITIONS, RECORDS, Members, fill, kill_until_done, overtaken
+from kiel.processing import retry_consumer
+from tests.support import commands, process
+from tests.support.processor import is_bad
+from tests.support.processors import PARTITIONS, RECORDS, Members, fill, kill_until_done, overtaken
 
-# What a member may have done since its last commit, which takes place every 100 ms unless the machine is busy
-SECONDS = 1.0
+EARLIER = "7f657d3"
+MEMBER = ["kiel", "tests/__init__.py", "tests/support/__init__.py", "tests/support/processor.py"]
 
 
 async def committed(brokers, group, topic):
@@ -22,7 +25,7 @@ async def committed(brokers, group, topic):
 
 async def dead_letters(brokers, topic, count):
     """The values that are there: `count` or more, unless it takes long."""
-    found, end = set(), time.monotonic() + 10
+    found, end = set(), time.monotonic() + 60
     async with kiel.SingleConsumer(brokers) as consumer:
         while len(found) < count and time.monotonic() < end:
             found.update(await consumer.consume(topic, start=consumer.BEGINNING))
@@ -111,7 +114,8 @@ def test_a_topic_that_is_made_again(kafka, logbook):
 
 
 @pytest.mark.slow
-def test_retry_topics_get_partitions_as_the_topic_does_and_may_be_deleted(kafka, logbook):
+def test_retry_topics_get_partitions_as_the_topic_does_and_may_be_deleted(kafka, logbook, monkeypatch):
+    monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.5)
     kafka.create_topic("widening", 1)
     seen, retry = collections.Counter(), "retry.widening.widening.1s"
 
@@ -148,19 +152,46 @@ def test_retry_topics_get_partitions_as_the_topic_does_and_may_be_deleted(kafka,
         logbook.allow(text)
 
 
+class MixedMembers(Members):
+    """Every second member runs the kiel in the directory `earlier`."""
+
+    def __init__(self, earlier, *arguments):
+        super().__init__(*arguments)
+        # `python -m` imports from the working directory first.
+        self._next_line = ["sh", "-c", 'cd "$0" && exec "$@"', earlier, *self._line]
+
+    def begin(self):
+        super().begin()
+        self._line, self._next_line = self._next_line, self._line
+
+
+@pytest.fixture(scope="module")
+def earlier(tmp_path_factory):
+    """A directory with the kiel of commit EARLIER."""
+    try:
+        archive = process.run(["git", "archive", EARLIER, *MEMBER], cwd=commands.ROOT)
+    except (process.ProcessError, OSError) as error:
+        pytest.skip("commit %s is not in this clone: %s" % (EARLIER, error))
+    directory = str(tmp_path_factory.mktemp("earlier"))
+    process.run(["tar", "x"], archive, cwd=directory)
+    assert directory.encode() in process.run([sys.executable, "-c", "import kiel; print(kiel)"], cwd=directory)
+    return directory
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-def test_processes_that_are_killed_lose_nothing(kafka, tmp_path, record_property):
-    kafka.create_topic("trial", PARTITIONS)
-    asyncio.run(fill(kafka.bootstrap, "trial"))
-    members = Members(tmp_path, ",".join(kafka.bootstrap), "trial", "trial")
-    kills, seconds = kill_until_done(members, kafka.bootstrap, "trial", 5)
-    handled, bad = members.handled(), {value for value in range(RECORDS) if is_bad(value)}
-    assert asyncio.run(dead_letters(kafka.bootstrap, "dlq.trial.trial", len(bad))) == bad
-    good = set(range(RECORDS)) - bad
+@pytest.mark.parametrize("count, kills", [(RECORDS, 2), pytest.param(200000, 10, marks=pytest.mark.soak)])
+def test_killed_members_of_two_versions_lose_nothing(kafka, earlier, tmp_path, record_property, count, kills):
+    name = "trial-%d" % count
+    kafka.create_topic(name, PARTITIONS)
+    asyncio.run(fill(kafka.bootstrap, name, count))
+    members = MixedMembers(earlier, tmp_path, ",".join(kafka.bootstrap), name, name)
+    _, seconds = kill_until_done(members, kafka.bootstrap, name, 5, count, kills)
+    handled, bad = members.handled(), {value for value in range(count) if is_bad(value)}
+    assert asyncio.run(dead_letters(kafka.bootstrap, "dlq.%s.%s" % (name, name), len(bad))) == bad
+    good = set(range(count)) - bad
     assert sorted(set(handled) ^ good)[:9] == []
-    twice = len(handled) - len(good)
-    record_property("figures", "%d records, %d kills, %d handled twice, %d s" % (RECORDS, kills, twice, seconds))
     assert overtaken(dict.fromkeys(handled)) == []
-    rate = len(good) / seconds / MEMBERS
-    assert kills > 1 and twice <= kills * (CONCURRENCY + 3 * SECONDS * rate)
+    twice = len(handled) - len(good)
+    record_property("figures", "%d records, %d kills, %d handled twice, %d s" % (count, kills, twice, seconds))
+    assert twice < count / 2

@@ -21,7 +21,8 @@ def progresses(draw):
             attempts[at] = draw(st.integers(1, 50))
         done.append((at + undone, at + undone + length))
         at += undone + length
-    return CommitMetadata(offset, draw(st.integers(0, 9)), done, attempts)
+    not_before = {each: 1.8e9 + times / 2 for each, times in attempts.items() if times % 3}
+    return CommitMetadata(offset, draw(st.integers(0, 9)), done, attempts, not_before)
 
 
 @given(progresses())
@@ -40,6 +41,7 @@ def test_what_does_not_fit_is_left_out_from_the_far_end(told, most):
     found = commit_metadata.read(text, told.offset, 2**63)
     assert found.done == told.done[: len(found.done)]
     assert found.attempts.items() <= told.attempts.items()
+    assert set(found.not_before) == set(told.not_before).intersection(found.attempts)
 
 
 @given(progresses(), st.integers(0, 5000))
@@ -98,3 +100,9 @@ def test_there_is_no_text_where_there_is_nothing_to_say():
 
 def test_what_was_committed_by_the_first_version_stays_readable():
     assert commit_metadata.read("kiel1:eNpjZWRiYmJkYAIAAFoAEA==", 5, 9) == CommitMetadata(5, 1, [(7, 9)], {5: 2})
+
+
+def test_retry_times_follow_everything_that_older_members_read():
+    text = commit_metadata.write(CommitMetadata(5, 1, [(7, 9)], {5: 2}, {5: 1.8e9}))
+    old, new = [zlib.decompress(base64.b64decode(each[6:])) for each in ("kiel1:eNpjZWRiYmJkYAIAAFoAEA==", text)]
+    assert text.startswith("kiel1:") and new.startswith(old) and new != old

@@ -7,6 +7,7 @@ import pytest
 
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import GIVEN_UP, RUNNING, TO_FOLLOW, Commit
+from kiel.processing.schedule import Schedule
 
 SOURCE = "orders", 0
 DELAYS = 20, 50
@@ -39,7 +40,7 @@ class Member:
     def __init__(self, cluster):
         self.cluster, self.chance = cluster, cluster.chance
         self.tracker = OffsetTracker(
-            cluster.chance.randint(1, 8), 1, lambda attempts: 1, cluster.chance.choice([60, 4096])
+            cluster.chance.randint(1, 8), 1, Schedule(lambda attempts: 1), cluster.chance.choice([60, 4096])
         )
         self.put_off, self.busy = set(), []
         for delay in DELAYS:
@@ -136,7 +137,7 @@ class Full:
 
     def __init__(self):
         self.retry = Cluster.retry(DELAYS[0])
-        self.tracker = OffsetTracker(10**6, 5, lambda attempts: 1, max_characters=80, is_exact=True)
+        self.tracker = OffsetTracker(10**6, 5, Schedule(lambda attempts: 1), max_characters=80, is_exact=True)
         self.tracker.begin(SOURCE, 0, "", 0)
         self.tracker.begin(self.retry, 0, "", 0, SOURCE, DELAYS[0])
         self.commit()

@@ -40,12 +40,13 @@ def counted(cluster):
 
 def started(cluster, handle):
     consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **dict(SCRIPTED, auto_offset_reset="earliest"))
-    return consumer, consumer.process(handle, transactional_id="id", on_failure="skip", concurrency=8)
+    options = dict(on_failure="skip", concurrency=8, max_attempts=10**6, backoff_ms=1, backoff_max_ms=1)
+    return consumer, consumer.process(handle, transactional_id="id", circuit_breaker_threshold=None, **options)
 
 
 def some_wait(record):
     if record.value in WAITING:
-        raise kiel.Retry(after_ms=3600000)
+        raise kiel.Retry(after_ms=500)
     return kiel.Message("t", record.value)
 
 

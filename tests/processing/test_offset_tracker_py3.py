@@ -7,13 +7,14 @@ import pytest
 
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import GIVEN_UP, MAX_STARTS, Commit, Partition
+from kiel.processing.schedule import Schedule
 
 TP = ("orders", 0)
 
 
 def begun(offset=0, text="", end=1000, concurrency=10, max_attempts=3):
     """A OffsetTracker with one partition, of which what it begins with is committed."""
-    tracker = OffsetTracker(concurrency, max_attempts, lambda attempts: float(attempts))
+    tracker = OffsetTracker(concurrency, max_attempts, Schedule(lambda attempts: float(attempts)))
     tracker.begin(TP, offset, text, end)
     confirmed(tracker)
     return tracker
@@ -90,8 +91,28 @@ def test_attempts_of_an_earlier_owner_count():
     made = confirmed(tracker)
     later = begun(made.offset, made.text, max_attempts=2)
     later.add(TP, 0, None, b"")
-    (task,) = later.take(0)
-    assert later.failed(task, now=0)
+    (task,) = later.take(1)
+    assert later.failed(task, now=1)
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_retry_delay_survives_rebalances(is_batch):
+    tracker = begun()
+    tracker.add(TP, 0, "a", b"")
+    (task,) = tracker.take(0)
+    if is_batch:
+        tracker.split([task], 0, after=60)
+    else:
+        tracker.failed(task, 0, after=60)
+    for now in 10, 20, 30:
+        tracker.close([TP])
+        tracker = begun(*confirmed(tracker))
+        # The second owner leaves before it receives the record.
+        if now != 20:
+            tracker.add(TP, 0, "a", b"")
+            tracker.add(TP, 1, "a", b"")
+            assert tracker.take(now) == [] and tracker.next_due() == 60
+    assert offsets(tracker.take(60)) == [0]
 
 
 def test_being_cancelled_is_no_attempt():
@@ -142,33 +163,12 @@ def test_what_ends_during_a_commit_is_in_the_next_one():
 
 
 def test_nothing_starts_before_it_is_known_who_begins():
-    tracker = OffsetTracker(10, 3, float)
+    tracker = OffsetTracker(10, 3, Schedule(float))
     tracker.begin(TP, 0, "", 10)
     tracker.add(TP, 0, None, b"")
     assert tracker.take(0) == []
     assert confirmed(tracker).offset == 0
     assert offsets(tracker.take(0)) == [0]
-
-
-def test_an_outage_uses_up_no_attempts():
-    tracker = begun(concurrency=100, max_attempts=2)
-    for offset in range(60):
-        tracker.add(TP, offset, None, b"")
-    now, tried = 0.0, collections.Counter()
-    while now < 100:
-        tasks = tracker.take(now)
-        for task in tasks:
-            tried[now > 0] += 1
-            assert not tracker.failed(task, now)
-        now = max(now + 0.01, tracker.next_due() or 0)
-    assert tracker.breaker.is_open
-    # From then on one at a time.
-    assert tried[False] == 60
-    assert tried[True] < 20
-    (task,) = tracker.take(1000)
-    assert tracker.take(1000) == []
-    tracker.done(task)
-    assert not tracker.breaker.is_open and len(tracker.take(1000)) == 59
 
 
 def test_what_fails_again_after_a_delay_is_no_outage():
@@ -186,29 +186,11 @@ def test_what_fails_again_after_a_delay_is_no_outage():
     assert given_up == 100 and not tracker.breaker.is_open
 
 
-def test_an_outage_that_is_none_ends_with_the_first_good_record():
-    """Many bad ones look like an outage. Whoever hasn't failed yet comes first, also beside a handler that hangs."""
-    tracker = begun(concurrency=100, max_attempts=2)
-    for offset in range(30):
-        tracker.add(TP, offset, None, b"")
-    for task in tracker.take(0):
-        tracker.failed(task, 0)
-    (hanging,) = tracker.take(1000)
-    tracker.add(TP, 30, None, b"")
-    assert tracker.take(1000) == [] and tracker.next_due() is None
-    tracker.breaker.hangs(hanging, 1000)
-    assert tracker.take(1000) == [] and tracker.next_due() > 1000
-    (good,) = tracker.take(tracker.next_due())
-    assert good.offset == 30
-    tracker.done(good)
-    assert len(tracker.take(1001)) == 29
-
-
 def test_a_record_that_ends_its_process_is_found_out():
     """Each owner is gone as soon as the handler of offset 1 has started."""
     offset, text, started = 0, "", []
     for owner in range(20):
-        tracker = OffsetTracker(10, 3, float)
+        tracker = OffsetTracker(10, 3, Schedule(float))
         tracker.begin(TP, offset, text, 10)
         for number in range(offset, 4):
             tracker.add(TP, number, None, b"")
@@ -245,7 +227,7 @@ def check_members(seed):
     done, order = set(), collections.defaultdict(list)
     for owner in range(10000):
         patience = chance.randint(1, 200) if owner < 8 else 10**6
-        tracker = OffsetTracker(chance.randint(1, 12), 10**6, lambda attempts: 0.1, chance.choice([40, 200, 4096]))
+        tracker = OffsetTracker(chance.randint(1, 12), 10**6, Schedule(lambda _: 0.1), chance.choice([40, 200, 4096]))
         tracker.begin(TP, kept.offset, kept.text, count)
         for offset, key in log:
             if offset >= kept.offset:
@@ -300,7 +282,7 @@ def test_where_nothing_done_may_be_missing_the_text_has_room_for_it(most, gap):
     # These wait for a service that is down.
     waiting, done, kept, now = {each for each in log if chance.random() < 0.6}, set(), Commit(0, ""), 0.0
     for member in range(4):
-        tracker = OffsetTracker(700, 10**6, lambda attempts: 1.0, max_characters=most, is_exact=True)
+        tracker = OffsetTracker(700, 10**6, Schedule(lambda attempts: 1.0), max_characters=most, is_exact=True)
         tracker.begin(TP, kept.offset, kept.text, log[-1] + 1)
         tracker.confirm(TP, tracker.commits()[TP])
         coming, running = [each for each in log if each >= kept.offset], []
@@ -331,7 +313,7 @@ def test_where_nothing_done_may_be_missing_the_text_has_room_for_it(most, gap):
 
 
 def test_a_text_that_became_too_long_holds_back_what_would_make_it_longer():
-    tracker = OffsetTracker(1000, 5, lambda attempts: 1.0, is_exact=True)
+    tracker = OffsetTracker(1000, 5, Schedule(lambda attempts: 1.0), is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirmed(tracker)
     for offset in range(900):
@@ -356,7 +338,7 @@ def test_where_much_is_at_work_it_is_seldom_looked_what_else_fits(monkeypatch):
     """That takes longer the more there is."""
     looks, look, chance = [], Partition.plan_budget, random.Random(1)
     monkeypatch.setattr(Partition, "plan_budget", lambda self, room: looks.append(room) or look(self, room))
-    tracker = OffsetTracker(10**6, 5, lambda attempts: 1.0, is_exact=True)
+    tracker = OffsetTracker(10**6, 5, Schedule(lambda attempts: 1.0), is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirmed(tracker)
     for offset in range(8000):
@@ -384,14 +366,14 @@ def test_transactions_markers_take_no_room_in_the_text():
 
 
 def test_where_lists_fail_others_start_that_the_text_has_room_for():
-    tracker = OffsetTracker(10**6, 5, lambda attempts: 1.0, max_characters=300, is_exact=True)
+    tracker = OffsetTracker(10**6, 5, Schedule(lambda attempts: 1.0), max_characters=300, is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirmed(tracker)
     for offset in range(1000):
         tracker.add(TP, offset, None, "record")
     running = tracker.take(0.0)
     assert len(running) < 500 and tracker.take(0.0) == []
-    tracker.part(running, 15.0)
+    tracker.split(running, 15.0)
     # They are not at work for these 15 s, and the text needs less room for them.
     others = tracker.take(0.0)
     assert others and not set(offsets(others)) & set(offsets(running))

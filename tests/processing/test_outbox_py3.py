@@ -13,6 +13,7 @@ from kiel.processing.committer import TransactionalCommitter
 from kiel.processing.messages import Message
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.outbox import Outbox
+from kiel.processing.schedule import Schedule
 from kiel.protocol import errors
 from tests.support.transactional_producer import Producer
 
@@ -38,7 +39,7 @@ class Member:
 
     def __init__(self, world, tps=TPS):
         self.world, self.jobs = world, []
-        self.tracker = OffsetTracker(8, 5, lambda attempts: 0.001, is_exact=True)
+        self.tracker = OffsetTracker(8, 5, Schedule(lambda attempts: 0.001), is_exact=True)
         self.outbox = Outbox(
             world.producer, lambda transaction, made, _: transaction.send_offsets(made), self.tracker.source_of,
             lambda: None, world.stopped.append,

@@ -7,6 +7,7 @@ import pytest
 import kiel
 from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.schedule import Schedule
 from tests.support.handling import SOON, TIMES, committed, dead_letters, member, sent, until
 from tests.support.kafka import KafkaServers
 
@@ -33,7 +34,7 @@ def unclosed(brokers):
 
 
 def test_partitions_that_come_and_go_leave_no_place_taken():
-    tracker = OffsetTracker(5, 3, float)
+    tracker = OffsetTracker(5, 3, Schedule(float))
     for _ in range(100):
         tracker.begin(TP, 0, "", 10)
         for tp, commit in tracker.commits().items():

@@ -8,6 +8,7 @@ import pytest
 
 import kiel
 from kiel.processing import retry_topics
+from kiel.processing.topic_names import TopicNames
 from tests.support.handling import SOON, committed, dead_letters, member, sent, until
 
 
@@ -94,7 +95,7 @@ def test_a_new_owner_knows_what_was_put_off(brokers):
         place = (await put_off(brokers, "retry.billing.orders.2500ms"))[0].partition
         async with member(brokers) as consumer:
             await consumer.determine_offsets("orders")
-            await consumer.commit_offsets({"orders": {place: 0}}, metadata="")
+            await consumer.commit_offsets({"orders": {place: 0}})
         seen.clear()
         is_bad = False
         await sent(brokers, 2, keys=2, first=6)
@@ -138,7 +139,6 @@ def test_old_delays_are_read_until_nothing_is_left(brokers, on_failure):
         ({"retry_later_ms": [2500, 1000]}, "increasing"),
         ({"retry_later_ms": 0}, "retry_later_ms"),
         ({"retry_later_ms": 1000, "ordering": "partition"}, "ordering"),
-        ({"retry_later_ms": 5000}, "retry.billing.orders.5s does not exist"),
         ({"batch_size": 0}, "batch_size"),
         ({"on_event": 1}, "on_event"),
     ],
@@ -153,19 +153,20 @@ def test_settings_that_cannot_be_right(brokers, options, text):
 
 
 def test_names_of_topics_and_what_is_written_there():
-    name = retry_topics.topic_of("web shop", "orders", 90000)
+    name = TopicNames("web shop").retry("orders", 90000)
     assert name == "retry.web-20shop.orders.90s"
-    long = [retry_topics.topic_of("g", "t" * 249, delay) for delay in (0, 1500, 86400000)]
+    long = [TopicNames("g").retry("t" * 249, delay) for delay in (0, 1500, 86400000)]
     assert len(set(long)) == 3 and max(map(len, long)) <= 249
     record = kiel.Record("orders", 2, 17, 1000, "create", b"k", b"v", [("a", b"1"), ("kiel.record.offset", b"3")])
-    there = record._replace(topic=name, offset=5, timestamp=9, headers=retry_topics.headers_of(record, 4))
-    found = retry_topics.original(there, "orders")
-    assert found == (record._replace(headers=[("a", b"1")]), 4)
+    there = record._replace(topic=name, offset=5, timestamp=9, headers=retry_topics.headers_of(record, 4, "g", "E"))
+    assert retry_topics.original(there, "orders", "another group") is None
+    found = retry_topics.original(there, "orders", "g")
+    assert found == (record._replace(headers=[("a", b"1")]), 4, "E")
     # The same name means another topic of another group.
-    assert retry_topics.original(there, "shop.orders") is None
+    assert retry_topics.original(there, "shop.orders", "g") is None
     # Who else puts something there needn't know of these headers.
     foreign = there._replace(headers=[("kiel.record.offset", b"what")])
-    assert retry_topics.original(foreign, "orders") == (foreign._replace(topic="orders", headers=[]), 0)
+    assert retry_topics.original(foreign, "orders", "g") == (foreign._replace(topic="orders", headers=[]), 0, None)
 
 
 def test_a_new_owner_knows_of_delays_that_it_does_not_have(brokers):

@@ -8,7 +8,7 @@ from tornado import gen
 
 import kiel
 from kiel import tracing
-from kiel.processing.dead_letters import sent_again
+from kiel.processing.dead_letters import for_replay
 from tests.support.handling import SOON, dead_letters, member, sent, until
 from tests.support.spans import links_of
 
@@ -168,7 +168,7 @@ def test_a_later_attempt_continues_the_trace_and_so_does_a_dead_letter(brokers, 
         assert spans.one("send dlq.billing.orders").parent.span_id == attempts[3].context.span_id
         (kept,) = await dead_letters(brokers)
         # It is sent once more with all that it had.
-        record, headers = sent_again(kept)
+        record, headers = for_replay(kept)
         for each in kept, record, record._replace(headers=headers):
             assert trace.get_current_span(tracing.extract(each)).get_span_context().span_id == send.context.span_id
 

@@ -5,7 +5,7 @@ import time
 import pytest
 
 import kiel
-from kiel.processing import committer, outbox, runner
+from kiel.processing import committer, outbox, rebalancer
 from tests.clients.test_transaction_ends import lost_after
 from tests.support.clients import SCRIPTED
 from tests.support.handling import until
@@ -58,7 +58,7 @@ def test_what_may_be_committed_is_handled_again_only_if_it_was_not(api_timeout_m
 
 
 def test_close_does_not_wait_long_for_what_cannot_be_sent(logbook, monkeypatch):
-    monkeypatch.setattr(runner, "LAST_SECONDS", 0.5)
+    monkeypatch.setattr(rebalancer, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(outbox, "CLOSE_SECONDS", 0.5)
 

@@ -19,11 +19,14 @@ def add_to(commands: Any) -> None:
     parser: argparse.ArgumentParser = commands.add_parser(
         "replay", help="redeliver records from a dead-letter topic", description=DESCRIPTION
     )
-    parser.add_argument("topic", metavar="TOPIC", help="dead-letter topic: dlq.GROUP.TOPIC")
+    parser.add_argument("topic", metavar="TOPIC", help="dead-letter topic, such as dlq.GROUP.TOPIC")
     offset_bounds.add_to(parser, "beginning", "end")
     filters.add_to(parser)
     parser.add_argument(
         "--error", action="append", default=[], metavar="TEXT", help="only records whose error contains TEXT"
+    )
+    parser.add_argument(
+        "--retry-topic", metavar="TEMPLATE", help="the group's retry_topic, if it has changed since the records failed"
     )
     parser.add_argument("--dry-run", action="store_true", help="count the records without sending them")
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")

@@ -1,13 +1,11 @@
-"""Validates the arguments of ``process()`` and attaches the processing engine to a group consumer."""
+"""Attaches the engine of ``process()`` to a group consumer."""
 from __future__ import annotations
 
 import asyncio
-import inspect
 import logging
-import random
-from typing import Any, Awaitable, Callable, Collection, Dict, List, Optional, Set
+from typing import Any, Awaitable, Callable, Collection, Dict, Optional, Set
 
-from kiel import backoff, constants, futures, settings
+from kiel import compression, constants, futures
 from kiel.clients.admin import Admin
 from kiel.clients.json_values import to_json
 from kiel.clients.processing.assigned_consumer import AssignedConsumer
@@ -15,86 +13,47 @@ from kiel.clients.producer import Producer
 from kiel.clients.serializing import serialized
 from kiel.consuming.processor import Processor
 from kiel.coordination.transaction_input import TransactionInput
-from kiel.exc import ClosedError, ConfigurationError, KielError, UnsupportedVersionError
+from kiel.exc import ClosedError, KielError, UnsupportedVersionError
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.failure_topics import DEAD_LETTERS, RETRIES, FailureTopics, name_of
+from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.options import DEAD_LETTER, Options, check_handler  # noqa
+from kiel.processing.options import validate as options  # noqa: F401
 from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import TP, Commit
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.runner import INITIAL_HEALTH, Options, Runner
+from kiel.processing.runner import INITIAL_HEALTH, Runner
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 
 log = logging.getLogger(__name__)
-
-ORDERINGS = ("key", "partition", "unordered")
-DEAD_LETTER = "dead-letter"
-ON_FAILURE = (DEAD_LETTER, "skip", "raise")
 
 # During start-up, process() checks this often whether the consumer was closed.
 CLOSE_POLL_SECONDS = 0.02
 
 
-def options(
-    consumer: Any, concurrency: int, ordering: str, timeout_ms: float, max_attempts: int, backoff_ms: float,
-    backoff_max_ms: float, dont_retry: Any, on_failure: Any, retry_later_ms: Any, batch_size: Optional[int],
-    batch_wait_ms: float, on_event: Any,
-) -> Options:  # fmt: skip
-    """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
-    settings.number("backoff_ms", backoff_ms, 1)
-    settings.number("backoff_max_ms", backoff_max_ms, 1)
-    kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
-    if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
-        raise ConfigurationError("dont_retry must be an exception class, or a tuple or list of them")
-    return Options(
-        settings.whole("concurrency", concurrency, 1),
-        settings.one_of("ordering", ordering, ORDERINGS),
-        settings.number("timeout_ms", timeout_ms, 1) / 1000.0,
-        settings.whole("max_attempts", max_attempts, 1),
-        lambda attempts: backoff.delay(attempts - 1, backoff_ms, backoff_max_ms, random.random()) / 1000.0,
-        tuple(kinds),
-        on_failure if callable(on_failure) else settings.one_of("on_failure", on_failure, ON_FAILURE),
-        _delays(retry_later_ms, ordering),
-        None if batch_size is None else settings.whole("batch_size", batch_size, 1),
-        settings.number("batch_wait_ms", batch_wait_ms, 0) / 1000.0,
-        settings.function("on_event", on_event),
-        consumer.rebalance_drain_ms / 1000.0,
-    )
+class OutputProducer(Producer):
+    """Produces retries, dead letters and transactional output, of any size that their topics accept.
+
+    It compresses where it can, because a source record may fit the size limit only when compressed.
+    """
+
+    def __init__(self, transactional_id: Optional[str], **client_settings: Any) -> None:
+        largest = constants.MAX_FRAME_BYTES
+        super().__init__(
+            serializer=bytes, compression="gzip" if transactional_id is None else "lz4", max_request_bytes=largest,
+            buffer_bytes=2 * largest, transactional_id=transactional_id,
+            # Key order needs the offset of each retry, which a pipelined batch may not get after a broker restart.
+            max_in_flight_requests=1, **client_settings
+        )  # fmt: skip
+
+    def disable_compression(self) -> None:
+        """Leave new batches uncompressed."""
+        self.compression, self._codec = None, compression.number(None)
 
 
-def check_handler(handler: Any) -> Any:
-    """Return `handler`, or raise ConfigurationError if it is not callable."""
-    if inspect.iscoroutine(handler):
-        handler.close()
-        name = handler.__name__
-        raise ConfigurationError("pass the handler itself: process(%s), not process(%s(...))" % (name, name))
-    if not callable(handler):
-        raise ConfigurationError("the handler must be callable, not %s" % settings.describe(handler))
-    return handler
-
-
-def _delays(given: Any, ordering: str) -> List[int]:
-    """Validate `retry_later_ms` and return it as an ascending list."""
-    delays = list(given) if isinstance(given, (tuple, list)) else [given]
-    for delay in delays:
-        settings.whole("retry_later_ms", delay, 1)
-    if delays != sorted(set(delays)):
-        raise ConfigurationError("retry_later_ms must be strictly increasing, not %r" % (given,))
-    if delays and ordering == "partition":
-        text = "retry topics would break ordering='partition'; remove retry_later_ms or use ordering='key'"
-        raise ConfigurationError(text)
-    return delays
-
-
-def side_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
-    """Return FailureTopics whose producer accepts records of any size."""
-    # The topics' own configs limit the record size.
-    largest = constants.MAX_FRAME_BYTES
-    producer = Producer(
-        serializer=bytes, compression="gzip" if transactional_id is None else "lz4", max_request_bytes=largest,
-        buffer_bytes=2 * largest, transactional_id=transactional_id, **client_settings
-    )  # fmt: skip
-    return FailureTopics(producer, Admin(**client_settings))
+def failure_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
+    """Return FailureTopics with unconnected clients."""
+    return FailureTopics(OutputProducer(transactional_id, **client_settings), Admin(**client_settings))
 
 
 class Processing(Processor):
@@ -111,25 +70,23 @@ class Processing(Processor):
 
     async def run(self, client_settings: Any) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
-        consumer, assignment, options = self._consumer, self._group.assignment, self._options
-        topics, transactions = side_topics(client_settings, self._transactional_id), None
+        consumer, assignment, options = self._consumer, self._group.assignment, self._options  # noqa: F811
+        topics, transactions = failure_topics(client_settings, self._transactional_id), None
         if self._transactional_id is not None:
             serializer = self._serializer or to_json
             transactions = TransactionalOutput(topics, self._send_offsets, lambda value: serialized(value, serializer))
-        retries = RetryTopics(consumer.group_name, topics, options.retry_later)
-        dead_letters = DeadLetters(consumer.group_name, topics) if options.on_failure == DEAD_LETTER else None
-        # Otherwise a pattern subscription could match the group's own retry and dead-letter topics.
-        self._group.subscription.leave_out(
-            *[name_of(kind, consumer.group_name, "") for kind in (DEAD_LETTERS, RETRIES)]
-        )  # fmt: skip
+        retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
+        dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
+        self._group.subscription.exclude(options.names.is_excluded)
         runner = self._runner = Runner(
             consumer, self._group, self._take, consumer.deserializer, self._handler, options, dead_letters, retries,
             AssignedConsumer(**client_settings), transactions,
         )  # fmt: skip
         assignment.processor = self
         assignment.on_start.append(runner.feeder.started)
-        assignment.on_topic_made_again.append(runner.topic_recreated)
+        assignment.on_topic_made_again.append(runner.rebalancer.topic_recreated)
         try:
+            retries.check_names()
             # Output derived from aborted input would break exactly-once processing.
             assignment.fetcher.set_read_committed(transactions is not None)
             await self._unless_closed(self._prepare(topics, dead_letters))
@@ -141,7 +98,7 @@ class Processing(Processor):
                 raise
         finally:
             assignment.on_start.remove(runner.feeder.started)
-            assignment.on_topic_made_again.remove(runner.topic_recreated)
+            assignment.on_topic_made_again.remove(runner.rebalancer.topic_recreated)
             assignment.processor = None
             if not consumer.closing:
                 assignment.fetcher.set_read_committed(False)
@@ -153,11 +110,12 @@ class Processing(Processor):
         if self._transactional_id is not None:
             _check_versions(topics.producer)
         if self._options.retry_later:
-            topics.check()
+            topics.admin.check()
         if dead_letters is not None and not self._group.subscription.is_open:
-            topics.check()
+            topics.admin.check()
+            dead_letters.check_names(self._consumer.subscribed)
             # Report a topic that cannot be created now, not when the first record fails.
-            existing = set(await topics.list())
+            existing = set(await topics.admin.list())
             await dead_letters.prepare([topic for topic in self._consumer.subscribed if topic in existing])
 
     async def _unless_closed(self, work: Awaitable[None]) -> None:
@@ -193,7 +151,10 @@ class Processing(Processor):
         else:
             # An unacknowledged batch from consume() must be redelivered.
             self._consumer.give_back()
-            await self._runner.own(self._group.ownership.tps)
+            await self._runner.rebalancer.own(self._group.ownership.tps)
+
+    def retry_topics(self, names: Set[str]) -> Set[str]:
+        return set().union(*self._options.names.retry_topics(self._consumer.subscribed, names).values())
 
     def health(self) -> Dict[str, Any]:
         """Return the Runner's status."""
@@ -201,12 +162,12 @@ class Processing(Processor):
 
     async def pre_rebalance_callback(self, consumer: Any, revoked: Collection[TP]) -> None:
         if self._runner is not None and self._is_ready:
-            await self._runner.revoke(revoked)
+            await self._runner.rebalancer.revoke(revoked)
         await self._call(consumer.pre_rebalance_callback, revoked)
 
     async def post_rebalance_callback(self, consumer: Any, old: Collection[TP], new: Collection[TP]) -> Any:
         if self._runner is not None and self._is_ready:
-            await self._runner.own(new)
+            await self._runner.rebalancer.own(new)
         return await self._call(consumer.post_rebalance_callback, old, new)
 
     async def _call(self, callback: Any, *partitions: Collection[TP]) -> Any:

@@ -1,7 +1,7 @@
 """A consumer with manually assigned partitions and offsets, used for retry topics."""
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, Tuple
+from typing import Any, Dict, Iterable, Optional, Tuple
 
 from kiel.clients.consumer import BaseConsumer
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -41,10 +41,10 @@ class AssignedConsumer(BaseConsumer):
         ends = await self._find_offsets(dict.fromkeys(existing, LATEST), in_part=True)
         return {tp: (first[tp].offset, ends[tp].offset) for tp in existing if tp in first and tp in ends}
 
-    def end(self, tp: TP) -> float:
-        """Return the partition's high watermark, or infinity if it is unknown."""
-        end = self._assignment.reader(tp).high_watermark
-        return float("inf") if end is None else end
+    def end(self, tp: TP) -> Optional[int]:
+        """Return the partition's high watermark, or None if it is unknown."""
+        end: Optional[int] = self._assignment.reader(tp).high_watermark
+        return end
 
     def assign(self, tp: TP, offset: int) -> None:
         """Start reading a partition at `offset`."""

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 from typing import Any, Dict, List, Optional, Set
 
-from kiel import Record, SingleConsumer
+from kiel import Record, SingleConsumer, settings
 from kiel.cli.commands import output
 from kiel.cli.commands.records import filters, offset_bounds
 from kiel.cli.commands.records.range_reader import LOOK_MS, begin
 from kiel.clients import processing
-from kiel.exc import UsageError
+from kiel.exc import ConfigurationError, UsageError
 from kiel.processing import dead_letters, retry_topics
+from kiel.processing.dead_letters import GROUP, RETRY_TEMPLATE
+from kiel.processing.topic_admin import TopicSpec
+from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_template, split_dead_letter_topic
 
 # The maximum number of records in flight.
 AT_A_TIME = 500
@@ -25,22 +29,20 @@ class Replay:
         self._topic, self._numbers, self._is_dry, self._is_json = (
             chosen.topic, chosen.partition or (), chosen.dry_run, chosen.json
         )  # fmt: skip
-        target = retry_topics.topic_for(chosen.topic)
-        if target is None:
-            raise UsageError(
-                "%s is not a dead-letter topic; expected a name of the form dlq.GROUP.TOPIC" % chosen.topic
-            )
-        self._target = target
+        self._template = check_template("--retry-topic", chosen.retry_topic, has_delay=True)
         self._begin = offset_bounds.parse("--from", chosen.begin or "beginning")
         self._until = offset_bounds.parse_until(chosen.until or "end")
         self._filters = filters.of(chosen) + [_has_failed_with(text) for text in chosen.error]
         self._settings = client_settings
-        self._topics = processing.side_topics(client_settings)
+        # {retry topic: the dead letters that earlier runs replayed to it}
+        self._replayed: Dict[str, Set[Optional[bytes]]] = {}
         self._sent = self._sent_before = self._others = 0
 
     async def run(self) -> None:
+        self._topics = processing.failure_topics(self._settings)
         consumer = SingleConsumer(
             deserializer=bytes,
+            isolation_level="read_committed",
             partitions={self._topic: self._numbers} if self._numbers else None,
             max_wait_time=LOOK_MS,
             **self._settings,
@@ -51,21 +53,19 @@ class Replay:
             await self._topics.connect()
             # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
-            before = await self._find_sent()
-            dead, _, _ = await begin(consumer, self._topic, numbers, self._begin, self._until, False, self._settings)
+            dead, _, _ = await begin(consumer, self._topic, numbers, self._begin, self._until, True, self._settings)
             while not dead.is_over:
-                await self._send(await dead.records(AT_A_TIME), before)
+                await self._send(await dead.records(AT_A_TIME))
                 dead.handled()
         finally:
             await consumer.close()
             await self._topics.close()
         self._show()
 
-    async def _find_sent(self) -> Set[Optional[bytes]]:
+    async def _find_sent(self, target: str) -> Set[Optional[bytes]]:
         """Read the retry topic to identify the dead-letter records that were already replayed."""
         found: Set[Optional[bytes]] = set()
-        target = self._target
-        if target not in await self._topics.list():
+        if target not in await self._topics.admin.list():
             return found
         async with SingleConsumer(deserializer=bytes, max_wait_time=LOOK_MS, **self._settings) as consumer:
             numbers = await offset_bounds.partitions_of(consumer, target)
@@ -77,34 +77,58 @@ class Replay:
                 sent.handled()
         return found
 
-    async def _send(self, records: List[Record], before: Set[Optional[bytes]]) -> None:
-        sending = []
+    def _target(self, dead: Record, source: str) -> str:
+        """Return the replay topic of the group that wrote the dead letter. Raises ValueError if there is none."""
+        headers = dict(dead.headers)
+        group, template = [(headers.get(each) or b"").decode() for each in (GROUP, RETRY_TEMPLATE)]
+        if not group:
+            group, source = split_dead_letter_topic(self._topic) or ("", "")
+        try:
+            settings.check_topic(source)
+            names = TopicNames(group, self._template or check_template(RETRY_TEMPLATE, template or None, True))
+            return names.retry(source, REPLAY_DELAY)
+        except ConfigurationError as error:
+            raise ValueError(error) from error
+
+    async def _send(self, records: List[Record]) -> None:
+        writes = []
         for dead in records:
             if not all(matches(dead) for matches in self._filters):
                 continue
             try:
-                record, headers = dead_letters.sent_again(dead)
+                record, headers = dead_letters.for_replay(dead)
+                target = self._target(dead, record.topic)
             except ValueError:
                 self._others += 1
                 continue
-            if dict(headers)[retry_topics.SENT_FROM] in before:
+            if target not in self._replayed:
+                self._replayed[target] = await self._find_sent(target)
+            if dict(headers)[retry_topics.SENT_FROM] in self._replayed[target]:
                 self._sent_before += 1
                 continue
             self._sent += 1
             if not self._is_dry:
-                target, number = self._target, record.partition
-                await self._topics.prepare({target: record.topic}, {target: retry_topics.AT_ONCE}, {target: number + 1})
-                sending.append(self._topics.put(target, record, headers, number))
-        await asyncio.gather(*sending)
+                await self._topics.admin.prepare([TopicSpec(target, record.topic, REPLAY_DELAY)])
+                writes.append(functools.partial(self._topics.put, target, record, headers, partition=record.partition))
+            if writes and self._sent == 1:
+                # If the cluster refuses compression, resending several batches could reorder them.
+                await writes.pop()()
+        await asyncio.gather(*[write() for write in writes])
 
     def _show(self) -> None:
+        targets, default = sorted(self._replayed), split_dead_letter_topic(self._topic)
+        if not targets and default is not None:
+            targets = [TopicNames(default[0], self._template).retry(default[1], REPLAY_DELAY)]
+        elif not targets and self._others:
+            raise UsageError("%s is not a dead-letter topic: its records have no __dlq.errors headers" % self._topic)
+        target = ", ".join(targets)
         if self._is_json:
             fields = {"sent": self._sent, "sent_before": self._sent_before, "no_dead_letters": self._others}
-            output.show_json(dict(fields, topic=self._target, dry_run=self._is_dry))
+            output.show_json(dict(fields, topic=target or None, dry_run=self._is_dry))
             return
-        text = "%s: %d records %s to %s" % (
-            self._topic, self._sent, "would be replayed" if self._is_dry else "replayed", self._target
-        )  # fmt: skip
+        text = "%s: %d records %s" % (self._topic, self._sent, "would be replayed" if self._is_dry else "replayed")
+        if target:
+            text += " to %s" % output.plain(target)
         if self._sent_before:
             text += "; %d already replayed" % self._sent_before
         if self._others:

@@ -1,0 +1,113 @@
+"""Validates the arguments of ``process()``."""
+from __future__ import annotations
+
+import concurrent.futures
+import inspect
+import random
+from typing import Any, Callable, List, NamedTuple, Optional, Sequence, Tuple, Type, Union
+
+from tornado import gen
+
+from kiel import backoff, settings
+from kiel.exc import ConfigurationError
+from kiel.processing import events
+from kiel.processing.topic_names import TopicNames, check_template
+
+ORDERINGS = ("key", "partition", "unordered")
+DEAD_LETTER = "dead-letter"
+ON_FAILURE = (DEAD_LETTER, "skip", "raise")
+
+
+class Options(NamedTuple):
+    """The validated arguments of process(). Times are in seconds, except ``retry_later``, which is in ms."""
+
+    concurrency: int
+    ordering: str
+    timeout: float
+    max_attempts: int
+    backoff: Callable[[int], float]
+    dont_retry: Tuple[Type[BaseException], ...]
+    on_failure: Union[str, Callable[..., Any]]
+    retry_later: Sequence[int]
+    batch_size: Optional[int]
+    batch_wait: float
+    on_event: Optional[Callable[[events.ProcessingEvent], Any]]
+    drain: float
+    executor: Optional[concurrent.futures.Executor]
+    rate: Optional[float]
+    names: TopicNames
+    breaker_threshold: Optional[int]
+    breaker_max_open: Optional[float]
+
+
+def validate(
+    consumer: Any, concurrency: int, ordering: str, timeout_ms: float, max_attempts: int, backoff_ms: float,
+    backoff_max_ms: float, dont_retry: Any, on_failure: Any, retry_later_ms: Any, batch_size: Optional[int],
+    batch_wait_ms: float, on_event: Any, executor: Any = None, rate: Any = None, retry_topic: Any = None,
+    dead_letter_topic: Any = None, threshold: Any = 20, max_open_ms: Any = None,
+) -> Options:  # fmt: skip
+    """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
+    settings.number("backoff_ms", backoff_ms, 1)
+    settings.number("backoff_max_ms", backoff_max_ms, 1)
+    kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
+    if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
+        raise ConfigurationError("dont_retry must be an exception class, or a tuple or list of them")
+    return Options(
+        settings.whole("concurrency", concurrency, 1),
+        settings.one_of("ordering", ordering, ORDERINGS),
+        settings.number("timeout_ms", timeout_ms, 1) / 1000.0,
+        settings.whole("max_attempts", max_attempts, 1),
+        lambda attempts: backoff.delay(attempts - 1, backoff_ms, backoff_max_ms, random.random()) / 1000.0,
+        tuple(kinds),
+        on_failure if callable(on_failure) else settings.one_of("on_failure", on_failure, ON_FAILURE),
+        _delays(retry_later_ms, ordering),
+        None if batch_size is None else settings.whole("batch_size", batch_size, 1),
+        settings.number("batch_wait_ms", batch_wait_ms, 0) / 1000.0,
+        settings.function("on_event", on_event),
+        consumer.rebalance_drain_ms / 1000.0,
+        _executor(executor),
+        None if rate is None else settings.number("max_records_per_second", rate, 0.0001),
+        TopicNames(
+            consumer.group_name,
+            check_template("retry_topic", retry_topic, has_delay=True),
+            check_template("dead_letter_topic", dead_letter_topic, has_delay=False),
+        ),
+        None if threshold is None else settings.whole("circuit_breaker_threshold", threshold, 1),
+        None if max_open_ms is None else settings.number("circuit_breaker_max_open_ms", max_open_ms, 1) / 1000.0,
+    )
+
+
+def check_handler(handler: Any, executor: Any = None) -> Any:
+    """Return `handler`, or raise ConfigurationError if it cannot be called."""
+    if inspect.iscoroutine(handler):
+        handler.close()
+        name = handler.__name__
+        raise ConfigurationError("pass the handler itself: process(%s), not process(%s(...))" % (name, name))
+    if not callable(handler):
+        raise ConfigurationError("the handler must be callable, not %s" % settings.describe(handler))
+    if executor is not None and (inspect.iscoroutinefunction(handler) or gen.is_coroutine_function(handler)):
+        raise ConfigurationError("an executor runs plain functions, but the handler is a coroutine; remove executor")
+    return handler
+
+
+def _delays(given: Any, ordering: str) -> List[int]:
+    """Validate `retry_later_ms` and return it as an ascending list."""
+    delays = list(given) if isinstance(given, (tuple, list)) else [given]
+    for delay in delays:
+        settings.whole("retry_later_ms", delay, 1)
+    if delays != sorted(set(delays)):
+        raise ConfigurationError("retry_later_ms must be strictly increasing, not %r" % (given,))
+    if delays and ordering == "partition":
+        text = "retry topics would break ordering='partition'; remove retry_later_ms or use ordering='key'"
+        raise ConfigurationError(text)
+    return delays
+
+
+def _executor(executor: Any) -> Optional[concurrent.futures.Executor]:
+    if executor is None:
+        return None
+    if not isinstance(executor, concurrent.futures.Executor):
+        raise ConfigurationError("executor must be a ThreadPoolExecutor, not %s" % settings.describe(executor))
+    if isinstance(executor, concurrent.futures.ProcessPoolExecutor):
+        raise ConfigurationError("executor must use threads; for processes, return pool.submit(...) from the handler")
+    return executor

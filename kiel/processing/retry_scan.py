@@ -1,0 +1,45 @@
+"""Scans a newly assigned retry partition to learn which keys and source records are waiting in it."""
+from __future__ import annotations
+
+from typing import Any, Dict, Hashable, Iterable, List, Optional, Tuple
+
+from kiel.processing.retry_topics import OFFSET, TIMESTAMP, header_number, is_for
+
+
+class RetryScan:
+    """One scan, up to the offset ``end``.
+
+    - ``keys``: {key: offset of its last record}. Later records of these keys must follow them.
+    - ``forwarded``: {source offset: timestamp} of uncommitted source records, which must not be handled twice.
+    - ``stale``: half-open offset ranges of copies whose source records an offset reset redelivers. They are discarded,
+      because they would overtake older records of their key.
+
+    :param topic: the source topic
+    :param committed: the source partition's committed offset
+    :param redelivered: the source offsets that are read again after an offset reset
+    """
+
+    def __init__(self, topic: str, group: str, end: int, committed: int, redelivered: range) -> None:
+        self._topic, self._group = topic.encode(), group.encode()
+        self.end, self._committed, self._redelivered = end, committed, redelivered
+        self.keys: Dict[Hashable, int] = {}
+        self.forwarded: Dict[int, Optional[int]] = {}
+        self.stale: List[Tuple[int, int]] = []
+        self._is_in_stale_range = False
+
+    def add(self, records: Iterable[Any]) -> None:
+        """Scan the partition's next records."""
+        for record in records:
+            headers = dict(record.headers)
+            if not is_for(headers, self._topic, self._group):
+                continue
+            offset = header_number(headers.get(OFFSET))
+            if offset is not None and offset >= self._committed:
+                if offset in self._redelivered:
+                    first = self.stale.pop()[0] if self._is_in_stale_range else record.offset
+                    self.stale.append((first, record.offset + 1))
+                    self._is_in_stale_range = True
+                    continue
+                self.forwarded[offset] = header_number(headers.get(TIMESTAMP))
+            self.keys[record.key] = record.offset
+            self._is_in_stale_range = False

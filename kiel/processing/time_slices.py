@@ -1,0 +1,69 @@
+"""Spreads handler calls over event-loop iterations, so that blocking ones do not starve heartbeats and commits."""
+from __future__ import annotations
+
+import asyncio
+import collections
+from typing import Deque
+
+from kiel import clock
+
+# Calls that were scheduled together run back to back for at most this long.
+SLICE_SECONDS = 0.02
+
+# A request takes several event-loop iterations, so one iteration between blocking calls is not enough. The pause is
+# this fraction of the blocked time, up to a limit.
+PAUSE_RATIO, MAX_PAUSE_SECONDS = 0.05, 0.01
+
+
+class TimeSlices:
+    """Queues the calls that missed their slice. While ``is_active``, new calls must queue behind them."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._waiting: Deque[asyncio.Future[None]] = collections.deque()
+        self._missed: Deque[asyncio.Future[None]] = collections.deque()
+        self._began, self._admitted = 0.0, 0
+        self.is_active = False
+
+    async def wait(self) -> None:
+        """Return in a later event-loop iteration whose slice has time left."""
+        self.pause(0.0)
+        queue = self._waiting
+        while True:
+            turn = self._loop.create_future()
+            queue.append(turn)
+            await turn
+            if not self._admitted:
+                self._began = clock.now()
+            elif clock.now() - self._began > SLICE_SECONDS:
+                queue = self._missed
+                continue
+            self._admitted += 1
+            return
+
+    def pause(self, blocked: float) -> None:
+        """Let the event loop catch up after it was blocked for this many seconds."""
+        if not self.is_active:
+            self.is_active = True
+            seconds = min(MAX_PAUSE_SECONDS, blocked * PAUSE_RATIO) if blocked > SLICE_SECONDS else 0
+            self._loop.call_later(seconds, self._begin_slice)
+
+    def _begin_slice(self) -> None:
+        if not self._waiting:
+            self.is_active = False
+            return
+        # Waking every call for every slice would take quadratic time.
+        count, self._admitted = 4 * self._admitted + 32, 0
+        for _ in range(min(count, len(self._waiting))):
+            turn = self._waiting.popleft()
+            if not turn.cancelled():
+                turn.set_result(None)
+        self._loop.call_soon(self._end_slice)
+
+    def _end_slice(self) -> None:
+        self._waiting.extendleft(reversed(self._missed))
+        self._missed.clear()
+        self.is_active = False
+        blocked = clock.now() - self._began if self._admitted else 0.0
+        if self._waiting or blocked > SLICE_SECONDS:
+            self.pause(blocked)

@@ -1,0 +1,143 @@
+"""The retry and dead-letter topics of process() against Apache Kafka."""
+import asyncio
+import contextlib
+import os
+import uuid
+
+import pytest
+
+import kiel
+from kiel.processing import retry_consumer
+from tests.support import commands, secured
+from tests.support.handling import SOON, until
+
+SETTINGS = dict(auto_offset_reset="earliest", max_wait_time=100)
+
+
+@pytest.fixture
+def name(logbook):
+    """A unique name for the test's topic and group."""
+    yield "t" + uuid.uuid4().hex[:12]
+    for text in "failed and was sent", "failure handling", "stopped with an error":
+        logbook.allow(text)
+
+
+def fill(kafka, name, values, config=None):
+    async def produce():
+        async with kiel.Producer(kafka.bootstrap) as producer:
+            await asyncio.gather(*[producer.produce(name, value, key="key", partition=0) for value in values])
+
+    kafka.create_topic(name, 2, config=config)
+    asyncio.run(produce())
+
+
+def process(kafka, name, handler, kind="done", count=1, client=None, **options):
+    """Run process() until it has reported `count` events of `kind`. Return the values that succeeded."""
+    done, kinds = [], []
+
+    def handle(record):
+        handler(record)
+        done.append(record.value)
+
+    async def run():
+        consumer = kiel.ManagedConsumer(group=name, topics=[name], **SETTINGS, **client or {"brokers": kafka.bootstrap})
+        running = consumer.process(handle, max_attempts=1, on_event=lambda e: kinds.append(e.kind), **SOON, **options)
+        await until(lambda: running.done() or kinds.count(kind) >= count, 60)
+        await consumer.close()
+        await running
+
+    asyncio.run(run())
+    return done
+
+
+def admin(kafka, method, *arguments):
+    async def call():
+        async with kiel.Admin(kafka.bootstrap) as client:
+            return await getattr(client, method)(*arguments)
+
+    return asyncio.run(call())
+
+
+def fail(record):
+    raise OSError("database down")
+
+
+@pytest.mark.parametrize("is_waiting", [False, True])
+def test_offset_reset_keeps_key_order(kafka, name, is_waiting, monkeypatch):
+    # Partitions then start after the rebalance, as they do after a long scan.
+    monkeypatch.setattr(retry_consumer, "SCAN_SECONDS", 0)
+    fill(kafka, name, range(5))
+    failures, delay = [3], 3600000 if is_waiting else 200
+
+    def fail_once(record):
+        if record.value in failures:
+            fail(failures.pop())
+
+    process(kafka, name, fail_once, *(("put_off", 2) if is_waiting else ("done", 5)), retry_later_ms=delay)
+    admin(kafka, "reset_offsets", name, list(admin(kafka, "committed", name)), kiel.Admin.BEGINNING)
+    assert process(kafka, name, id, count=5, retry_later_ms=delay) == list(range(5))
+    assert not any(each.lag for topic in admin(kafka, "lag", name).values() for each in topic.values())
+
+
+def test_stranded_and_expired_retries_are_logged(kafka, name, logbook):
+    async def wait_for_warning(text, is_processing):
+        async with kiel.ManagedConsumer(kafka.bootstrap, name, [name], **SETTINGS) as consumer:
+            running = consumer.process(id, **options) if is_processing else consumer.consume(name)
+            await until(lambda: any(text in line for line in logbook.lines()), 60)
+        with contextlib.suppress(kiel.ClosedError):
+            await running
+        logbook.expect(text)
+
+    fill(kafka, name, range(5))
+    options, retries = dict(retry_later_ms=3600000, retry_topic="{topic}-retry-{delay}"), name + "-retry-3600s"
+    process(kafka, name, fail, "put_off", 5, **options)
+    asyncio.run(wait_for_warning("5 records are left waiting in retry topic " + retries, False))
+    kafka.delete_records(retries, 0, 3)
+    asyncio.run(wait_for_warning("3 records in retry topic %s[0] expired" % retries, True))
+
+
+def test_replay_uses_custom_names_of_an_unlimited_topic(kafka, name, tmp_path):
+    fill(kafka, name, range(3), {"max.message.bytes": 2**31 - 1, "retention.ms": 2**63 - 1})
+    options = dict(retry_later_ms=10, retry_topic="{topic}-retry-{delay}", dead_letter_topic="{group}.DLT")
+    process(kafka, name, fail, "dead_lettered", 3, **options)
+    status, out, _ = commands.run(tmp_path, commands.line_of(kafka, "replay", name + ".DLT"))
+    assert status == 0 and "3 records replayed to %s-retry-0s" % name in out.decode()
+    assert process(kafka, name, id, count=3, **options) == [0, 1, 2]
+
+
+def test_existing_dead_letter_topic_that_is_too_small(kafka, name, logbook):
+    dead = "dlq.%s.%s" % (name, name)
+    kafka.create_topic(dead, config={"max.message.bytes": 1000})
+    fill(kafka, name, [os.urandom(2000).hex()], {"retention.ms": -1})
+    with pytest.raises(kiel.ConfigurationError, match=dead + ".*raise the topic's max.message.bytes"):
+        process(kafka, name, fail)
+    assert len(process(kafka, name, id)) == 1
+    assert admin(kafka, "describe_configs", "topic", dead)[dead]["retention.ms"].value == "-1"
+    logbook.allow(dead)
+
+
+def test_name_that_kafka_considers_taken_is_refused(kafka, name):
+    kafka.create_topic("dlq.%s_%s" % (name, name))
+    kafka.create_topic(name)
+    with pytest.raises(kiel.ConfigurationError, match="collides.*dead_letter_topic"):
+        process(kafka, name, id)
+
+
+@pytest.mark.parametrize("missing", ["Create", "Alter", "Read", "Write"])
+def test_missing_permission_is_named(secured_kafka, name, logbook, missing):
+    kafka, retries, user = secured_kafka, name + "-retry-10ms", "User:" + secured.OUTSIDER
+    if kafka.version in secured.OLD:
+        pytest.skip("one Kafka version is enough")
+    acls = [kiel.Acl(user, "all", kind, name, pattern="prefixed") for kind in ("topic", "group")]
+    admin(kafka, "create_acls", acls + [kiel.Acl(user, missing.lower(), "topic", retries, permission="deny")])
+    if missing == "Alter":
+        kafka.create_topic(retries, 1)
+    fill(kafka, name, [0])
+    client = kafka.security.options("SASL_PLAINTEXT", secured.mechanism_of("PLAIN", secured.OUTSIDER))
+    options = dict(retry_later_ms=10, retry_topic="{topic}-retry-{delay}", on_failure="skip")
+    try:
+        with pytest.raises(kiel.AuthorizationError, match="%s.*%s permission" % (retries, missing)):
+            process(kafka, name, fail, client=client, **options)
+    finally:
+        admin(kafka, "delete_topics", name)
+    logbook.allow(retries)

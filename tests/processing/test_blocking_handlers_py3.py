@@ -1,0 +1,97 @@
+"""Blocking handlers let the event loop run between calls, or run in an executor."""
+import asyncio
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import kiel
+from kiel.processing.attempts import current_attempt
+from kiel.processing.time_slices import SLICE_SECONDS
+from tests.support.handling import SOON, committed, member, sent, until
+
+pytestmark = pytest.mark.embedded
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_event_loop_runs_between_blocking_calls(orders, is_async):
+    steps = []
+
+    def block(record):
+        steps.append("call")
+        asyncio.get_running_loop().call_soon(steps.append, "loop")
+        time.sleep(1.2 * SLICE_SECONDS)
+
+    async def block_in_coroutine(record):
+        block(record)
+
+    async def scene():
+        await sent(orders, 6, keys=None)
+        consumer = member(orders)
+        processing = consumer.process(block_in_coroutine if is_async else block)
+        await until(lambda: len(steps) == 12)
+        await consumer.close()
+        await processing
+
+    asyncio.run(scene())
+    assert steps == ["call", "loop"] * 6
+
+
+def test_key_waits_for_its_timed_out_thread(orders, logbook):
+    release, calls = threading.Event(), []
+
+    def store(record):
+        calls.append((record.value, current_attempt().number))
+        assert release.wait(60)
+
+    async def scene(pool):
+        await sent(orders, 2, keys=1)
+        consumer = member(orders)
+        processing = consumer.process(store, executor=pool, timeout_ms=200, **SOON)
+        await until(lambda: consumer.health()["processing"]["stuck"])
+        assert calls == [(0, 1)]
+        release.set()
+        await until(lambda: (1, 1) in calls)
+        await consumer.close()
+        await processing
+
+    with ThreadPoolExecutor(2) as pool:
+        asyncio.run(scene(pool))
+    assert calls[1] == (0, 2) and calls == sorted(calls)
+    logbook.expect("HandlerTimeoutError")
+
+
+def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(orders, logbook):
+    release, calls = threading.Event(), []
+
+    async def scene(pool):
+        await sent(orders, 5, keys=None)
+        consumer = member(orders, rebalance_drain_ms=0)
+        processing = consumer.process(lambda record: release.wait(calls.append(1) or 60), executor=pool, timeout_ms=1)
+        await until(lambda: consumer.health()["processing"]["stuck"])
+        assert consumer.health()["processing"]["stuck"] == 1
+        await consumer.close()
+        await processing
+        release.set()
+
+    with ThreadPoolExecutor(1) as pool:
+        asyncio.run(scene(pool))
+    assert len(calls) == 1
+    logbook.allow("HandlerTimeoutError")
+
+
+def test_unusable_executor_fails_no_record(orders, logbook):
+    async def scene(pool):
+        await sent(orders, 3)
+        async with member(orders) as consumer:
+            with pytest.raises(kiel.ConfigurationError, match="plain functions"):
+                consumer.process(asyncio.sleep, executor=pool)
+            with pytest.raises(kiel.ConfigurationError, match="keep it running"):
+                await consumer.process(print, executor=pool, max_attempts=1)
+        assert await committed(orders) == 0
+
+    pool = ThreadPoolExecutor(1)
+    pool.shutdown()
+    asyncio.run(scene(pool))
+    logbook.expect("keep it running")

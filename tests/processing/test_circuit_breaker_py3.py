@@ -1,0 +1,138 @@
+"""Seeded simulations of the circuit breaker and the rate limit, with the default backoff and a bounded buffer.
+
+Invariants: a record that can succeed does so within seconds, whatever fails before it under other keys. While nothing
+succeeds, no record's retries are exhausted.
+"""
+import collections
+import heapq
+import math
+import random
+
+import pytest
+
+from kiel import backoff
+from kiel.processing.circuit_breaker import CircuitBreaker
+from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.partition import RUNNING
+from kiel.processing.schedule import Schedule
+
+TP, BUFFER, PARKED_WEIGHT = ("orders", 0), 200, 1 / 32
+seeds = pytest.mark.parametrize("seed", range(6))
+
+
+class Simulation:
+    """One partition. `fails` is (offset, time) -> whether a handler call fails."""
+
+    def __init__(self, seed, keys, fails, rate=None, **breaker):
+        chance = self.chance = random.Random(seed)
+
+        def delay(attempts):
+            return backoff.delay(attempts - 1, 1, 30, chance.random())
+
+        self.breaker = CircuitBreaker(delay, **breaker)
+        schedule = Schedule(delay, self.breaker, rate)
+        self.tracker = OffsetTracker([1, 10, 100][seed % 3], 5, schedule, parked_weight=PARKED_WEIGHT)
+        self.tracker.begin(TP, 0, "", 0)
+        self.tracker.confirm(TP, self.tracker.commits()[TP])
+        self.keys, self.fails, self.now = list(keys), fails, 0.0
+        self.running, self.starts, self.succeeded, self.exhausted = [], [], set(), set()
+        self.last_finished = collections.defaultdict(lambda: -1)
+
+    def run(self, seconds):
+        tracker, end = self.tracker, self.now + seconds
+        while self.now < end:
+            while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER):
+                tracker.add(TP, tracker.position(TP), self.keys[tracker.position(TP)], "record")
+            for task in tracker.take(self.now):
+                assert task.state == RUNNING
+                self.starts.append(self.now)
+                heapq.heappush(self.running, (self.now + 0.002, len(self.starts), task))
+            due, finish = tracker.next_due(), self.running[0][0] if self.running else math.inf
+            self.now = max(self.now, min(end, finish, math.inf if due is None else due))
+            if self.now >= finish:
+                self.finish(heapq.heappop(self.running)[2])
+        return self
+
+    def finish(self, task):
+        if not self.fails(task.offset, self.now):
+            self.succeeded.add(task.offset)
+        elif self.tracker.failed(task, self.now):
+            self.exhausted.add(task.offset)
+        else:
+            return
+        assert self.last_finished[task.key] < task.offset
+        self.last_finished[task.key] = task.offset
+        self.tracker.done(task)
+
+
+@seeds
+def test_good_records_pass_a_run_of_poison_records(seed):
+    poison = random.Random(seed).randint(50, 600)
+    world = Simulation(seed, range(poison + 100), lambda offset, _: offset < poison).run(3)
+    assert len(world.succeeded) == 100
+    assert world.run(60).exhausted == set(range(poison))
+
+
+@seeds
+def test_one_good_record_is_found_among_poison_records(seed):
+    good = random.Random(seed).randrange(500)
+    assert Simulation(seed, range(500), lambda offset, _: offset != good).run(3).succeeded == {good}
+
+
+@seeds
+def test_other_keys_flow_behind_a_failing_hot_key(seed):
+    keys = ["hot"] * 1000 + list(range(100))
+    world = Simulation(seed, keys, lambda offset, _: offset < 1000).run(1)
+    assert len(world.succeeded) == 100
+    assert world.run(400).breaker.is_open
+    exhausted = len(world.exhausted)
+    world.keys.append("new")
+    assert 1100 in world.run(0.1).succeeded
+    assert len(world.run(60).exhausted) > exhausted
+
+
+@seeds
+@pytest.mark.parametrize("is_flapping", [False, True])
+def test_outage_exhausts_no_record(seed, is_flapping):
+    chance, lucky = random.Random(seed), [100] * is_flapping
+    distinct = chance.randint(60, 400)
+
+    def fails(_, now):
+        return now < 300 and not (lucky and now > lucky[0] and lucky.pop())
+
+    world = Simulation(seed, [chance.randrange(distinct) for _ in range(400)], fails).run(299)
+    assert world.breaker.is_open and len(world.succeeded) == is_flapping
+    assert sum(start > 199 for start in world.starts) <= 100
+    assert len(world.run(6).succeeded) == 400 and not world.exhausted
+
+
+def test_read_ahead_is_bounded():
+    world = Simulation(0, ["hot"] * 10000, lambda *_: True).run(1)
+    assert world.tracker.position(TP) == BUFFER / 2 / PARKED_WEIGHT
+
+
+@pytest.mark.parametrize("setting", [{}, {"max_open": 60}, {"threshold": None}, {"threshold": 51}], ids=str)
+def test_poison_on_every_key_needs_a_setting(setting):
+    world = Simulation(2, [n % 25 for n in range(150)], lambda offset, _: offset < 50, **setting)
+    assert bool(world.run(59).exhausted) == ("threshold" in setting)
+    assert (len(world.run(60).succeeded), len(world.exhausted)) == ((100, 50) if setting else (0, 0))
+    assert not world.breaker.is_expired
+
+
+def test_hanging_probe_delays_neither_new_records_nor_the_next_probe():
+    tracker = Simulation(2, range(30), lambda *_: True).run(0.1).tracker
+    (hanging,) = tracker.take(10)
+    assert tracker.take(20) == [] and tracker.next_due() is None
+    tracker.add(TP, 30, None, "record")
+    assert [task.offset for task in tracker.take(20)] == [30]
+    tracker.breaker.end_probe(hanging, 20)
+    assert len(tracker.take(21)) == 1
+
+
+@seeds
+def test_rate_limit_counts_retries_and_saves_no_burst(seed):
+    world = Simulation(seed, [], lambda offset, _: offset % 5 == 0, rate=50).run(100)
+    world.keys += range(400)
+    starts = world.run(5).starts
+    assert 249 <= len(starts) <= 252
+    assert all(later - first >= 0.97 for first, later in zip(starts, starts[50:]))

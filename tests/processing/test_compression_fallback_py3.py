@@ -1,0 +1,47 @@
+"""process() writes uncompressed batches to a cluster that refuses compression."""
+import asyncio
+
+import pytest
+
+import kiel
+from tests.support.clients import SCRIPTED
+from tests.support.handling import until
+from tests.support.scripted import Error
+from tests.support.transactional import scripted
+
+ATTRIBUTES, CODEC_MASK = 22, 7
+
+
+@pytest.mark.parametrize("code, transactional_id", [(43, None), (76, "id")])
+def test_refused_compression_fails_no_record(logbook, code, transactional_id):
+    refused, kinds = [], []
+
+    def refuse(call):
+        batches = [each.records for topic in call.body.topic_data for each in topic.partition_data]
+        if any(batch[ATTRIBUTES] & CODEC_MASK for batch in batches):
+            refused.append(call)
+            return Error(code)
+
+    def handle(record):
+        if record.value == 1:
+            raise kiel.Reject("invalid " * 100)
+        return transactional_id and kiel.Message("t", "output " * 100)
+
+    async def scene():
+        with scripted() as cluster:
+            cluster.topics["in"], cluster.topics["dlq.g.in"] = {0: 1}, {0: 1}
+            cluster.put_messages("in", 0, [b"0", b"1", b"2"])
+            cluster.brokers[0].on("produce", refuse)
+            consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], auto_offset_reset="earliest", **SCRIPTED)
+            processing = consumer.process(
+                handle, transactional_id=transactional_id, on_event=lambda event: kinds.append(event.kind)
+            )
+            await until(lambda: len(kinds) == 4)
+            await consumer.close()
+            await processing
+
+    asyncio.run(scene())
+    assert refused and sorted(kinds) == ["dead_lettered", "done", "done", "failed"]
+    logbook.expect("dead-letter topic: Reject")
+    for text in "UNSUPPORTED", "abort":
+        logbook.allow(text)

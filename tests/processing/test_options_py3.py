@@ -1,0 +1,126 @@
+"""The options for names, the circuit breaker and the rate limit, and the attempt that a handler sees."""
+import asyncio
+import collections
+import re
+from types import SimpleNamespace
+
+import pytest
+
+import kiel
+from kiel import clock
+from kiel.coordination.subscription import Subscription
+from kiel.processing.attempts import current_attempt
+from kiel.processing.topic_names import TopicNames
+from tests.support.handling import SOON, member, sent, until
+
+
+def process(brokers, handler, records, done, keys=None, **options):
+    async def scene():
+        await sent(brokers, records, keys)
+        consumer = member(brokers)
+        processing = consumer.process(handler, **SOON, **options)
+        await until(lambda: consumer.health()["processing"]["events"]["done"] == done)
+        await consumer.close()
+        await processing
+
+    asyncio.run(scene())
+
+
+@pytest.mark.parametrize(
+    "name, value",
+    [
+        ("executor", 4), ("max_records_per_second", 0), ("circuit_breaker_threshold", 0),
+        ("circuit_breaker_max_open_ms", -1), ("retry_topic", "{topic}-retry"), ("retry_topic", "{topic}{delay}"),
+        ("retry_topic", "{0}-{delay}"), ("dead_letter_topic", "{topic}"), ("dead_letter_topic", "{topic}-{delay}"),
+        ("dead_letter_topic", ""), ("dead_letter_topic", str),
+    ],
+)  # fmt: skip
+def test_invalid_option(name, value):
+    with pytest.raises(kiel.ConfigurationError, match=name):
+        member(["127.0.0.1:1"]).process(print, **{name: value})
+
+
+@pytest.mark.parametrize(
+    "group, topics, options",
+    [
+        ("g" * 230, ["a", "b"], {"retry_later_ms": 10}),
+        ("g" * 250, ["a", "b"], {}),
+        ("g", ["a", "b"], {"retry_later_ms": 10, "retry_topic": "retry-{delay}"}),
+        ("g", ["a", "a.DLT"], {"dead_letter_topic": "{topic}.DLT"}),
+        ("g" * 250, ["a"], {"dead_letter_topic": "{group}"}),
+    ],
+    ids=range(5),
+)
+def test_colliding_names_are_refused(orders, logbook, group, topics, options):
+    async def scene():
+        consumer = kiel.ManagedConsumer(orders, group, topics)
+        with pytest.raises(kiel.ConfigurationError, match="retry_topic and dead_letter_topic"):
+            await consumer.process(print, **options)
+        await consumer.close()
+
+    asyncio.run(scene())
+    logbook.expect("stopped with an error")
+
+
+def test_pattern_ignores_failure_topics_unless_it_asks_for_them():
+    topics = ["orders", "orders-60s", "retry.b.orders.1s", "dlq.b.orders", "orders-retry-1s", "orders.DLT"]
+
+    def subscribed(pattern, names=None):
+        subscription = Subscription(re.compile(pattern))
+        if names is not None:
+            subscription.exclude(names.is_excluded)
+        subscription.update(SimpleNamespace(topics=topics))
+        return subscription.topics
+
+    assert set(topics) - set(subscribed(".*orders")) == {"retry.b.orders.1s"}
+    assert subscribed(".*orders", TopicNames("a", dead_letter="{topic}.DLT")) == ["orders", "orders-60s"]
+    assert subscribed("retry|dlq", TopicNames("a")) == subscribed("retry|dlq") == ["dlq.b.orders", "retry.b.orders.1s"]
+    assert subscribed("retry|dlq", TopicNames("b")) == []
+
+
+@pytest.mark.parametrize("batch_size", [None, 1])
+def test_attempt_continues_across_retry_topics(orders, logbook, batch_size):
+    seen = collections.defaultdict(list)
+
+    async def handle(given):
+        await asyncio.sleep(0)
+        record = given[0] if batch_size else given
+        attempt = current_attempt(record) if batch_size else current_attempt()
+        seen[record.value].append(attempt)
+        if record.value == 0 and attempt.number < 3:
+            raise OSError("no %d" % attempt.number)
+
+    process(orders, handle, 2, 2, max_attempts=2, retry_later_ms=10, batch_size=batch_size)
+    assert seen == {0: [(1, None), (2, "OSError: no 1"), (3, "OSError: no 2")], 1: [(1, None)]}
+    with pytest.raises(kiel.UsageError, match="handler"):
+        current_attempt()
+    logbook.expect("OSError")
+
+
+def test_breaker_logs_the_remedy_and_expires(orders, logbook):
+    options = dict(circuit_breaker_threshold=1, circuit_breaker_max_open_ms=100, max_attempts=1)
+    process(orders, lambda record: 1 / (record.value > 2), 6, 3, keys=3, **options)
+    for text in "or set circuit_breaker_max_open_ms", "failures count again", "dead-letter topic":
+        logbook.expect(text)
+
+
+def test_records_behind_a_full_buffer_of_one_failing_key_are_handled(orders, logbook):
+    def handle(record):
+        if record.key == b"broken":
+            raise kiel.Retry(after_ms=600000)
+
+    async def fill():
+        async with kiel.Producer(orders) as producer:
+            for key in ["broken"] * 1500 + ["good"]:
+                producer.produce("orders", 0, key=key, partition=0)
+
+    asyncio.run(fill())
+    process(orders, handle, 0, 1)
+    logbook.expect("retrying")
+
+
+@pytest.mark.parametrize("options", [{}, {"batch_size": 5, "batch_wait_ms": 0, "ordering": "partition"}], ids=str)
+def test_rate_limit(orders, options):
+    times, began = [], clock.now()
+    process(orders, lambda _: times.append(clock.now()), 40, 40, max_records_per_second=40, **options)
+    assert times[-1] - began > 0.7

@@ -1,0 +1,102 @@
+"""Retry and dead-letter topics on a hosted cluster that caps configs, omits them, or denies permissions."""
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+import kiel
+from kiel.processing.topic_admin import TopicAdmin, TopicSpec
+
+DAY = 86400000
+DENIED = kiel.AuthorizationError(29, "TOPIC_AUTHORIZATION_FAILED", False)
+
+
+class HostedAdmin:
+    """An Admin for a cluster with the topic "orders". Its metadata omits partition 0 and all replicas."""
+
+    def __init__(self, configs, caps=(), error=None):
+        self.cluster, self.topics, self.configs = self, {"orders": [1, 2]}, {"orders": configs}
+        self.caps, self.error = dict(caps), error
+
+    def track(self, name):
+        assert name in self.topics
+
+    def spoken_by_all(self, key):
+        return None
+
+    async def list_topics(self):
+        return list(self.topics)
+
+    heal = list_topics
+
+    async def describe_topics(self, name):
+        return {name: SimpleNamespace(partitions=dict.fromkeys(self.topics[name], SimpleNamespace(replicas=[])))}
+
+    async def describe_configs(self, kind, name, keys):
+        if self.configs[name] is None:
+            raise DENIED
+        return {name: {key: SimpleNamespace(value=each, source="topic") for key, each in self.configs[name].items()}}
+
+    async def create_topics(self, name, partitions, replication, configs):
+        if self.error is not None:
+            raise self.error
+        if any(not 0 <= configs.get(key, 0) <= cap for key, cap in self.caps.items()):
+            raise kiel.BrokerError(44, "POLICY_VIOLATION", False)
+        assert (partitions, replication) == (3, None)
+        self.topics[name], self.configs[name] = range(3), {key: str(value) for key, value in configs.items()}
+
+    async def create_partitions(self, totals):
+        raise self.error
+
+    def prepare(self, delay):
+        async def run():
+            await TopicAdmin(self).prepare([TopicSpec("new", "orders", delay)])
+
+        asyncio.run(run())
+        return [self.configs["new"].get(key) for key in ("retention.ms", "max.message.bytes")]
+
+
+@pytest.mark.parametrize("configs", [None, {}, {"retention.ms": None, "max.message.bytes": ""}])
+def test_unreported_configs(configs):
+    assert HostedAdmin(configs).prepare(1000) == [None, None]
+
+
+@pytest.mark.parametrize(
+    "caps, expected",
+    [
+        ({}, [DAY + 1000, 65636]),
+        ({"retention.ms": DAY}, [DAY, 65636]),
+        ({"max.message.bytes": 100}, [DAY + 1000, 100]),
+        ({"retention.ms": DAY, "max.message.bytes": 100, "retention.bytes": 1}, [DAY, 100]),
+    ],
+)
+def test_capped_configs(caps, expected):
+    admin = HostedAdmin({"retention.ms": str(DAY), "max.message.bytes": "100"}, caps)
+    assert admin.prepare(1000) == [str(each) for each in expected]
+
+
+@pytest.mark.parametrize("days, policy, ms", [(1, "delete", 7 * DAY), (30, "delete", 30 * DAY), (1, "compact", -1)])
+def test_dead_letters_outlive_source_records(days, policy, ms):
+    assert HostedAdmin({"retention.ms": str(days * DAY), "cleanup.policy": policy}).prepare(None)[0] == str(ms)
+
+
+def test_retention_capped_below_the_delay_is_logged(logbook):
+    HostedAdmin({"retention.ms": str(DAY)}, {"retention.ms": DAY}).prepare(2 * DAY)
+    logbook.expect("expire before their retry is due")
+
+
+@pytest.mark.parametrize(
+    "error, exists, text",
+    [
+        (DENIED, False, "Create permission.*create the topic with 3 partitions"),
+        (DENIED, True, "Alter permission.*partition count to 3"),
+        (kiel.UnsupportedVersionError("no"), False, "new does not exist.*create it with 3 partitions"),
+        (kiel.UnsupportedVersionError("no"), True, "partition count to 3"),
+    ],
+)
+def test_refusal_names_the_remedy(error, exists, text):
+    admin = HostedAdmin({}, error=error)
+    if exists:
+        admin.topics["new"] = [0]
+    with pytest.raises(kiel.AuthorizationError if error is DENIED else kiel.ConfigurationError, match=text):
+        admin.prepare(1000)
