@@ -7,7 +7,7 @@ TOOLS := .tools
 # Without setuptools' warning that an editable install takes the sources that lie here: that is what it is for.
 INSTALL := PYTHONWARNINGS=ignore $(VENV)/bin/python -m pip install --quiet
 # A change of these means to install anew.
-SOURCES := setup.py pyproject.toml kiel/protocol/compiled.pyx kiel/protocol/records/compiled.pyx
+SOURCES := setup.py pyproject.toml kiel/protocol/compiled.pyx $(wildcard $(addprefix kiel/protocol/records/*.,pyx pxi h))
 export KIEL_CACHE ?= $(CURDIR)/.cache
 export KIEL_SERVER_PYTHON ?= $(CURDIR)/$(VENV)/bin/python
 # Tests start hundreds of processes, and each would compile all sources anew.
@@ -46,10 +46,9 @@ lint: $(TOOLS)/stamp
 docs: $(VENV)/docs.stamp
 	$(VENV)/bin/python -m sphinx -W --keep-going -b html docs docs/_build/html
 
-# Takes about 15 minutes, in which the machine should have nothing else to do. python -m benchmarks --help tells of less.
+# Takes up to 12 minutes and needs an idle machine. ONLY=name,... reruns some scenarios and keeps the other results.
 bench: $(VENV)/bench.stamp
-	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json
-	$(VENV)/bin/python -m benchmarks.report benchmarks/results.json
+	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY))
 
 # What a package index takes: an sdist, a wheel for each of PYTHONS, and one without compiled records for all others.
 PYTHONS ?= $(PYTHON)
