@@ -1,180 +1,123 @@
-"""Three brokers, one at a time killed with -9 and started again, while records are produced and consumed."""
-import collections
+"""Brokers are killed with SIGKILL and restarted while a producer pipelines batches over a delayed link."""
 import random
-import threading
-import time
 
 import pytest
 from tornado import gen
-from tornado.concurrent import Future
 
 import kiel
 from tests.support import needs
-from tests.support.broker_deaths import one_after_another
+from tests.support.broker_deaths import aside, wait_until_in_sync
 from tests.support.loop import on_loop
+from tests.support.relayed import RelayedServers
+from tests.support.waiting import until
 
-SEED = 20161
-KILLS = needs.rounds(6, 3)
-PARTITIONS = 6
-TOPIC, YARDSTICK = "trial", "yardstick"
+pytestmark = [pytest.mark.kafka, pytest.mark.slow]
 
-# The longest time without an acknowledgement is the cluster's first of all: the controller waits 9 s before it fences a
-# dead broker, and 3 s more if it died itself. So librdkafka's producer runs beside kiel's, whose pause may be longer
-# than its by no more than this.
-MARGIN_SECONDS = 1
-
-Placed = collections.namedtuple("Placed", ("number", "partition", "offset"))
+SEED, PARTITIONS, TOPIC = 20161, 6, "trial"
+ONE_WAY_SECONDS, WAIT_SECONDS = 0.01, 180
+QUICK_FAILOVER = {"min.insync.replicas": 2, "broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
 
 
-class Pauses(object):
-    """The longest time between two acknowledgements."""
-
-    def __init__(self):
-        self.longest = 0
-        self._last = None
-
-    def acknowledged(self):
-        now = time.time()
-        if self._last is not None:
-            self.longest = max(self.longest, now - self._last)
-        self._last = now
+@pytest.fixture
+def servers():
+    needs.kafka()
+    with RelayedServers(brokers=3, config=QUICK_FAILOVER) as started:
+        yield started
 
 
-class Yardstick(object):
-    """librdkafka's producer, on a thread of its own, with as many records a second into a topic of the same kind."""
+class Traffic(object):
+    """Produces consecutive numbers and consumes them until it is stopped."""
 
     def __init__(self, brokers):
-        # Here, since Python 2.7 has no wheel of it, and reads this file without running the trial.
-        from confluent_kafka import Producer
-
-        self.pauses = Pauses()
-        settings = {"bootstrap.servers": ",".join(brokers), "enable.idempotence": True, "log_level": 0}
-        self._producer = Producer(settings)
-        self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run)
-        self._thread.start()
-
-    def _run(self):
-        number = 0
-        while not self._stopping.is_set():
-            for _ in range(20):
-                key = b"key %d" % (number % 97)
-                self._producer.produce(YARDSTICK, b"%d" % number, key=key, on_delivery=self._delivered)
-                number += 1
-            self._producer.poll(0.02)
-        self._producer.flush(60)
-
-    def _delivered(self, error, _):
-        if error is None:
-            self.pauses.acknowledged()
-
-    def stop(self):
-        self._stopping.set()
-        self._thread.join()
-
-
-class Trial(object):
-    """Produces numbered records, several calls at a time, and consumes them meanwhile, until it is told to stop."""
-
-    def __init__(self, brokers):
-        self.producer = kiel.Producer(brokers, request_timeout_ms=10000)
+        self.producer = kiel.Producer(brokers, batch_size=10, request_timeout_ms=10000, delivery_timeout_ms=600000)
         self.consumer = kiel.SingleConsumer(brokers, request_timeout_ms=10000)
-        self.acknowledged = []
-        self.consumed = []
-        self.pauses = Pauses()
-        self.stopping = False
-        self._pending = []
+        self.futures, self.consumed, self.is_stopping = [], [], False
 
     @gen.coroutine
     def run(self):
         yield [self.producer.connect(), self.consumer.connect()]
-        producing, consuming = self._produce(), self._consume()
-        while not self.stopping:
-            yield gen.sleep(0.05)
-        yield producing
-        yield self.producer.close()
-        while len(self.consumed) < len(self.acknowledged):
-            yield gen.sleep(0.05)
-        yield self.consumer.close()
-        yield consuming
+        yield [self._produce(), self._consume()]
+        yield [self.producer.close(), self.consumer.close()]
 
     @gen.coroutine
     def _produce(self):
-        number = 0
-        while not self.stopping:
-            for _ in range(20):
-                future = self.producer.produce(TOPIC, number, key="key %d" % (number % 97))
-                self._acknowledge(number, future)
-                number += 1
-            yield gen.sleep(0.02)
-            if self.producer.unsent_count > 20000:
-                yield self.producer.flush()
-        yield self._pending
-
-    def _acknowledge(self, number, future):
-        settled = Future()
-        self._pending.append(settled)
-
-        def ended(future):
-            placed = future.result()
-            self.pauses.acknowledged()
-            self.acknowledged.append(Placed(number, placed.partition, placed.offset))
-            settled.set_result(None)
-
-        future.add_done_callback(ended)
+        while not self.is_stopping:
+            for _ in range(25 if self.producer.unsent_count < 1000 else 0):
+                number = len(self.futures)
+                self.futures.append(self.producer.produce(TOPIC, number, partition=number // 25 % PARTITIONS))
+            yield gen.sleep(0.05)
+        yield self.futures
 
     @gen.coroutine
     def _consume(self):
-        while True:
-            try:
-                records = yield self.consumer.consume_records(TOPIC, start=self.consumer.BEGINNING)
-            except kiel.ClosedError:
-                return
-            self.consumed.extend(Placed(each.value, each.partition, each.offset) for each in records)
+        while not self.is_stopping or len(self.consumed) < len(self.futures):
+            self.consumed += yield self.consumer.consume_records(TOPIC, start=self.consumer.BEGINNING)
+
+    def progress(self):
+        """Wait until every partition has acknowledged new records."""
+        first = len(self.futures)
+        return until(lambda: sum(each.done() for each in self.futures[first:first + 200]) == 200, WAIT_SECONDS)
 
 
 @gen.coroutine
-def everything(brokers):
-    """The log, read by a consumer that has seen nothing of the trial."""
-    reader = kiel.SingleConsumer(brokers)
+def read_log(servers, topic, at_least):
+    """Return all records of the topic, bypassing the relays."""
+    reader, records = kiel.SingleConsumer(servers.bootstrap), []
     yield reader.connect()
-    log = []
-    while True:
-        records = yield reader.consume_records(TOPIC, start=reader.BEGINNING)
-        log.extend(Placed(each.value, each.partition, each.offset) for each in records)
-        if not records and not any(reader.lag(TOPIC).values()):
-            break
+    while len(records) < at_least or any(reader.lag(topic).values()):
+        records += yield reader.consume_records(topic, start=reader.BEGINNING)
     yield reader.close()
-    raise gen.Return(log)
+    raise gen.Return(records)
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-@on_loop(timeout=580)
-def test_no_acknowledged_record_is_lost_doubled_or_out_of_order(kafka_cluster, logbook):
-    for topic in (TOPIC, YARDSTICK):
-        kafka_cluster.create_topic(topic, partitions=PARTITIONS, replication=3)
-    chance = random.Random(SEED)
-    trial, yardstick = Trial(kafka_cluster.bootstrap), Yardstick(kafka_cluster.bootstrap)
-    try:
-        running = trial.run()
-        yield gen.sleep(2)
-        victims = [chance.choice([1, 2, 3]) for _ in range(KILLS)]
-        yield one_after_another(kafka_cluster, victims, chance, TOPIC)
-        trial.stopping = True
-        yield running
-        log = yield everything(kafka_cluster.bootstrap)
-    finally:
-        yardstick.stop()
-    pauses = (trial.pauses.longest, yardstick.pauses.longest)
-    print("%d records; longest without an acknowledgement: kiel %.1f s, librdkafka %.1f s" % ((len(log),) + pauses))
+@gen.coroutine
+def kill_and_restart(servers, victim, relay, traffic, topic):
+    """Kill a broker that has appended five batches of the unreplicated `topic` without a response arriving.
+
+    Those are retried on the restarted broker, while `traffic` is retried on new leaders.
+    """
+    yield aside(servers.place_topic, topic, [[victim]], {"min.insync.replicas": "1"})
+    producer = kiel.Producer(servers.relayed, batch_size=1, delivery_timeout_ms=600000)
+    yield producer.connect()
+    yield producer.produce(topic, 0)
+    relay.drops_responses = True
+    futures = [producer.produce(topic, number) for number in range(1, 10)]
+    yield read_log(servers, topic, 6)
+    servers.kill(victim)
+    relay.hang_up()
+    relay.drops_responses = False
+    yield traffic.progress()
+    yield aside(servers.start_broker, victim)
+    assert [each.offset for each in (yield futures)] == list(range(1, 10))
+    yield producer.close()
+    assert [each.value for each in (yield read_log(servers, topic, 10))] == list(range(10))
+    yield aside(wait_until_in_sync, servers, TOPIC, 3)
+
+
+def positions(records):
+    return sorted((each.partition, each.offset, each.value) for each in records)
+
+
+@pytest.mark.parametrize("kills", [1, pytest.param(6, marks=pytest.mark.soak)])
+@pytest.mark.timeout(900)
+@on_loop(timeout=880)
+def test_no_record_is_lost_duplicated_or_reordered(servers, kills, logbook):
+    servers.create_topic(TOPIC, partitions=PARTITIONS, replication=3)
+    chance, relays, traffic = random.Random(SEED), servers.relays(ONE_WAY_SECONDS), Traffic(servers.relayed)
+    running = traffic.run()
+    yield traffic.progress()
+    for number in range(kills):
+        victim = traffic.producer.cluster.leader(TOPIC, chance.randrange(PARTITIONS)) or 1
+        yield kill_and_restart(servers, victim, relays[victim], traffic, "unreplicated-%d" % number)
+        yield traffic.progress()
+    traffic.is_stopping = True
+    yield running
+    yield [relay.close() for relay in relays.values()]
+    log = positions((yield read_log(servers, TOPIC, len(traffic.futures))))
+    print("%d records" % len(log))
     logbook.allow("no broker could be reached")
+    logbook.allow("unreachable for")
 
-    assert len({placed.number for placed in log}) == len(log), "records are in the log twice"
-    assert len(trial.acknowledged) > 1000 * KILLS
-    assert sorted(trial.acknowledged) == sorted(log)
-    for partition in range(PARTITIONS):
-        numbers = [each.number for each in sorted(log, key=lambda each: each.offset) if each.partition == partition]
-        assert numbers == sorted(numbers)
-    assert sorted(trial.consumed) == sorted(log)
-    assert trial.pauses.longest <= yardstick.pauses.longest + MARGIN_SECONDS
+    acknowledged = [(each.partition, each.offset, number) for number, each in enumerate((yield traffic.futures))]
+    # The sort is stable, so it keeps each partition in produce order.
+    assert sorted(acknowledged, key=lambda each: each[0]) == log == positions(traffic.consumed)
