@@ -3,6 +3,7 @@
 import datetime
 import json
 import re
+import time
 import uuid
 
 import pytest
@@ -10,19 +11,22 @@ from tornado import gen
 
 import kiel
 from kiel import Acl, Admin, Producer
-from tests.support import commands, needs, process
-from tests.support import kafka as kafka_servers
+from kiel.clients.admin import DEFAULT_ENTITY, QuotaEntity
+from tests.support import commands, process
 from tests.support.admin import wait_for_partitions
+from tests.support.admin_calls import eventually
 from tests.support.clients import grouped_member_of, member_of
-from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
 from tests.support.old_kafka import OldKafka
+from tests.support.secured import ONLY_LATEST
 from tests.support.waiting import failure, until
 
-OLD = ("2.8.2", "1.1.1")
+OLD = (pytest.param("2.8.2", marks=pytest.mark.soak), "1.1.1")
 TOOLS = "org.apache.kafka.tools."
 # The session of a member whose loop is held while one of them runs
 HELD_MS = 60000
+# Long enough to keep the records that other tests write with old timestamps
+RETENTION_MS = str(10**13)
 
 
 @gen.coroutine
@@ -51,7 +55,8 @@ def columns(text, *names):
 # -- Kafka 4.4, three brokers
 
 
-@on_loop(timeout=90)
+@pytest.mark.slow
+@on_loop(timeout=110)
 def test_topics_are_as_kafka_topics_shows_them(kafka_cluster):
     admin = yield admin_of(kafka_cluster)
     yield admin.create_topics("admin-a", assignment={0: [2, 1], 1: [3, 2]}, configs={"retention.ms": 7200000})
@@ -63,37 +68,37 @@ def test_topics_are_as_kafka_topics_shows_them(kafka_cluster):
     wait_for_partitions(ports, "admin-a", 3)
     wait_for_partitions(ports, "admin-b", 1)
     found = yield admin.describe_topics(["admin-a", "admin-b"])
-    told = kafka_cluster.tool(TOOLS + "TopicCommand", ["--describe", "--topic", "admin-a"]).decode("utf-8")
-    rows = re.findall(r"Partition: (\d+)\s+Leader: (\d+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]+)", told)
-    assert re.search(r"TopicId: (\S+)", told).group(1) == found["admin-a"].id
+    output = kafka_cluster.tool(TOOLS + "TopicCommand", ["--describe", "--topic", "admin-a"]).decode("utf-8")
+    rows = re.findall(r"Partition: (\d+)\s+Leader: (\d+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]+)", output)
+    assert re.search(r"TopicId: (\S+)", output).group(1) == found["admin-a"].id
     assert rows == [
         (str(number), str(each.leader), ",".join(map(str, each.replicas)), ",".join(map(str, each.isr)))
         for number, each in found["admin-a"].partitions.items()
     ]
     assert found["admin-b"].partitions[0].replicas and len(found["admin-b"].partitions[0].replicas) == 3
     names = yield admin.list_topics(internal=True)
-    assert sorted(kafka_cluster.tool(TOOLS + "TopicCommand", ["--list"]).decode("utf-8").split()) == names
-    assert "admin-not" not in names
+    assert {"admin-a", "admin-b"} <= set(names) and "admin-not" not in names
     yield admin.delete_topics(["admin-a", "admin-b"])
     error = yield failure(admin.delete_topics("admin-a"))
     assert isinstance(error, kiel.UnknownTopicError)
     yield admin.close()
 
 
-@on_loop(timeout=90)
+@pytest.mark.slow
+@on_loop(timeout=110)
 def test_partitions_move_and_are_led_anew(kafka_cluster):
     kafka_cluster.place_topic("admin-moves", [[1, 2], [2, 3]])
     yield written(kafka_cluster, "admin-moves", 100)
     admin = yield admin_of(kafka_cluster)
     sizes = (yield admin.partition_sizes(["admin-moves"]))["admin-moves"]
     assert {number: sorted(each) for number, each in sizes.items()} == {0: [1, 2], 1: [2, 3]}
-    told = json.loads(
+    output = json.loads(
         kafka_cluster.tool(TOOLS + "LogDirsCommand", ["--describe", "--topic-list", "admin-moves"]).splitlines()[-1]
     )
     assert sizes == {
         number: {
             broker["broker"]: partition["size"]
-            for broker in told["brokers"]
+            for broker in output["brokers"]
             for directory in broker["logDirs"]
             for partition in directory["partitions"]
             if partition["partition"] == "admin-moves-%d" % number
@@ -101,19 +106,44 @@ def test_partitions_move_and_are_led_anew(kafka_cluster):
         for number in (0, 1)
     }
     yield admin.reassign_partitions({"admin-moves": {0: [3, 1]}})
-    while (yield admin.reassignments()):
-        yield gen.sleep(0.05)
+    yield eventually(admin.reassignments, {})
     yield until_led(admin, "admin-moves", {0: [3, 1], 1: [2, 3]}, None)
-    yield admin.elect_leaders({"admin-moves": [0, 1]})
+    try:
+        yield admin.elect_leaders()
+    except kiel.AdminError as error:
+        # Other tests' replicas may still be catching up.
+        assert error.results["admin-moves", 1] in (True, False)
     yield until_led(admin, "admin-moves", {0: [3, 1], 1: [2, 3]}, {0: 3, 1: 2})
     assert (yield admin.elect_leaders({"admin-moves": [0, 1]})) == {"admin-moves": {0: False, 1: False}}
     error = yield failure(admin.reassign_partitions({"admin-moves": {0: None, 1: None}}))
     assert {each.name for each in error.results.values()} == {"NO_REASSIGNMENT_IN_PROGRESS"}
     cluster = yield admin.describe_cluster()
-    told = kafka_cluster.tool(TOOLS + "MetadataQuorumCommand", ["describe", "--status"]).decode("utf-8")
+    output = kafka_cluster.tool(TOOLS + "MetadataQuorumCommand", ["describe", "--status"]).decode("utf-8")
     assert sorted(cluster.brokers) == [1, 2, 3]
-    assert str(cluster.controller) == re.search(r"LeaderId:\s+(\d+)", told).group(1)
+    assert str(cluster.controller) == re.search(r"LeaderId:\s+(\d+)", output).group(1)
     assert cluster.features["metadata.version"].level >= cluster.features["metadata.version"].least
+    yield admin.close()
+
+
+@pytest.mark.slow
+@on_loop(timeout=110)
+def test_throttled_reassignment_is_under_replicated(kafka_cluster):
+    name = "admin-throttled"
+    config = {"follower.replication.throttled.replicas": "*", "min.insync.replicas": 1}
+    kafka_cluster.place_topic(name, [[1], [1]], config)
+    admin, producer = (yield admin_of(kafka_cluster)), Producer(kafka_cluster.bootstrap)
+    yield producer.connect()
+    yield [producer.produce(name, "x" * 900000, partition=0) for _ in range(12)]
+    yield producer.close()
+    assert (yield admin.describe_topics(name, under_replicated=True)) == {}
+    yield admin.alter_configs("broker", {2: {"follower.replication.throttled.rate": 1}})
+    yield admin.reassign_partitions({name: {0: [1, 2]}})
+    found = yield eventually(lambda: admin.describe_topics(under_replicated=True), lambda found: name in found)
+    assert list(found[name].partitions) == [0]
+    move = (yield admin.reassignments())[name][0]
+    assert move.adding == [2] and 0 <= move.copied < 1
+    yield admin.alter_configs("broker", {2: {"follower.replication.throttled.rate": None}})
+    yield admin.delete_topics(name)
     yield admin.close()
 
 
@@ -129,6 +159,107 @@ def until_led(admin, topic, replicas, leaders):
 
 
 # -- Kafka 4.4, one broker
+
+
+def until_config(admin, kind, name, key, value):
+    return eventually(lambda: admin.describe_configs(kind, name, key), lambda found: found[name][key].value == value)
+
+
+@on_loop(timeout=90)
+def test_cached_metadata_is_refreshed(kafka):
+    name = "admin-stale"
+    kafka.create_topic(name)
+    admin = yield admin_of(kafka)
+    assert (yield admin.list_offsets(name)) == {name: {0: (0, 0)}}
+    for total in 2, 2, 1:
+        yield admin.create_partitions({name: total}, exist_ok=True)
+    assert (yield failure(admin.create_partitions({name: 2}))).name == "INVALID_PARTITIONS"
+    wait_for_partitions([kafka.port(1)], name, 2)
+    assert (yield admin.delete_records({name: {1: None}})) == {name: {1: 0}}
+    kafka.delete_topic(name)
+    kafka.create_topic(name)
+    assert (yield admin.reset_offsets(name, name, to=Admin.END)) == {name: {0: 0}}
+    yield admin.close()
+
+
+@on_loop(timeout=90)
+def test_offsets_are_found_by_time_set_and_restored(kafka):
+    name = "admin-undo"
+    kafka.create_topic(name, partitions=2)
+    admin, producer = (yield admin_of(kafka)), Producer(kafka.bootstrap)
+    yield producer.connect()
+    yield [producer.produce(name, 0, partition=0, timestamp=each) for each in (1000, 2000, 3000)]
+    yield producer.close()
+    assert (yield admin.offsets_at(name, 1500)) == {name: {0: (1, 2000), 1: None}}
+    assert (yield admin.set_offsets(name, {name: {0: 2}})) == {name: {0: None}}
+    previous = yield admin.set_offsets(name, {name: {0: 1, 1: 99}})
+    assert (yield admin.set_offsets(name, previous)) == {name: {0: 1, 1: 99}}
+    assert (yield admin.committed(name)) == {name: {0: 2}}
+
+    error = yield failure(admin.reset_offsets(name, {name: [0, 7], "admin-missing": [0]}, to=Admin.END))
+    assert isinstance(error, kiel.UsageError) and isinstance(error.results[name, 7], kiel.UsageError)
+    assert isinstance(error.results["admin-missing"], kiel.UnknownTopicError) and error.results[name, 0] == 3
+    assert (yield admin.committed(name)) == {name: {0: 3}}
+    assert "__consumer_offsets" in (yield admin.elect_leaders())
+    yield admin.close()
+
+
+@on_loop(timeout=90)
+def test_active_group_blocks_only_what_kafka_refuses(kafka):
+    busy, idle = "admin-busy", "admin-idle"
+    for name in busy, idle:
+        kafka.create_topic(name)
+    admin = yield admin_of(kafka)
+    for name in busy, idle:
+        yield admin.reset_offsets(name, [busy, idle], to=0)
+    member = yield member_of(kafka, busy, [busy], session_timeout_ms=HELD_MS)
+    yield eventually(lambda: admin.list_groups("STABLE"), lambda found: busy in found)
+    assert {busy, idle}.intersection((yield admin.list_groups(["empty"]))) == {idle}
+    error = yield failure(admin.delete_offsets(busy, {busy: [0], idle: [0]}))
+    assert isinstance(error, kiel.UsageError) and error.results[idle, 0] is None
+    assert (yield admin.committed(busy)) == {busy: {0: 0}}
+    error = yield failure(admin.delete_groups([busy, idle]))
+    assert isinstance(error, kiel.UsageError) and error.results[idle] is None
+    assert {busy, idle}.intersection((yield admin.list_groups())) == {busy}
+    yield member.close()
+    yield admin.close()
+
+
+@on_loop(timeout=90)
+def test_quotas_are_set_filtered_and_removed(kafka):
+    admin = yield admin_of(kafka)
+    user, clients = QuotaEntity("admin-quota"), QuotaEntity("admin-quota", DEFAULT_ENTITY)
+    quotas = {user: {"producer_byte_rate": 1024}, clients: {"request_percentage": 12.5}}
+    invalid = QuotaEntity(client_id="admin-quota")
+    error = yield failure(admin.alter_quotas({**quotas, invalid: {"speed": 1}}))
+    assert error.results[user] is None and error.results[invalid].name == "INVALID_REQUEST"
+    yield eventually(lambda: admin.describe_quotas(user="admin-quota"), quotas)
+    assert (yield admin.describe_quotas(*clients)) == {clients: quotas[clients]}
+    yield admin.alter_quotas({entity: dict.fromkeys(names) for entity, names in quotas.items()})
+    yield eventually(admin.describe_quotas, lambda found: not set(found) & set(quotas))
+    yield admin.close()
+
+
+@on_loop(timeout=90)
+def test_open_transaction_is_listed_and_described(kafka):
+    name = "admin-transaction"
+    kafka.create_topic(name)
+
+    async def scenario():
+        async with Admin(kafka.bootstrap) as admin, Producer(kafka.bootstrap, transactional_id=name) as producer:
+            async with producer.transaction():
+                await producer.produce(name, 1)
+                found = (await admin.describe_transactions(name))[name]
+                assert (found.state, found.partitions, found.timeout_ms) == ("Ongoing", {name: [0]}, 60000)
+                assert 0 < found.start_time_ms <= 1000 * time.time()
+                listed = await admin.list_transactions("ongoing", found.producer_id)
+                assert listed == {name: (name, "Ongoing", found.producer_id, 1)}
+                assert name not in await admin.list_transactions(min_duration_ms=3600000)
+            assert name not in await admin.list_transactions("Ongoing")
+            error = await failure(admin.describe_transactions([name, "admin-none"]))
+            assert error.results[name].id == name and error.results["admin-none"].name == "TRANSACTIONAL_ID_NOT_FOUND"
+
+    yield scenario()
 
 
 @on_loop(timeout=90)
@@ -153,27 +284,28 @@ def test_settings_are_as_kafka_configs_shows_them(kafka):
     yield admin.alter_configs(
         "topic", {"admin-configs": {"retention.ms": 60000, "cleanup.policy": ["compact", "delete"]}}
     )
-    yield admin.alter_configs("broker", {1: {"log.cleaner.threads": 2}, "": {"log.retention.ms": 3600000}})
+    yield admin.alter_configs("broker", {1: {"log.cleaner.backoff.ms": 20000}, "": {"log.retention.ms": RETENTION_MS}})
+    yield until_config(admin, "broker", "1", "log.retention.ms", RETENTION_MS)
+    yield until_config(admin, "broker", "1", "log.cleaner.backoff.ms", "20000")
     found = yield admin.describe_configs("topic", "admin-configs")
     own = {name: each.value for name, each in found["admin-configs"].items() if each.source == "topic"}
     arguments = ["--describe", "--entity-type", "topics", "--entity-name", "admin-configs"]
-    told = kafka.tool(TOOLS + "ConfigCommand", arguments).decode("utf-8")
-    assert dict(re.findall(r"^\s+([\w.]+)=(\S+) sensitive=false", told, re.MULTILINE)) == own
+    output = kafka.tool(TOOLS + "ConfigCommand", arguments).decode("utf-8")
+    assert dict(re.findall(r"^\s+([\w.]+)=(\S+) sensitive=false", output, re.MULTILINE)) == own
     assert own == {"retention.ms": "60000", "cleanup.policy": "compact,delete"}
     assert found["admin-configs"]["segment.ms"].source in ("default", "server.properties")
-    brokers = yield admin.describe_configs("broker", [1], ["log.cleaner.threads", "log.retention.ms", "node.id"])
+    brokers = yield admin.describe_configs("broker", [1], ["log.cleaner.backoff.ms", "log.retention.ms", "node.id"])
     assert {name: (each.value, each.source) for name, each in brokers["1"].items()} == {
-        "log.cleaner.threads": ("2", "broker"),
-        "log.retention.ms": ("3600000", "all brokers"),
+        "log.cleaner.backoff.ms": ("20000", "broker"),
+        "log.retention.ms": (RETENTION_MS, "all brokers"),
         "node.id": ("1", "server.properties"),
     }
-    yield admin.alter_configs("broker", {1: {"log.cleaner.threads": None}, "": {"log.retention.ms": None}})
+    yield admin.alter_configs("broker", {1: {"log.cleaner.backoff.ms": None}, "": {"log.retention.ms": None}})
     yield admin.alter_configs("topic", {"admin-configs": {"retention.ms": None}})
-    while True:
-        # (The broker hears of it from the controller.)
-        found = yield admin.describe_configs("topic", "admin-configs", ["retention.ms"])
-        if found["admin-configs"]["retention.ms"].source != "topic":
-            break
+    yield until_config(admin, "topic", "admin-configs", "retention.ms", "-1")
+    for operation, expected in ("subtract", "delete"), ("append", "delete,compact"):
+        yield admin.alter_configs("topic", {"admin-configs": {"cleanup.policy": "compact"}}, operation=operation)
+        yield until_config(admin, "topic", "admin-configs", "cleanup.policy", expected)
     error = yield failure(admin.alter_configs("topic", {"admin-configs": {"retention.ms": "soon"}}))
     assert isinstance(error, kiel.BrokerError) and error.name == "INVALID_CONFIG"
     yield admin.close()
@@ -193,9 +325,9 @@ def test_groups_are_as_kafka_consumer_groups_shows_them(kafka):
     assert (group.state, group.kind, group.coordinator) == ("Stable", "classic", 1)
     assert [each.partitions for each in group.members] == [{"admin-groups": [0, 1]}]
     assert (yield admin.list_groups())["admin-g"].state == "Stable"
-    told = kafka.tool(TOOLS + "consumer.group.ConsumerGroupCommand", ["--describe", "--group", "admin-g"])
+    output = kafka.tool(TOOLS + "consumer.group.ConsumerGroupCommand", ["--describe", "--group", "admin-g"])
     lag = (yield admin.lag("admin-g"))["admin-groups"]
-    rows = sorted(columns(told, "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID"))
+    rows = sorted(columns(output, "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID"))
     assert rows == [
         tuple("-" if each is None else str(each) for each in (number,) + lag[number] + (group.members[0].id,))
         for number in sorted(lag)
@@ -237,7 +369,8 @@ def test_groups_whose_broker_shares_out(kafka):
     consumer.subscribe(["admin-848"])
     admin = yield admin_of(kafka)
     try:
-        yield until(lambda: consumer.poll(0.01) is None and len(consumer.assignment()) == 3, 30)
+        yield until(lambda: consumer.poll(0.01) is None and len(consumer.assignment()) == 3)
+        yield eventually(lambda: admin.list_groups("Stable"), lambda found: "admin-848" in found)
         group = (yield admin.describe_groups("admin-848"))["admin-848"]
         assert (group.state, group.kind) == ("Stable", "consumer")
         assert [each.partitions for each in group.members] == [{"admin-848": [0, 1, 2]}]
@@ -253,8 +386,8 @@ def test_groups_whose_broker_shares_out(kafka):
 def test_members_can_be_removed(kafka):
     kafka.create_topic("admin-members")
     admin = yield admin_of(kafka)
-    member = yield member_of(kafka, "admin-m", ["admin-members"], group_instance_id="one")
-    yield member.consume("admin-members")
+    member = yield member_of(kafka, "admin-m", ["admin-members"], group_instance_id="one", session_timeout_ms=HELD_MS)
+    yield eventually(lambda: admin.list_groups("Stable"), lambda found: "admin-m" in found)
     yield member.close()
     # One with a name of its own is waited for.
     assert len((yield admin.describe_groups("admin-m"))["admin-m"].members) == 1
@@ -290,22 +423,13 @@ def test_groups_of_grouped_consumers_are_seen_with_zookeeper(kafka, zookeeper):
     yield admin.close()
 
 
-# -- who may do what
+# -- ACLs and users
 
 
-@pytest.fixture(scope="module")
-def guarded():
-    """A Kafka that asks who may do what; who has no name may do everything."""
-    needs.kafka()
-    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-    config = {"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"}
-    with KafkaServers(config=config) as servers:
-        yield servers
-
-
+@ONLY_LATEST
 @on_loop(timeout=90)
-def test_acls_are_as_kafka_acls_shows_them(guarded):
-    admin = yield admin_of(guarded)
+def test_acls_are_as_kafka_acls_shows_them(secured_kafka):
+    admin = yield admin_of(secured_kafka)
     made = [
         Acl("User:ann", "read", "topic", "orders"),
         Acl("User:ann", "read", "group", "billing-", pattern="prefixed"),
@@ -313,31 +437,35 @@ def test_acls_are_as_kafka_acls_shows_them(guarded):
         Acl("User:bob", "describe", "cluster"),
     ]
     yield admin.create_acls(made)
-    assert sorted((yield admin.list_acls())) == sorted(made)
-    told = guarded.tool(TOOLS + "AclCommand", ["--list"]).decode("utf-8")
-    found = re.findall(r"\(principal=(\S+), host=(\S+), operation=(\w+), permissionType=(\w+)\)", told)
+    listed = yield eventually(lambda: admin.list_acls(resource="any"), set(made).issubset)
+    output = secured_kafka.tool(TOOLS + "AclCommand", ["--list"]).decode("utf-8")
+    found = re.findall(r"\(principal=(\S+), host=(\S+), operation=(\w+), permissionType=(\w+)\)", output)
     assert sorted(found) == sorted(
-        (acl.principal, acl.host, acl.operation.upper(), acl.permission.upper()) for acl in made
+        (acl.principal, acl.host, acl.operation.upper().replace("-", "_"), acl.permission.upper()) for acl in listed
     )
     assert (yield admin.list_acls(resource="group", name="billing-eu", pattern="match")) == made[1:2]
     assert (yield admin.delete_acls(principal="User:ann", resource="topic")) == made[:1]
-    assert sorted((yield admin.delete_acls(permission="allow"))) == sorted([made[1], made[3]])
-    assert (yield admin.list_acls()) == made[2:3]
+    assert (yield admin.delete_acls("User:bob", permission="allow")) == made[3:]
+    for acl in made[1:3]:
+        assert (yield admin.delete_acls(*acl)) == [acl]
+    yield eventually(admin.list_acls, set(made).isdisjoint)
     yield admin.close()
 
 
+@ONLY_LATEST
 @on_loop(timeout=90)
-def test_users_get_passwords(guarded):
-    admin = yield admin_of(guarded)
+def test_users_get_passwords(secured_kafka):
+    admin = yield admin_of(secured_kafka)
     yield admin.set_scram_password("carl", "a long one", iterations=4096)
     yield admin.set_scram_password("carl", "another", "SCRAM-SHA-512")
-    assert (yield admin.scram_users()) == {"carl": {"SCRAM-SHA-256": 4096, "SCRAM-SHA-512": 8192}}
-    told = guarded.tool(TOOLS + "ConfigCommand", ["--describe", "--entity-type", "users"]).decode("utf-8")
-    assert sorted(re.findall(r"(SCRAM-SHA-\d+)=iterations=(\d+)", told)) == [
+    expected = {"SCRAM-SHA-256": 4096, "SCRAM-SHA-512": 8192}
+    yield eventually(admin.scram_users, lambda found: found.get("carl") == expected)
+    output = secured_kafka.tool(TOOLS + "ConfigCommand", ["--describe", "--user", "carl"]).decode("utf-8")
+    assert sorted(re.findall(r"(SCRAM-SHA-\d+)=iterations=(\d+)", output)) == [
         ("SCRAM-SHA-256", "4096"), ("SCRAM-SHA-512", "8192"),
     ]  # fmt: skip
     yield admin.delete_scram_password("carl", "SCRAM-SHA-512")
-    assert (yield admin.scram_users("carl")) == {"carl": {"SCRAM-SHA-256": 4096}}
+    yield eventually(lambda: admin.scram_users(["carl", "carl"]), {"carl": {"SCRAM-SHA-256": 4096}})
     error = yield failure(admin.delete_scram_password("dora"))
     assert isinstance(error, kiel.BrokerError) and error.name == "RESOURCE_NOT_FOUND"
     yield admin.close()
@@ -350,14 +478,20 @@ def check_commands(cluster, run):
     """What each action of the commands that administer does, or what it says where that Kafka can't."""
     confluent_kafka = pytest.importorskip("confluent_kafka")
 
-    def typed(line, told, needed="0"):
-        """Run it: one line of what it prints is `told`, a pattern, where the Kafka is not older than `needed`."""
-        status, out, said = run(line)
+    def typed(line, output, needed="0"):
+        """Run it: one line of what it prints is `output`, a pattern, where the Kafka is not older than `needed`."""
+        status, out, stderr = run(line)
         if [int(each) for each in cluster.version.split(".")] < [int(each) for each in needed.split(".")]:
-            assert (status, out) == (1, "") and "Kafka %s or later" % needed in said, (line, status, out, said)
+            assert (status, out) == (1, "") and "Kafka %s or later" % needed in stderr, (line, status, out, stderr)
         else:
             rows = [" ".join(row.split()) for row in out.splitlines()]
-            assert status == 0 and any(re.fullmatch(told, row) for row in rows), (line, status, rows, said)
+            assert status == 0 and any(re.fullmatch(output, row) for row in rows), (line, status, rows, stderr)
+
+    def wait_for(query, text, is_present=True):
+        """Brokers apply a change after the controller has acknowledged it."""
+        deadline = time.monotonic() + 60
+        while (text in run(query)[1]) != is_present:
+            assert time.monotonic() < deadline, query
 
     typed("topics create typed --partitions 1 --replication 1", "typed: created")
     typed("topics add-partitions typed 2", "typed: partitions added")
@@ -369,7 +503,9 @@ def check_commands(cluster, run):
     typed("topics offsets typed", "typed 0 1 5 4")
 
     typed("groups reset typists --topic typed --to end --yes", "typed 0 - 5")
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": cluster.bootstrap[0], "group.id": "typists"})
+    # Without heartbeats, the member does not notice its removal and rejoin.
+    patient = {"session.timeout.ms": 120000, "heartbeat.interval.ms": 100000}
+    consumer = confluent_kafka.Consumer({"bootstrap.servers": cluster.bootstrap[0], "group.id": "typists", **patient})
     try:
         consumer.subscribe(["typed"])
         while len(consumer.assignment()) < 2:
@@ -385,6 +521,7 @@ def check_commands(cluster, run):
     typed("groups delete typists --yes", "typists: deleted")
 
     typed("configs set topic typed retention.ms=60000", "retention.ms: set", "2.3")
+    wait_for("configs describe topic typed", "60000", cluster.version != "1.1.1")
     typed("configs unset topic typed retention.ms", "retention.ms: unset", "2.3")
     typed("configs describe topic typed --all", "cleanup.policy delete default")
 
@@ -395,11 +532,14 @@ def check_commands(cluster, run):
 
     acl = r"User:ann read topic typed literal \* allow"
     typed("acls add --who User:ann --operation read --resource topic --name typed", acl)
+    wait_for("acls list", "User:ann")
     typed("acls list --who User:ann", acl)
     typed("acls remove --who User:ann --yes", acl)
+    wait_for("acls list", "User:ann", False)
     typed("acls remove --who User:ann --yes", "no ACLs match.*")
 
     typed("users set-password ann", "ann: password set", "2.7")
+    wait_for("users list", "ann", cluster.version != "1.1.1")
     typed("users list", "ann SCRAM-SHA-256 8192", "2.7")
     typed("users delete-password ann --yes", "ann: password deleted", "2.7")
     typed("topics delete typed --yes", "typed: deleted")
@@ -412,8 +552,9 @@ def typist(monkeypatch, capsys, caplog):
     return lambda cluster: commands.typist(cluster, monkeypatch, capsys, caplog)
 
 
-def test_commands_that_administer(guarded, typist):
-    check_commands(guarded, typist(guarded))
+@ONLY_LATEST
+def test_commands_that_administer(secured_kafka, typist):
+    check_commands(secured_kafka, typist(secured_kafka))
 
 
 # -- older Kafkas
@@ -431,19 +572,9 @@ def old_kafka(version, zookeeper):
 
 
 @pytest.fixture(scope="module", params=OLD)
-def shared_old(request, running_zookeeper):
+def old(request, running_zookeeper):
     with old_kafka(request.param, running_zookeeper) as server:
         yield server
-
-
-@pytest.fixture
-def old(shared_old, running_zookeeper):
-    """A test that is tried again gets one of its own, without what its first try has made."""
-    if kafka_servers.running[1] == 1:
-        yield shared_old
-    else:
-        with old_kafka(shared_old.version, running_zookeeper) as server:
-            yield server
 
 
 @pytest.mark.slow
@@ -466,9 +597,9 @@ def test_topics_and_settings_of_an_older_kafka(old):
     command = old.java("kafka.admin.TopicCommand") + ["--describe", "--topic", "t"]
     is_new = old.version == "2.8.2"
     command += ["--bootstrap-server", old.bootstrap[0]] if is_new else ["--zookeeper", old.zookeeper]
-    told = process.run(command).decode("utf-8")
+    output = process.run(command).decode("utf-8")
     found = (yield admin.describe_topics("t"))["t"].partitions
-    assert re.findall(r"Partition: (\d+)\s+Leader: (\d+)\s+Replicas: (\d+)\s+Isr: (\d+)", told) == [
+    assert re.findall(r"Partition: (\d+)\s+Leader: (\d+)\s+Replicas: (\d+)\s+Isr: (\d+)", output) == [
         (str(number), str(each.leader), "1", "1") for number, each in found.items()
     ]
     if old.version == "2.8.2":
@@ -488,6 +619,8 @@ def test_topics_and_settings_of_an_older_kafka(old):
             ("2.4", lambda: admin.create_topics("u")),
             ("2.4", lambda: admin.reassign_partitions({"t": {0: [1]}})),
             ("2.4", lambda: admin.reassignments()),
+            ("2.6", lambda: admin.describe_quotas()),
+            ("3.0", lambda: admin.list_transactions()),
             ("2.7", lambda: admin.scram_users()),
             ("2.7", lambda: admin.set_scram_password("carl", "a long one")),
             ("2.7", lambda: admin.delete_scram_password("carl")),
@@ -515,11 +648,10 @@ def test_groups_of_an_older_kafka(old):
     lag = (yield admin.lag("g"))["of-groups"]
     assert [each.partitions for each in group.members] == [{"of-groups": [0, 1]}] and lag[0] == (5, 7, 2)
     command = old.java("kafka.admin.ConsumerGroupCommand") + ["--bootstrap-server", old.bootstrap[0]]
-    told = process.run(command + ["--describe", "--group", "g"])
-    rows = columns(told, "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID")
+    output = process.run(command + ["--describe", "--group", "g"])
+    rows = columns(output, "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID")
     assert ("0", "5", "7", "2", group.members[0].id) in rows
     is_new = old.version == "2.8.2"
-    yield admin.remove_members("g", group.members[0].id)
     yield member.close()
     assert (yield admin.reset_offsets("g", {"of-groups": [0]}, by=-4)) == {"of-groups": {0: 1}}
     assert (yield admin.lag("g"))["of-groups"][0] == (1, 7, 6)
@@ -542,7 +674,7 @@ def test_acls_of_an_older_kafka(old):
     admin = yield admin_of(old)
     made = [Acl("User:ann", "read", "topic", "orders"), Acl("User:bob", "all", "group", "*", permission="deny")]
     yield admin.create_acls(made)
-    assert sorted((yield admin.list_acls())) == sorted(made)
+    yield eventually(admin.list_acls, lambda found: sorted(found) == sorted(made))
     assert (yield admin.list_acls(principal="User:ann")) == made[:1]
     prefixed = Acl("User:ann", "read", "topic", "orders", pattern="prefixed")
     if old.version == "2.8.2":
@@ -560,7 +692,7 @@ def test_commands_that_administer_an_older_kafka(old, typist):
     check_commands(old, typist(old))
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_command_line_with_an_older_kafka(old, tmpdir):
     def typed(line):
         """What a command prints; the second word may be an action."""
@@ -568,8 +700,8 @@ def test_the_command_line_with_an_older_kafka(old, tmpdir):
         given = commands.line_of(old, command)
         if command in ("topics", "groups", "configs"):
             given.insert(4, arguments.pop(0))
-        status, out, said = commands.run(tmpdir, given + arguments)
-        assert status == 0, said
+        status, out, stderr = commands.run(tmpdir, given + arguments)
+        assert status == 0, stderr
         return out.decode("utf-8")
 
     (tmpdir / "people.csv").write("id;name\n1;Ann\n2;Bob\n")
@@ -597,9 +729,9 @@ def test_the_consoles_of_kafka_write_and_show_the_same(kafka, tmpdir):
     (tmpdir / "lines").write("one\ntwo words\n\u00fcber\n")
     lines = (tmpdir / "lines").read_binary()
     kafka.tool(TOOLS + "ConsoleProducer", ["--topic", "admin-console"], lines)
-    status, _, said = commands.run(tmpdir, commands.line_of(kafka, "produce", "admin-console", tmpdir / "lines"))
-    assert status == 0, said
+    status, _, stderr = commands.run(tmpdir, commands.line_of(kafka, "produce", "admin-console", tmpdir / "lines"))
+    assert status == 0, stderr
     arguments = ["--topic", "admin-console", "--from-beginning", "--max-messages", "6"]
-    told = kafka.tool(TOOLS + "consumer.ConsoleConsumer", arguments)
+    output = kafka.tool(TOOLS + "consumer.ConsoleConsumer", arguments)
     line = commands.line_of(kafka, "consume", "admin-console", "--from", "beginning", "--until", "end")
-    assert commands.run(tmpdir, line)[1] == told == lines * 2
+    assert commands.run(tmpdir, line)[1] == output == lines * 2

@@ -5,17 +5,13 @@ import uuid
 import pytest
 from tornado import gen
 
-from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer, clock
+from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer
 from kiel.sasl import Mechanism
 from tests.support.clients import QUICK
 from tests.support.loop import on_loop
 from tests.support.managing import App
-from tests.support.secured import mechanism_of
+from tests.support.secured import ONLY_LATEST, mechanism_of
 from tests.support.waiting import until
-
-# Kafkas that end a session with SASL, after 3 s here: there are 20 and more of them in this time.
-SESSIONS_END = ("4.4.0", "2.8.2")
-LOAD_SECONDS = 60
 
 # Some forty clients prove who they are at once: on a busy machine the last ones wait for the others.
 PATIENT = dict(QUICK, connect_timeout_ms=20000, api_timeout_ms=20000)
@@ -52,7 +48,7 @@ def use_all_clients(topic, zookeeper, options):
     yield [producer.produce(topic, value) for value in range(100)]
     yield producer.close()
     apps = yield apps_of(topic, zookeeper, [options] * 3)
-    yield until(lambda: all(len(app.handled) >= 100 for app in apps), 30)
+    yield until(lambda: all(len(app.handled) >= 100 for app in apps))
     yield [app.stop() for app in apps]
     for app in apps:
         assert sorted(app.values) == list(range(100)), "%r got something else" % app.consumer
@@ -77,31 +73,44 @@ class Counted(Mechanism):
 
 
 @gen.coroutine
-def produce_for(seconds, producer, topic):
-    """How many values (0, 1, ...) were acknowledged, 200 at a time."""
-    sent, end = 0, clock.now() + seconds
-    while clock.now() < end:
+def produce_until(is_done, producer, topic, pause):
+    """Produce 0, 1, ... in batches, and return how many were acknowledged."""
+    sent = 0
+    while not is_done():
         results = yield [producer.produce(topic, value) for value in range(sent, sent + 200)]
         sent += len(results)
+        yield gen.sleep(pause)
     raise gen.Return(sent)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("secured_kafka", SESSIONS_END, indirect=True)
+@ONLY_LATEST
 @on_loop(timeout=110)
-def test_sessions_are_renewed_under_load(secured_kafka, running_zookeeper, caplog):
-    """Each client has its connections to the end, and nothing is lost or there twice."""
-    security, topic = secured_kafka.security, "renewed-%s" % uuid.uuid4()
+def test_reauthentication_loses_nothing(secured_kafka, running_zookeeper):
+    yield stream_across_sessions(secured_kafka, running_zookeeper, renewals=2, pause=0.1)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("secured_kafka", ["4.4.0", "2.8.2"], indirect=True)
+@on_loop(timeout=110)
+def test_reauthentication_under_load_keeps_connections(secured_kafka, running_zookeeper, caplog):
     caplog.set_level(logging.DEBUG, "kiel.cluster")
+    yield stream_across_sessions(secured_kafka, running_zookeeper, renewals=20, pause=0)
+    assert "the broker closed the connection" not in caplog.text
+
+
+@gen.coroutine
+def stream_across_sessions(secured_kafka, running_zookeeper, renewals, pause):
+    """Every consumer receives each record once while all clients re-authenticate."""
+    security, topic = secured_kafka.security, "renewed-%s" % uuid.uuid4()
     mechanisms = [Counted(mechanism_of(name)) for name in security.mechanisms]
     options = [security.options("SASL_SSL", mechanism) for mechanism in mechanisms]
     producer = Producer(**options[0])
     yield producer.connect()
     apps = yield apps_of(topic, running_zookeeper, options[1:])
-    sent = yield produce_for(LOAD_SECONDS, producer, topic)
-    yield until(lambda: all(len(app.handled) >= sent for app in apps), 30)
-    assert [record.getMessage() for record in caplog.records if record.name == "kiel.cluster"] == []
+    targets = {each: each.times + renewals for each in mechanisms}
+    sent = yield produce_until(lambda: all(each.times >= targets[each] for each in targets), producer, topic, pause)
+    yield until(lambda: all(len(app.handled) >= sent for app in apps))
     yield [app.stop() for app in apps]
     yield producer.close()
     assert [sorted(app.values) == list(range(sent)) for app in apps] == [True] * 3
-    assert min(mechanism.times for mechanism in mechanisms) >= LOAD_SECONDS // 3

@@ -5,6 +5,8 @@ import json
 import os
 import time
 
+import pytest
+
 from kiel import sasl
 from tests.support import certificates, process
 from tests.support.kafka import JVM, KafkaServers, free_ports
@@ -22,6 +24,10 @@ USER = "clerk"
 OUTSIDER = "outsider"
 # May write to every topic, and do nothing else.
 WRITER = "writer"
+# Tests grant the first only topic and group ACLs, and the second only cluster ACLs.
+TENANT, OPERATOR = "tenant", "operator"
+# The password of the superuser "$ConnectionString", in the format of Azure Event Hubs
+CONNECTION_STRING = "Endpoint=sb://localhost/;SharedAccessKeyName=test;SharedAccessKey=%s=" % PASSWORD
 # The broker's principal in Kerberos
 SERVICE = "kafka/localhost"
 SCRAM = ["SCRAM-SHA-256", "SCRAM-SHA-512"]
@@ -33,6 +39,7 @@ AUTHORIZERS = {
     "4.4.0": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 }
 OLD = ("2.8.2", "0.10.2.2")
+ONLY_LATEST = pytest.mark.parametrize("secured_kafka", ["4.4.0"], indirect=True)
 ACL = ["--add", "--allow-principal", "User:" + WRITER, "--operation", "Write", "--topic", "*"]
 JAAS = """\
 KafkaServer {
@@ -84,7 +91,8 @@ class Security(object):
     @property
     def jvm(self):
         path = os.path.join(self.authority.directory, "jaas.conf")
-        users = " ".join('user_%s="%s"' % (name, PASSWORD) for name in (USER, OUTSIDER, WRITER))
+        users = " ".join('user_%s="%s"' % (name, PASSWORD) for name in (USER, OUTSIDER, WRITER, TENANT, OPERATOR))
+        users += ' user_$ConnectionString="%s"' % CONNECTION_STRING
         options, kerberos = ["-Djava.security.auth.login.config=" + path], ""
         if self._kdc is not None:
             options.append("-Djava.security.krb5.conf=" + self._kdc.config)
@@ -112,7 +120,7 @@ class Security(object):
             "sasl.enabled.mechanisms": ",".join(self.mechanisms),
             "connections.max.reauth.ms": SESSION_MS,
             "authorizer.class.name": AUTHORIZERS[self.version],
-            "super.users": "User:ANONYMOUS;User:%s;User:CN=%s" % (USER, USER),
+            "super.users": "User:ANONYMOUS;User:$ConnectionString;User:%s;User:CN=%s" % (USER, USER),
             "auto.create.topics.enable": "true",
             "num.partitions": 2,
             "ssl.truststore.location": self._trust_store,
