@@ -12,6 +12,7 @@ from kiel.clients import unclosed
 from kiel.clients.dispatch import Dispatch, PendingResponse, send_when_open
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
+from kiel.connection.address_map import parse as parse_address_map
 from kiel.consuming.handover import Handover
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
 from kiel.metrics import loop_delay
@@ -38,10 +39,13 @@ class Client(object):
     :param retry_backoff_ms: backoff before a request is retried; doubles up to `retry_backoff_max_ms`
     :param metadata_max_age_ms: maximum interval between metadata refreshes
     :param ssl_options: True for TLS with the system's CA certificates, a dict of Tornado's options ("ca_certs",
-        "certfile", "keyfile", ...), or an ssl.SSLContext. The certificate and host name are verified by default
+        "certfile", "keyfile", ...), or an ssl.SSLContext. The certificate and host name are verified by default.
+        Certificates and keys are paths or PEM text, and "password" decrypts the key
     :param sasl: the SASL mechanism: one from `kiel.sasl`, or a custom :class:`~kiel.sasl.Mechanism`
     :param connections_max_idle_ms: close connections that are idle this long, and reopen them on demand. Keep it below
         the broker's connections.max.idle.ms (10 minutes by default) and any firewall's idle timeout
+    :param address_map: {advertised "host:port": reachable "host:port"} for tunnels and port-forwards, or a function
+        that returns the reachable address or None. TLS and SASL still use the advertised host name
     """
 
     def __init__(
@@ -59,6 +63,7 @@ class Client(object):
         ssl_options=None,
         sasl=None,
         connections_max_idle_ms=540000,
+        address_map=None,
         **unknown
     ):
         if unknown:
@@ -74,6 +79,7 @@ class Client(object):
         self.retry_backoff_max_ms = settings.number("retry_backoff_max_ms", retry_backoff_max_ms, 1)
         self.metadata_max_age_ms = settings.number("metadata_max_age_ms", metadata_max_age_ms, 1000)
         self.connections_max_idle_ms = settings.number("connections_max_idle_ms", connections_max_idle_ms, 1)
+        self.address_map = parse_address_map("address_map", address_map)
         self._ssl = tls.context("ssl_options", ssl_options)
         self._sasl = settings.instance("sasl", sasl, Mechanism)
         self.cluster = None
@@ -147,6 +153,7 @@ class Client(object):
                 self._ssl,
                 self._sasl,
                 self.connections_max_idle_ms / 1000.0,
+                self.address_map,
             ),
             reconnect_delay=self._reconnect_delay,
             retry_delay=self._tasks.backoff,

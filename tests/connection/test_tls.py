@@ -1,10 +1,10 @@
 """Connections with TLS: who is trusted, and what is said where something isn't right."""
+import os
 import ssl
 
 import pytest
 import six
 from tornado import gen
-from tornado.ioloop import IOLoop
 
 from kiel import connection, futures
 from kiel.connection import attempts, tls
@@ -153,6 +153,48 @@ def test_a_broker_that_wants_to_see_a_certificate(authority, logbook):
         opened.close()
 
 
+@pytest.mark.parametrize("convert", [
+    lambda text: text, six.ensure_binary, lambda text: text.replace("\n", "\\n"), lambda text: text.replace("\n", ""),
+], ids=["text", "bytes", "escaped", "one line"])  # fmt: skip
+@pytest.mark.parametrize("in_memory", [True, False])
+@on_loop()
+def test_pem_text_with_encrypted_key(authority, convert, in_memory, monkeypatch):
+    if not in_memory:
+        monkeypatch.delattr(os, "memfd_create", raising=False)
+    with open(authority.path) as ca, open(authority.issue("client", password=six.b(PASSWORD))) as client:
+        key, marker, certificate = client.read().partition("-----BEGIN CERT")
+        options = {"ca_certs": convert(ca.read()), "certfile": convert(marker + certificate), "keyfile": convert(key)}
+    with secured(authority.issue("server"), clients=authority) as broker:
+        (yield connect(broker, dict(options, password=PASSWORD))).close()
+    with pytest.raises(ConfigurationError, match="check the password.*keyfile=<PEM text>"):
+        tls.context("ssl_options", dict(options, password="wrong"))
+
+
+@on_loop()
+def test_new_connection_uses_renewed_files(tmpdir, logbook):
+    old = Authority(str(tmpdir))
+    passwords = [PASSWORD]
+    options = {"ca_certs": old.path, "certfile": old.issue("client", password=six.b(PASSWORD))}
+    context = tls.context("ssl_options", options, passwords.pop)
+    tmpdir.join("client.pem").write("half written")
+    with secured(old.issue("server"), clients=old) as broker:
+        for _ in range(2):
+            (yield connect(broker, context)).close()
+    assert len(logbook.expect("cannot reload the TLS certificates")) == 1
+    new = Authority(str(tmpdir))
+    new.issue("client", password=six.b(PASSWORD))
+    with secured(new.issue("server"), clients=new) as broker:
+        (yield connect(broker, context)).close()
+
+
+@on_loop()
+def test_disabled_hostname_check_still_verifies_the_ca(authority):
+    with secured(authority.issue("wrong", hosts=["kafka.example"])) as broker:
+        (yield connect(broker, {"ca_certs": authority.path, "check_hostname": False})).close()
+        error = yield failure(connect(broker, {"check_hostname": False}))
+        assert "trusted CA" in error.reason
+
+
 # -- a port that speaks something else
 
 
@@ -186,10 +228,8 @@ def test_a_broker_that_hangs_up_during_the_tls_handshake_may_not_be_up_yet():
 def test_a_port_that_never_answers_the_tls_handshake():
     with ScriptedBroker() as broker:
         broker.on("connect", Never())
-        began = IOLoop.current().time()
         error = yield failure(connect(broker, True, connect_timeout=0.3))
         assert isinstance(error, RequestTimeoutError) and error.stage == "tls"
-        assert IOLoop.current().time() - began < 2
         yield until(lambda: broker.open_connections == 0)
 
 

@@ -1,0 +1,118 @@
+"""client.properties files in Java's and librdkafka's spelling."""
+import ssl
+
+import pytest
+
+import kiel
+from kiel import properties
+from tests.support.certificates import Authority
+from tests.support.secrets import PASSWORD, found_in
+
+PLAIN = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n"
+JAAS = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required "
+TLS = "security.protocol=ssl\n"
+
+
+@pytest.fixture
+def load(tmpdir, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmpdir))
+
+    def load(text, *arguments, **overrides):
+        tmpdir.join("client.properties").write_binary(text if isinstance(text, bytes) else text.encode("utf-8"))
+        return properties.load("~/client.properties", *arguments, **overrides)
+
+    return load
+
+
+@pytest.mark.parametrize("text, username, password", [
+    (JAAS + "username='KEY' password='a+b/c=';", "KEY", "a+b/c="),
+    (JAAS + '\\\r\n  username="$ConnectionString" \\\r\n  password="Endpoint=sb://a/;Key=b=" ; \r\n',
+     "$ConnectionString", "Endpoint=sb://a/;Key=b="),
+    (JAAS + r'username = ann password="a\\"b\\\\c username=d";', "ann", r'a"b\c username=d'),
+    (JAAS + u'username="\\u00e4" password="\xf6";', u"\xe4", u"\xf6"),
+    ("sasl.password=a\\user#\\\nsasl.username=ann\n", "ann", "a\\user#\\"),
+], ids=["single quotes", "continued lines", "escapes", "unicode", "librdkafka"])  # fmt: skip
+def test_credentials_are_read_exactly(load, text, username, password):
+    found = load(u"\ufeff# comment\n" + PLAIN + text)
+    assert found["ssl_options"] is True
+    assert next(found["sasl"].exchange("host")).decode("utf-8").split("\0") == ["", username, password]
+
+
+def test_each_client_gets_its_own_settings(load):
+    text = "bootstrap.servers=PLAINTEXT://a:1,b:2\nrequest.timeout.ms: 60000\nclient.dns.lookup=use_all_dns_ips\n"
+    text += "acks=all\nlinger.ms=0.5\ngroup.id=g\nenable.auto.commit=False\nauto.offset.reset=smallest\n"
+    common = {"brokers": "a:1,b:2", "request_timeout_ms": 60000}
+    assert load(text) == common
+    assert load(text, kiel.Producer) == dict(common, required_acks=-1, linger_ms=0.5)
+    consumer = kiel.ManagedConsumer(**load(text, kiel.ManagedConsumer, topics=["t"]))
+    assert (consumer.autocommit, consumer.auto_offset_reset) == (False, "earliest")
+    kiel.Producer(**load(text + "partitioner=consistent_random\ncompression.codec=gzip", kiel.Producer))
+
+
+def test_pem_stores_and_inline_certificates(load, tmpdir):
+    Authority(str(tmpdir), "ca").issue("client", password=PASSWORD.encode("ascii"))
+    ca, client = (tmpdir.join(name).read().strip().replace("\n", " \\\n  ") for name in ("ca.pem", "client.pem"))
+    for text in (
+        "ssl.truststore.type=PEM\nssl.truststore.location=~/ca.pem\nssl.keystore.location=~/client.pem",
+        "ssl.ca.location=~/ca.pem\nssl.certificate.location=~/client.pem\nssl.key.location=~/client.pem",
+        "ssl.truststore.certificates=%s\nssl.keystore.certificate.chain=%s\nssl.keystore.key=%s" % (ca, client, client),
+    ):
+        found = load(TLS + text + "\nssl.key.password=" + PASSWORD)
+        assert {"ca_certs", "certfile"} < set(found["ssl_options"])
+        kiel.Producer("localhost", **found)
+
+
+@pytest.mark.parametrize("text, options", [
+    ("ssl.endpoint.identification.algorithm=HTTPS\nssl.ca.location=probe", True),
+    ("ssl.endpoint.identification.algorithm=", {"check_hostname": False}),
+    ("ssl.endpoint.identification.algorithm=none", {"check_hostname": False}),
+    ("enable.ssl.certificate.verification=false", {"cert_reqs": ssl.CERT_NONE}),
+])  # fmt: skip
+def test_verification_is_disabled_only_on_request(load, text, options):
+    assert load(TLS + text) == {"ssl_options": options}
+
+
+def test_kerberos_options(load):
+    pytest.importorskip("gssapi")
+    entry = 'sasl.jaas.config=Krb5LoginModule required useKeyTab=true keyTab="/a.keytab" principal="ann@A";'
+    found = load("security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=broker\n" + entry)["sasl"]
+    assert (found.service, found.principal) == ("broker", "ann@A") and "/a.keytab" in found.hint
+
+
+@pytest.mark.parametrize("text, hint", [
+    (TLS + "ssl.truststore.location=missing.jks", "keytool -list -rfc"),
+    (TLS + "ssl.keystore.location=~/client.properties", "openssl pkcs12"),
+    (TLS + "ssl.keystore.location=" + PASSWORD, "cannot read"),
+    (TLS + "ssl.crl.location=revoked.pem", "ssl.crl.location is not supported"),
+    (PLAIN, "requires a username and password"),
+    (PLAIN + JAAS + 'password="%s;' % PASSWORD, "sasl.jaas.config must be"),
+    (PLAIN + JAAS + "tokenauth=true;", "delegation tokens"),
+    (PLAIN + "sasl.client.callback.handler.class=a.B", "handler.class is not supported"),
+    (PLAIN + "sasl.mechanism=oauthbearer", "OAuthBearer"),
+    ("security.protocol=SASL_SSL\nsasl.username=ann", "requires sasl.mechanism"),
+    ("security.protocol=" + PASSWORD, "security.protocol must be one of"),
+    ("bootstrap.servers=SASL_SSL://a:1", "differs from security.protocol"),
+    ("request.timeout.ms=" + PASSWORD, "request.timeout.ms must be a number"),
+    ("config.providers=file", "config.providers is not supported"),
+    ("client.id=\\u" + PASSWORD, "escape"),
+    (u"acks=1".encode("utf-16"), "not a text file"),
+], ids=lambda value: "")  # fmt: skip
+def test_error_names_the_problem_but_no_value(load, text, hint):
+    with pytest.raises(kiel.ConfigurationError, match="client.properties.*" + hint) as raised:
+        load(text)
+    assert found_in(str(raised.value)) == []
+
+
+def test_missing_file(tmpdir):
+    with pytest.raises(kiel.ConfigurationError, match="missing.properties.*No such file"):
+        properties.load(str(tmpdir.join("missing.properties")))
+
+
+def test_override_replaces_unsupported_properties(load):
+    text = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nssl.truststore.location=a.jks"
+    assert load(text, sasl=None, ssl_options=True) == {"sasl": None, "ssl_options": True}
+
+
+def test_warning_names_ignored_properties(load, logbook):
+    assert load("interceptor.classes=a.B\nsasl.password=%s\n%s" % (PASSWORD, PASSWORD)) == {}
+    logbook.expect("interceptor.classes, sasl.password, 1 unrecognized line")
