@@ -108,6 +108,7 @@ class _ClientSettings(TypedDict, total=False):
     ssl_options: bool | dict[str, Any] | ssl.SSLContext | None
     sasl: Mechanism | None
     connections_max_idle_ms: float
+    address_map: Mapping[str, str] | Callable[[str], str | None] | None
 
 class _DeliverySettings(_ClientSettings, total=False):
     prefetch_bytes: int
@@ -139,6 +140,7 @@ class _Client:
     retry_backoff_max_ms: float
     metadata_max_age_ms: float
     connections_max_idle_ms: float
+    address_map: Callable[[str], str | None] | None
     cluster: Any
     loop: Any
     closing: bool
