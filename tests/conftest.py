@@ -1,18 +1,28 @@
 import collections
+import gc
 import logging
 import ssl
 
+import hypothesis
 import pytest
 import six
 
 from tests.support import kafka as kafka_servers
-from tests.support import kerberos, needs, secrets
+from tests.support import kerberos, needs, secrets, virtual_time
 from tests.support.zookeeper import ZooKeeperServer
 
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
 collect_ignore_glob = ["*_py3.py"] if six.PY2 else []
 
 WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
+# These directories test against the scripted broker, on the virtual clock.
+VIRTUAL_TIME = "cancellation clients cluster connection consuming coordination processing producing sasl".split()
+
+# Property tests generate the same examples on every run, however busy the machine is.
+hypothesis.settings.register_profile(
+    "seeded", derandomize=True, database=None, deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("seeded")
 
 
 class LogBook(logging.Handler):
@@ -51,6 +61,17 @@ class LogBook(logging.Handler):
 
     def lines(self):
         return ["%s %s: %s" % (r.levelname, r.name, r.getMessage()) for r in self.records]
+
+
+@pytest.fixture(autouse=True)
+def virtual_clock(request):
+    """The test's virtual_time.VirtualClock, or None if it runs in real time."""
+    markers = {marker.name for marker in request.node.iter_markers()}
+    if request.module.__name__.split(".")[1] in VIRTUAL_TIME and not markers & {"kafka", "embedded", "real_time"}:
+        with virtual_time.installed() as virtual:
+            yield virtual
+    else:
+        yield None
 
 
 @pytest.fixture(autouse=True)
@@ -151,6 +172,13 @@ def pytest_collection_modifyitems(items):
 
 def pytest_runtest_setup(item):
     kafka_servers.running = item.nodeid, getattr(item, "execution_count", 1)
+
+
+def pytest_collection_finish():
+    # Otherwise every full garbage collection scans thousands of collected tests, and stalls the running one.
+    if six.PY3:
+        gc.collect()
+        gc.freeze()
 
 
 def pytest_terminal_summary(terminalreporter):

@@ -32,13 +32,6 @@ RETURNABLE = {"consume", "consume_records", "records", "begin"}
 LAST = 3
 
 
-@pytest.fixture(scope="module", autouse=True)
-def fast_garbage_collection():
-    gc.freeze()
-    yield
-    gc.unfreeze()
-
-
 @pytest.fixture(scope="module")
 def kazoo(running_zookeeper):
     running_zookeeper.heal()

@@ -31,7 +31,7 @@ from tests.support import scripted
 from tests.support.loop import on_loop
 from tests.support.scripted import Body, Error, Frame, HangUp, Late, Never, ScriptedBroker, ScriptedCluster, WrongId
 from tests.support.secrets import PASSWORD
-from tests.support.waiting import Ticker, failure, until
+from tests.support.waiting import failure, until
 
 QUICK = dict(
     request_timeout_ms=400,
@@ -192,21 +192,19 @@ def test_connect_can_be_tried_again(logbook):
 
 
 @on_loop()
-def test_a_resolver_that_takes_3_seconds_doesnt_hold_the_loop(monkeypatch):
-    genuine = socket.getaddrinfo
+def test_names_are_resolved_off_the_event_loop(monkeypatch):
+    genuine, threads = socket.getaddrinfo, []
 
-    def slow(host, *args, **kwargs):
-        time.sleep(3)
+    def resolve(host, *args, **kwargs):
+        threads.append(threading.current_thread())
         return genuine("127.0.0.1", *args, **kwargs)
 
     with ScriptedBroker() as broker:
         broker.advertised = ("broker.test", broker.port)
-        monkeypatch.setattr(socket, "getaddrinfo", slow)
+        monkeypatch.setattr(socket, "getaddrinfo", resolve)
         client = Probe("broker.test:%d" % broker.port, connect_timeout_ms=8000)
-        ticker = Ticker()
         yield client.connect()
-        yield ticker.stop()
-        assert ticker.gap < 0.25
+        assert threads and threading.current_thread() not in threads
         yield client.close()
 
 

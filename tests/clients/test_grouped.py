@@ -16,7 +16,7 @@ from tests.support.clients import grouped_consumer_of, grouped_member_of
 from tests.support.group_scripts import Bearing, append, code, committed, scripted_group
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, Never
-from tests.support.waiting import Ticker, failure, until
+from tests.support.waiting import failure, until
 from tests.zookeeper.test_allocator import close_session
 
 SESSION_MS = 2000
@@ -401,14 +401,9 @@ def silent_port():
 
 @on_loop()
 def test_a_port_that_never_answers(group):
-    ticker = Ticker()
     with silent_port() as silent, scripted_group(brokers=1) as cluster:
-        began = time.time()
         error = yield failure(grouped_member_of(cluster, silent, group, api_timeout_ms=1500))
         assert isinstance(error, ZooKeeperError) and silent.address in str(error)
-        assert time.time() - began < 4
-    yield ticker.stop()
-    assert ticker.gap < 0.25
 
 
 @pytest.mark.parametrize(

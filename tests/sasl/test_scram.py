@@ -2,6 +2,7 @@
 """SCRAM against the examples of the RFCs, an honest broker, and brokers that can't be trusted."""
 import base64
 import hashlib
+import threading
 
 import pytest
 
@@ -9,7 +10,7 @@ from kiel.exc import AuthenticationError, ConfigurationError
 from kiel.sasl import Scram
 from tests.support.exchanges import ScramBroker, run
 from tests.support.loop import on_loop
-from tests.support.waiting import Ticker, failure
+from tests.support.waiting import failure
 
 # RFC 7677, section 3
 NONCE = b"rOprNGfwEbeRWgbNEkqO"
@@ -71,12 +72,17 @@ def test_no_nonce_is_used_twice():
 
 
 @on_loop()
-def test_a_password_is_hashed_once_for_a_salt_and_never_on_the_loop():
-    scram, broker = Scram("user", "pencil"), ScramBroker(b"pencil", iterations=1000000)
-    ticker = Ticker()
+def test_a_password_is_hashed_once_for_a_salt_and_never_on_the_loop(monkeypatch):
+    scram, broker = Scram("user", "pencil"), ScramBroker(b"pencil")
+    threads, pbkdf2_hmac = [], hashlib.pbkdf2_hmac
+
+    def recording(*args):
+        threads.append(threading.current_thread())
+        return pbkdf2_hmac(*args)
+
+    monkeypatch.setattr(hashlib, "pbkdf2_hmac", recording)
     yield run(scram.exchange("broker"), broker)
-    yield ticker.stop()
-    assert ticker.gap < 0.25
+    assert len(set(threads) - {threading.current_thread()}) == 1
     exchange = scram.exchange("broker")
     assert exchange.send(broker.challenge(next(exchange))).done()
     yield run(scram.exchange("broker"), ScramBroker(b"pencil", salt=b"another"))
