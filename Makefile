@@ -1,6 +1,5 @@
-# make demo, make dashboard and make test need nothing but Python 3.8 or later (PYTHON=...), make lint 3.10. What has a
-# real Kafka (make workers, make bench, many tests) needs Java 17 and Maven as well, the tests of GSSAPI also Debian's
-# krb5-kdc and libkrb5-dev, and that of the dashboard chromium and chromium-driver.
+# make demo, make dashboard and make test require Python 3.8 or later (PYTHON=...), and make lint 3.10. Real Kafka
+# requires Java 17 and Maven. docs/contributing.rst lists the targets and the other programs that some tests use.
 PYTHON ?= python3
 VENV := .venv
 TOOLS := .tools
@@ -13,7 +12,7 @@ export KIEL_SERVER_PYTHON ?= $(CURDIR)/$(VENV)/bin/python
 # Tests start hundreds of processes, and each would compile all sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo dashboard workers test test-all lint docs bench dist clean
+.PHONY: demo dashboard workers test test-all test-slow test-pythons soak lint docs bench dist clean
 
 demo: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/flights.py
@@ -24,20 +23,25 @@ dashboard: $(VENV)/demo.stamp
 workers: $(VENV)/test.stamp
 	$(VENV)/bin/python -u examples/counter.py
 
-# What compiled code does has to be the same without it.
+# These tests also run without the compiled extensions.
 COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/test_delivery.py tests/producing/test_partitioner.py
-# Most of the tests wait most of the time, so many run at once. Those with a real Kafka share servers, which each process
-# starts for itself. The first run is of one process: it leaves the tests compiled for the others.
+# Many tests wait for sockets or servers, so there are more workers than cores.
 test: $(VENV)/test.stamp
-	$(VENV)/bin/pytest -m "timed and not slow"
-	$(VENV)/bin/pytest -n 8 --dist worksteal -m "not slow and not kafka and not timed"
-	KIEL_PURE=1 $(VENV)/bin/pytest -n 3 --dist loadfile -m "not slow" $(COMPILED)
-	$(VENV)/bin/pytest -n 3 --dist loadfile -m "not slow and kafka"
+	$(VENV)/bin/pytest -n 4 --dist worksteal -m "not slow and not soak and not kafka"
+	$(VENV)/bin/pytest -n 3 --dist loadfile -m "not slow and not soak and kafka"
 
-test-all: lint docs $(VENV)/test.stamp $(TOOLS)/stamp
-	$(VENV)/bin/pytest -n 3 --dist loadfile --no-loadscope-reorder -m "slow and not timed"
-	$(VENV)/bin/pytest -m "slow and timed"
+test-all: lint docs test-slow test-pythons
+
+test-slow: $(VENV)/test.stamp
+	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
+	$(VENV)/bin/pytest -n 4 --dist loadfile --no-loadscope-reorder -m "slow and not soak"
+
+test-pythons: $(TOOLS)/stamp
 	$(TOOLS)/bin/tox $(if $(CI),--skip-missing-interpreters=false)
+
+# The full fault trials. Run those of the subject that you changed: make soak TESTS=tests/kafka/test_group_trial.py
+soak: $(VENV)/test.stamp
+	$(VENV)/bin/pytest -m soak $(TESTS)
 
 lint: $(TOOLS)/stamp
 	$(TOOLS)/bin/ruff check .
