@@ -5,10 +5,12 @@ which reads the dicts from ``metrics()`` and depends on neither Prometheus nor O
 """
 from __future__ import annotations
 
+import asyncio
 import collections
 import itertools
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Tuple, Union
 
+from kiel.clients.consumer import BaseConsumer
 from kiel.metrics.durations import COMMIT, HANDLER, REQUEST
 from kiel.tracing import PARTITION, TOPIC
 
@@ -33,6 +35,7 @@ CONSUMED = Instrument("messaging.client.consumed.messages", COUNTER, "{message}"
 OPERATIONS = Instrument("messaging.client.operation.duration", HISTOGRAM, "s", "Broker request latency")
 PROCESSED = Instrument("messaging.process.duration", HISTOGRAM, "s", "Duration of process() handler calls")
 REFUSED = Instrument("kiel.producer.refused", COUNTER, "{message}", "Records rejected before being sent")
+ERRORS = Instrument("kiel.client.errors", COUNTER, "{error}", "Failures of any error.type, by operation")
 SENT_BYTES = Instrument("kiel.producer.sent", COUNTER, "By", "Bytes of record batches sent, after compression")
 SENT_BATCHES = Instrument("kiel.producer.batches", COUNTER, "{batch}", "Batches sent")
 RETRIES = Instrument("kiel.producer.retries", COUNTER, "{batch}", "Batch retries")
@@ -52,7 +55,7 @@ LOOP_DELAY = Instrument("kiel.loop.delay", HISTOGRAM, "s", "Event-loop lag")
 
 INSTRUMENTS = (
     SENT, CONSUMED, OPERATIONS, PROCESSED, REFUSED, SENT_BYTES, SENT_BATCHES, RETRIES, QUEUED, UNSENT, BUFFERED,
-    FETCHED_BYTES, FETCHES, LAG, MEMBER, REBALANCES, COMMITS, HANDLERS, OUTCOMES, BROWSERS, LOOP_DELAY,
+    FETCHED_BYTES, FETCHES, LAG, MEMBER, REBALANCES, COMMITS, HANDLERS, OUTCOMES, BROWSERS, LOOP_DELAY, ERRORS,
 )  # fmt: skip
 
 # {Instrument: its key in the per-partition dicts of metrics()}
@@ -62,10 +65,33 @@ PRODUCED_NAMES = {
 CONSUMED_NAMES = {CONSUMED: "records", FETCHED_BYTES: "bytes", FETCHES: "fetches", LAG: "lag"}
 # Operation names from the Kafka semantic conventions
 OPERATION_NAMES = {SENT: "send", CONSUMED: "poll"}
+# {API: messaging.operation.type}. The conventions require it for request durations, where one applies.
+OPERATION_TYPES = {"produce": "send", "fetch": "receive", "offset_commit": "settle", "txn_offset_commit": "settle"}
+
+# Series that start at zero, because rate() misses the increase that creates a series. ERRORS covers all other types.
+INITIAL_SEND_ERRORS = {"DeadlineError": 0}
+INITIAL_REFUSALS = {"BufferFullError": 0, "DeadlineError": 0, "RecordTooLargeError": 0}
+
+# How long an export waits for end offsets before it omits the lag of their partitions.
+LAG_SECONDS = 0.5
 
 # Names of attributes
 SYSTEM, CLIENT, GROUP = "messaging.system", "messaging.client.id", "messaging.consumer.group.name"
-ERROR, OPERATION = "error.type", "messaging.operation.name"
+ERROR, OPERATION, OPERATION_TYPE = "error.type", "messaging.operation.name", "messaging.operation.type"
+
+
+def end_offset_lookups(clients: Iterable[Any]) -> List[Any]:
+    """Return the EndOffsets of the consumers that are running on this event loop."""
+    consumers = [each for each in map(own_client, clients) if isinstance(each, BaseConsumer)]
+    running = [each for each in consumers if each._is_connected and each._is_on_loop() and not each.closing]
+    return [each._fetcher.end_offsets for each in running]
+
+
+async def refresh_lag(clients: Iterable[Any]) -> None:
+    """Look up the end offsets of paused and backlogged partitions, which no fetch reports."""
+    lookups = [each.refresh() for each in end_offset_lookups(clients)]
+    if lookups:
+        await asyncio.wait(lookups, timeout=LAG_SECONDS)
 
 
 def gather(named: Mapping[str, Any], by_partition: bool = True) -> Iterator[Dict[Instrument, List[Sample]]]:
@@ -114,7 +140,10 @@ def of_operation(
     if error is not None:
         attributes[ERROR] = error
     if what == REQUEST:
-        broker_id, attributes[OPERATION] = which
+        broker_id, api = which
+        attributes[OPERATION] = api
+        if api in OPERATION_TYPES:
+            attributes[OPERATION_TYPE] = OPERATION_TYPES[api]
         if broker_id in brokers:
             attributes["server.address"], attributes["server.port"] = brokers[broker_id]
         return OPERATIONS, attributes
@@ -139,27 +168,39 @@ def _of_client(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrum
         for outcome, count in snapshot["processing"]["events"].items():
             yield OUTCOMES, dict(own, outcome=outcome), count
         operations += [(HANDLER, topic, times) for topic, times in snapshot["processing"]["handlers"].items()]
+    errors = dict.fromkeys([REQUEST] if group is None else [REQUEST, COMMIT], 0)
     for what, which, times in operations:
         yield (*of_operation(own, snapshot["brokers"], what, which, None), times["duration"])
         for error, histogram in times["errors"].items():
             yield (*of_operation(own, snapshot["brokers"], what, which, error), histogram)
+            if what in errors:
+                errors[what] += histogram["count"]
+    for what, count in errors.items():
+        yield ERRORS, dict(own, operation=what), count
     for labels, numbers in _by_partition(snapshot.get("consumed", {}), own):
         for instrument, key in CONSUMED_NAMES.items():
             # The lag may be unknown.
             if numbers.get(key) is not None:
                 yield instrument, _named(labels, instrument), numbers[key]
-    for labels, numbers in _by_partition(snapshot.get("produced", {}), own):
-        for instrument, key in PRODUCED_NAMES.items():
-            yield instrument, _named(labels, instrument), numbers[key]
-        for error, count in numbers["errors"].items():
-            yield SENT, dict(_named(labels, SENT), **{ERROR: error}), count
-    for error, count in snapshot.get("refused", {}).items():
-        yield REFUSED, dict(own, **{ERROR: error}), count
-    if "unsent_records" in snapshot:
-        yield UNSENT, own, snapshot["unsent_records"]
-        yield BUFFERED, own, snapshot["buffered_bytes"]
+    if "produced" in snapshot:
+        yield from _of_producer(own, snapshot)
     if "browsers" in snapshot:
         yield BROWSERS, dict(own, **{TOPIC: snapshot["topic"]}), snapshot["browsers"]
+
+
+def _of_producer(own: Attributes, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
+    failed = sum(snapshot["refused"].values())
+    for labels, numbers in _by_partition(snapshot["produced"], own):
+        for instrument, key in PRODUCED_NAMES.items():
+            yield instrument, _named(labels, instrument), numbers[key]
+        for error, count in {**INITIAL_SEND_ERRORS, **numbers["errors"]}.items():
+            yield SENT, dict(_named(labels, SENT), **{ERROR: error}), count
+            failed += count
+    for error, count in {**INITIAL_REFUSALS, **snapshot["refused"]}.items():
+        yield REFUSED, dict(own, **{ERROR: error}), count
+    yield ERRORS, dict(own, operation="send"), failed
+    yield UNSENT, own, snapshot["unsent_records"]
+    yield BUFFERED, own, snapshot["buffered_bytes"]
 
 
 def _named(labels: Attributes, instrument: Instrument) -> Attributes:

@@ -26,7 +26,10 @@ Series = Tuple[Tuple[str, Any], ...]
 Found = Dict[Instrument, List[Sample]]
 
 # How long a metric reader on another thread waits for the event loop, which may be blocked on that reader.
-PATIENCE_SECONDS = 1.0
+COLLECT_SECONDS = 1.0 + metric_definitions.LAG_SECONDS
+
+# How often consumers are reminded to keep their end offsets current.
+LAG_POLL_SECONDS = 1.0
 
 # The maximum number of inactive series kept per counter.
 MOST_PAST = 2000
@@ -106,7 +109,7 @@ class _Instruments:
                 loop: group for loop, group in self._groups.items() if group.found or group.last or not loop.is_closed()
             }
         if instrument in self._totals:
-            samples = self._totals[instrument].told()
+            samples = self._totals[instrument].samples()
         else:
             # Among samples with equal attributes, the last one wins.
             founds = [found for group in self._groups.values() for found in (group.last, group.found)]
@@ -145,7 +148,7 @@ class Total:
             for series in idle[:-MOST_PAST]:
                 del self._past[series]
 
-    def told(self) -> List[Sample]:
+    def samples(self) -> List[Sample]:
         sums = dict(self._past)
         for now in self._now.values():
             for series, value in now.items():
@@ -169,6 +172,13 @@ class _LoopClients:
         self._closed: List[Tuple[str, Any]] = []
         self.found: Found = {}
         self.last: Found = {}
+        loop.call_soon(self._track_lag)
+
+    def _track_lag(self) -> None:
+        """Keep end offsets current for a metric reader that runs on the event loop, where it cannot wait for them."""
+        for each in metric_definitions.end_offset_lookups(self._named.values()):
+            each.are_wanted()
+        self._loop.call_later(LAG_POLL_SECONDS, self._track_lag)
 
     def add(self, clients: Iterable[Any]) -> Dict[str, Any]:
         """Add clients, and return the new ones by name."""
@@ -182,13 +192,14 @@ class _LoopClients:
         if loops.running() is not self._loop and self._loop.is_running():
             asked = asyncio.run_coroutine_threadsafe(self._collect_on_loop(), self._loop)
             try:
-                asked.result(PATIENCE_SECONDS)
+                asked.result(COLLECT_SECONDS)
                 return
             except concurrent.futures.TimeoutError:
                 asked.cancel()
         self._take(*finish(self._counted()))
 
     async def _collect_on_loop(self) -> None:
+        await metric_definitions.refresh_lag(self._named.values())
         self._take(*await futures.in_slices(self._counted()))
 
     def _counted(self) -> Iterator[Tuple[Found, Found, int]]:

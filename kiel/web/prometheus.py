@@ -42,6 +42,7 @@ class MetricsHandler(web.RequestHandler):
         self.set_header("Content-Type", library.CONTENT_TYPE_LATEST)
         self.set_header("Cache-Control", "no-store")
         self.write(library.generate_latest(registry))
+        await metric_definitions.refresh_lag(self._clients)
         since = clock.now()
         named: Dict[str, Any] = {}
         metric_definitions.add_names(named, self._clients)

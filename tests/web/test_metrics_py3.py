@@ -20,9 +20,12 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
+from kiel.consuming import end_offsets
 from kiel.exc import ConfigurationError
-from kiel.web import MetricsHandler, TopicStream, instrument, otel_metrics, prometheus
+from kiel.web import MetricsHandler, TopicStream, instrument, metric_definitions, otel_metrics, prometheus
+from tests.support import batches
 from tests.support.clients import QUICK
+from tests.support.handling import until
 from tests.support.scripted import ScriptedCluster
 
 pytestmark = pytest.mark.embedded
@@ -49,7 +52,9 @@ async def scraped(**options):
 
 
 def value(samples, **labels):
-    (found,) = [each for key, each in samples.items() if set(labels.items()) <= key]
+    """The one sample with these labels. Error series match only if the error type is among them."""
+    unwanted = {"error_type", "error.type"}.difference(labels)
+    (found,) = [each for key, each in samples.items() if set(labels.items()) <= key and unwanted.isdisjoint(dict(key))]
     return found
 
 
@@ -253,7 +258,7 @@ def test_a_sum_never_shrinks_and_old_ones_are_forgotten(monkeypatch):
 
     def told(counts, **last):
         total.take(crowd, samples(counts), samples(last))
-        return {attributes["messaging.client.id"]: count for attributes, count in total.told()}
+        return {attributes["messaging.client.id"]: count for attributes, count in total.samples()}
 
     assert told({"a": 5, "b": 1}) == {"a": 5, "b": 1}
     # It counts anew, as of a topic that was forgotten.
@@ -282,8 +287,7 @@ def test_clients_work_where_opentelemetry_fails(kiel_cluster, logbook):
             instrument(producer, meter_provider=Provider())
             delays = producer.metrics()["loop_delay"]["count"]
             await asyncio.wait_for(producer.produce("orders", 1), 10)
-            await asyncio.sleep(0.5)
-            assert producer.metrics()["loop_delay"]["count"] > delays + 1
+            await until(lambda: producer.metrics()["loop_delay"]["count"] > delays + 1)
 
     kiel_cluster.create_topic("orders", 1)
     asyncio.run(scene())
@@ -325,7 +329,60 @@ def test_attributes_are_those_of_the_conventions(kiel_cluster, exporter, provide
         dict(each) for each in exporter.found["messaging.client.operation.duration"]
         if ("messaging.operation.name", "produce") in each
     ]  # fmt: skip
-    assert attributes["server.port"] == port
+    assert attributes["server.port"] == port and attributes["messaging.operation.type"] == "send"
+
+
+def test_error_series_start_at_zero_and_count_full_buffer():
+    async def errors(producer):
+        found = await scraped(clients=[producer], registry=prometheus_client.CollectorRegistry())
+        assert value(found["messaging_client_sent_messages_total"], error_type="DeadlineError") == 0
+        return [
+            value(found["kiel_producer_refused_total"], error_type="BufferFullError"),
+            *[value(found["kiel_client_errors_total"], operation=each) for each in ("send", "request")],
+        ]
+
+    async def scene():
+        with ScriptedCluster() as cluster:
+            cluster.topics = {"orders": {0: 1}}
+            async with kiel.Producer(cluster.addresses, buffer_bytes=2000) as producer:
+                await producer.produce("orders", 1)
+                assert await errors(producer) == [0, 0, 0]
+                cluster.brokers[0].on("produce", lambda call: cluster.brokers[0].disconnect(), times=1)
+                with pytest.raises(kiel.BufferFullError):
+                    for _ in range(10):
+                        producer.try_produce("orders", "x" * 500)
+                await producer.flush()
+                assert await errors(producer) == [1, 1, 1]
+
+    asyncio.run(scene())
+
+
+@pytest.mark.parametrize("library", ["prometheus", "opentelemetry"])
+def test_every_export_has_lag_of_paused_partition(monkeypatch, exporter, provider, library):
+    # No periodic lookups, as on the first scrape or after a long interval
+    monkeypatch.setattr(end_offsets, "KEEP_SECONDS", -1)
+    monkeypatch.setattr(end_offsets, "FRESH_SECONDS", 30)
+    monkeypatch.setattr(metric_definitions, "LAG_SECONDS", 30)
+    monkeypatch.setattr(otel_metrics, "COLLECT_SECONDS", 30)
+
+    async def lag(consumer):
+        if library == "prometheus":
+            return value((await scraped(clients=[consumer]))["kiel_consumer_lag"])
+        instrument(consumer, meter_provider=provider)
+        await in_thread(provider.force_flush)
+        return value(exporter.found["kiel.consumer.lag"])
+
+    async def scene():
+        with ScriptedCluster() as cluster:
+            cluster.topics = {"orders": {0: 1}}
+            async with kiel.SingleConsumer(cluster.addresses, max_wait_time=20) as consumer:
+                await consumer.determine_offsets("orders")
+                consumer.pause("orders")
+                for expected in 3, 6:
+                    cluster.append("orders", 0, batches.batch([b"1"] * 3))
+                    assert await lag(consumer) == expected
+
+    asyncio.run(scene())
 
 
 def in_thread(function):
