@@ -220,6 +220,12 @@ class GroupConsumer(CommittingConsumer):
         on_event=None,
         transactional_id=None,
         serializer=None,
+        executor=None,
+        max_records_per_second=None,
+        retry_topic=None,
+        dead_letter_topic=None,
+        circuit_breaker_threshold=20,
+        circuit_breaker_max_open_ms=None,
     ):
         """Call `handler` for each Record, concurrently, and commit only finished records (Python 3.8 and later).
 
@@ -253,18 +259,28 @@ class GroupConsumer(CommittingConsumer):
             record's offset, as are retry and dead-letter records. Input is read with ``read_committed``. Each member
             needs a unique id that is stable across restarts
         :param serializer: synchronous serializer for those messages, as for a Producer
+        :param executor: a ThreadPoolExecutor that runs `handler`, which must be a plain function. A key waits for its
+            thread even after a timeout
+        :param max_records_per_second: rate limit for this member's handlers, including retries
+        :param retry_topic: name template for retry topics, with ``{delay}`` and optionally ``{group}`` and ``{topic}``
+        :param dead_letter_topic: name template for the dead-letter topic, optionally with ``{group}`` and ``{topic}``
+        :param circuit_breaker_threshold: after this many distinct records fail in a row, failures use no attempts until
+            a record succeeds. None disables the circuit breaker
+        :param circuit_breaker_max_open_ms: how long that may last; unlimited by default
         """
         if six.PY2:
             raise UsageError("process() requires Python 3.8 or later")
         from kiel.clients import processing
+        from kiel.processing import options
 
         if self._processing is not None:
             raise UsageError("process() is already running on this consumer")
         if self._assignment.are_calls():
             raise UsageError("cannot start process() while a consume() is in progress; await or cancel it first")
-        chosen = processing.options(
+        chosen = options.validate(
             self, concurrency, ordering, timeout_ms, max_attempts, backoff_ms, backoff_max_ms, dont_retry, on_failure,
-            retry_later_ms, batch_size, batch_wait_ms, on_event,
+            retry_later_ms, batch_size, batch_wait_ms, on_event, executor, max_records_per_second, retry_topic,
+            dead_letter_topic, circuit_breaker_threshold, circuit_breaker_max_open_ms,
         )  # fmt: skip
         if transactional_id is not None and not self._has_generations:
             raise UsageError(
@@ -278,7 +294,7 @@ class GroupConsumer(CommittingConsumer):
             )
             raise ConfigurationError(text % MOST_COMMIT_INTERVAL_MS)
         self._processing = processing.Processing(
-            self, self._group, self._any.ask, processing.check_handler(handler), chosen, transactional_id,
+            self, self._group, self._any.ask, options.check_handler(handler, executor), chosen, transactional_id,
             settings.function("serializer", serializer),
         )  # fmt: skip
         self._processing_failed = None

@@ -6,6 +6,7 @@ from kiel.coordination.error_pacing import ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
 from kiel.coordination.ownership import Ownership
 from kiel.coordination.polling import Polling
+from kiel.coordination.stranded_retries import StrandedRetries
 from kiel.exc import UnknownTopicError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -33,6 +34,7 @@ class GroupContext(object):
         self.name = client.group_name
         # None until the consumer is connected.
         self.member = self.offsets = self.ownership = self.polling = None  # type: Any
+        self.stranded_retries = StrandedRetries(self)
         self._errors = ErrorPacing()
 
     def set_up(self, member, callback_seconds, commit_seconds, keeps_offsets_in_zookeeper=False):

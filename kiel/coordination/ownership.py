@@ -281,6 +281,7 @@ class Ownership(object):
                     may_pass = True
             elif result is not None:
                 self._group.offsets.refresh.found(tp, result.offset)
+                self._group.stranded_retries.note_commit(result.metadata)
                 assignment.start_at(tp, result.offset, result.leader_epoch)
             elif reset == "none":
                 nowhere.append(tp)
