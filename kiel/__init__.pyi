@@ -5,6 +5,7 @@ import ssl
 import uuid
 from asyncio import Future
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from concurrent.futures import Executor
 from types import TracebackType
 from typing import Any, ClassVar, Generic, Literal, NamedTuple, TypedDict, overload
 
@@ -55,6 +56,8 @@ from kiel.groups import RangeProtocol as RangeProtocol
 from kiel.groups import RoundRobinProtocol as RoundRobinProtocol
 from kiel.groups import StickyProtocol as StickyProtocol
 from kiel.groups import Subscription as Subscription
+from kiel.processing.attempts import Attempt as Attempt
+from kiel.processing.attempts import current_attempt as current_attempt
 from kiel.processing.events import ProcessingEvent as ProcessingEvent
 from kiel.processing.messages import Message as Message
 from kiel.sasl import Mechanism
@@ -252,6 +255,12 @@ class _GroupConsumer(_BaseConsumer[_V]):
         on_event: Callable[[ProcessingEvent], Any] | None = None,
         transactional_id: str | None = None,
         serializer: Callable[[Any], _Data | None] | None = None,
+        executor: Executor | None = None,
+        max_records_per_second: float | None = None,
+        retry_topic: str | None = None,
+        dead_letter_topic: str | None = None,
+        circuit_breaker_threshold: int | None = 20,
+        circuit_breaker_max_open_ms: float | None = None,
     ) -> Future[None]: ...
     @overload
     def process(
@@ -273,6 +282,12 @@ class _GroupConsumer(_BaseConsumer[_V]):
         on_event: Callable[[ProcessingEvent], Any] | None = None,
         transactional_id: str | None = None,
         serializer: Callable[[Any], _Data | None] | None = None,
+        executor: Executor | None = None,
+        max_records_per_second: float | None = None,
+        retry_topic: str | None = None,
+        dead_letter_topic: str | None = None,
+        circuit_breaker_threshold: int | None = 20,
+        circuit_breaker_max_open_ms: float | None = None,
     ) -> Future[None]: ...
 
 _Topics = Collection[str] | re.Pattern[str]
