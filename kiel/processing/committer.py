@@ -143,7 +143,7 @@ class TransactionalCommitter(Committer):
 
     async def _commit(self) -> None:
         # A cancelled commit could still take effect, so it runs to completion.
-        await asyncio.shield(futures.keep_quiet(asyncio.ensure_future(super()._commit())))
+        await futures.shielded(asyncio.ensure_future(super()._commit()))
 
     async def _commit_now(self) -> None:
         made: Dict[TP, Commit] = {}

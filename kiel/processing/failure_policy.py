@@ -5,6 +5,7 @@ import asyncio
 import logging
 from typing import Any, Callable, Collection, Dict, List, Optional, Union
 
+from kiel import futures
 from kiel.exc import AuthorizationError, ConfigurationError, KielError, UnsupportedVersionError
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
@@ -143,7 +144,7 @@ def _refusal(failure: Exception, what: str) -> Optional[Exception]:
 
 
 async def _call_on_failure(on_failure: Callable[..., Any], record: Any, error: BaseException) -> None:
-    await resolve("on_failure", on_failure(record, error), asyncio.shield)
+    await resolve("on_failure", on_failure(record, error), futures.shielded)
 
 
 async def _ended(result: Any) -> None:

@@ -178,7 +178,7 @@ class Handlers:
     async def _await_uncancellable(self, job: Job, result: asyncio.Future[Any]) -> Any:
         """Await work that cannot be cancelled. After a timeout, its key and concurrency slot still wait for it."""
         try:
-            return await asyncio.shield(result)
+            return await futures.shielded(result)
         except asyncio.CancelledError:
             if job.is_overdue and not result.done():
                 await asyncio.wait([result])

@@ -43,8 +43,8 @@ class Options(NamedTuple):
 def validate(
     consumer: Any, concurrency: int, ordering: str, timeout_ms: float, max_attempts: int, backoff_ms: float,
     backoff_max_ms: float, dont_retry: Any, on_failure: Any, retry_later_ms: Any, batch_size: Optional[int],
-    batch_wait_ms: float, on_event: Any, executor: Any = None, rate: Any = None, retry_topic: Any = None,
-    dead_letter_topic: Any = None, threshold: Any = 20, max_open_ms: Any = None,
+    batch_wait_ms: float, on_event: Any, executor: Any, rate: Any, retry_topic: Any, dead_letter_topic: Any,
+    threshold: Any, max_open_ms: Any,
 ) -> Options:  # fmt: skip
     """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
     settings.number("backoff_ms", backoff_ms, 1)
@@ -77,7 +77,7 @@ def validate(
     )
 
 
-def check_handler(handler: Any, executor: Any = None) -> Any:
+def check_handler(handler: Any, executor: Any) -> Any:
     """Return `handler`, or raise ConfigurationError if it cannot be called."""
     if inspect.iscoroutine(handler):
         handler.close()

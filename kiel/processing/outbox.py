@@ -138,7 +138,7 @@ class Outbox:
             finding = self._producer.cluster.topic(topic, self._producer.api_timeout_ms)
             self._finding[topic] = futures.keep_quiet(asyncio.ensure_future(finding))
             self._finding[topic].add_done_callback(lambda _: self._finding.pop(topic))
-        await asyncio.shield(self._finding[topic])
+        await futures.shielded(self._finding[topic])
 
     # -- producing
 

@@ -17,8 +17,7 @@ from kiel.exc import ClosedError, KielError, UnsupportedVersionError
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_topics import FailureTopics
-from kiel.processing.options import DEAD_LETTER, Options, check_handler  # noqa
-from kiel.processing.options import validate as options  # noqa: F401
+from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import TP, Commit
 from kiel.processing.retry_topics import RetryTopics
@@ -70,7 +69,7 @@ class Processing(Processor):
 
     async def run(self, client_settings: Any) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
-        consumer, assignment, options = self._consumer, self._group.assignment, self._options  # noqa: F811
+        consumer, assignment, options = self._consumer, self._group.assignment, self._options
         topics, transactions = failure_topics(client_settings, self._transactional_id), None
         if self._transactional_id is not None:
             serializer = self._serializer or to_json
