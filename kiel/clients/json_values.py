@@ -18,7 +18,11 @@ try:
 except ImportError:
     orjson = None
 
-_encode, _encode_as_it_is = json.JSONEncoder(sort_keys=True).encode, json.JSONEncoder().encode
+_sorting = json.JSONEncoder(sort_keys=True)
+_encode, _encode_as_it_is = _sorting.encode, json.JSONEncoder().encode
+# Calling json's C encoder directly saves a quarter of the time for small values. On Python 2.7 it cannot sort keys.
+_make_encoder = getattr(json.encoder, "c_make_encoder", None) if six.PY3 else None
+_refuse, _quote = _sorting.default, json.encoder.encode_basestring_ascii
 _scan = json.JSONDecoder().scan_once
 
 # Whole numbers that need more than 64 bits, which orjson makes floats of, have 20 characters or more with their sign.
@@ -33,7 +37,10 @@ _MAY_BE_DEEP_BYTES = 1500 if sys.version_info < (3, 12) else sys.maxsize
 def to_json(message):
     """The default serializer: JSON with sorted keys, as UTF-8."""
     try:
-        return _encode(message).encode("utf-8")
+        if _make_encoder is None:
+            return _encode(message).encode("utf-8")
+        # (markers, default, string encoder, indent, separators, sort_keys, skipkeys, allow_nan)
+        return "".join(_make_encoder({}, _refuse, _quote, None, ": ", ", ", True, False, True)(message, 0)).encode()
     except TypeError:
         # Keys can't be compared if they are numbers and texts, say. (What can't be JSON at all fails again.)
         return _encode_as_it_is(_sorted_by_text(message)).encode("utf-8")
