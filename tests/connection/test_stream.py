@@ -1,7 +1,9 @@
 """Broker traffic passes through Tornado's IOStream, complete and in order."""
 import contextlib
+import os
 import select
 import socket
+import ssl
 import struct
 
 import pytest
@@ -17,6 +19,7 @@ from tests.support.scripted import ScriptedBroker
 from tests.support.waiting import failure, until
 
 LARGE = bytes(bytearray(range(256))) * 40000
+POLLRDHUP = getattr(select, "POLLRDHUP", select.POLLIN)
 both_transports = pytest.mark.parametrize("use_tls", [False, True], ids=["plaintext", "tls"])
 
 
@@ -56,7 +59,7 @@ class Pair(object):
         return self._buffer
 
     def buffer_updated(self, count):
-        return bytes(self._buffer[:count])
+        return bytes(bytearray(self._buffer[:count]))
 
     def reset(self):
         self.peer.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -152,6 +155,23 @@ def test_received_bytes_are_delivered_before_a_write_error():
 
 
 @pytest.mark.filterwarnings("ignore:.*SSLSocket")  # Python's wrap_socket leaves this socket to the garbage collector
+@pytest.mark.parametrize("ending", [b"", b"not a TLS record"], ids=["closed", "corrupt"])
+@on_loop()
+def test_tls_records_are_read_together_and_delivered_before_the_end(ending, authority):
+    with Pair() as pair:
+        pair._buffer = memoryview(bytearray(100000))
+        yield pair.start(authority)
+        pair.stream.pause_reading()
+        yield pair.peer.write(LARGE[:20000])
+        os.write(pair.peer.socket.fileno(), ending)
+        pair.peer.close()
+        pair.wait_for(POLLRDHUP)
+        pair.stream.resume_reading()
+        yield until(lambda: pair.errors)
+        assert pair.received == [LARGE[:20000]]
+        assert not ending or isinstance(pair.errors[0].real_error, ssl.SSLError)
+
+
 @on_loop()
 def test_reset_before_the_tls_handshake_fails_immediately(authority):
     with Pair() as pair:
