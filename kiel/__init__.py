@@ -16,12 +16,20 @@ from kiel.groups import __all__ as _protocols  # noqa: E402
 
 if six.PY2:
     from kiel.clients.grouped import GroupedConsumer  # noqa: F401
-    from kiel.clients.python3 import Acl, Admin, Message, ProcessingEvent, run_until_stopped  # noqa: F401
+    from kiel.clients.python3 import (  # noqa: F401
+        Acl,
+        Admin,
+        Attempt,
+        Message,
+        ProcessingEvent,
+        current_attempt,
+        run_until_stopped,
+    )
     from kiel.zookeeper import PartitionAllocator, naive_allocator, steady_allocator  # noqa: F401
 
 __all__ = ["Acl", "Admin", "GroupedConsumer", "ManagedConsumer", "Message", "PartitionAllocator", "ProcessingEvent"]
 __all__ += ["Producer", "Record", "RecordMetadata", "SingleConsumer", "Transaction", "naive_allocator"]
-__all__ += ["run_until_stopped", "steady_allocator"] + _protocols + _errors
+__all__ += ["Attempt", "current_attempt", "run_until_stopped", "steady_allocator"] + _protocols + _errors
 
 
 def __getattr__(name):
@@ -32,6 +40,8 @@ def __getattr__(name):
         import kiel.clients.grouped as module
     elif name in ("PartitionAllocator", "naive_allocator", "steady_allocator", "zookeeper"):
         import kiel.zookeeper as module
+    elif name in ("Attempt", "current_attempt"):
+        import kiel.processing.attempts as module
     elif name == "Message":
         import kiel.processing.messages as module
     elif name == "ProcessingEvent":

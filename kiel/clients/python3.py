@@ -25,3 +25,11 @@ class run_until_stopped(_Python3):  # noqa: N801
 
 class ProcessingEvent(_Python3):
     """See kiel.processing.events."""
+
+
+class Attempt(_Python3):
+    """See kiel.processing.attempts."""
+
+
+class current_attempt(_Python3):  # noqa: N801
+    """See kiel.processing.attempts."""
