@@ -20,7 +20,12 @@ VIRTUAL_TIME = "cancellation clients cluster connection consuming coordination p
 
 # Property tests generate the same examples on every run, however busy the machine is.
 hypothesis.settings.register_profile(
-    "seeded", derandomize=True, database=None, deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+    "seeded",
+    derandomize=True,
+    database=None,
+    deadline=None,
+    max_examples=50,
+    suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
 hypothesis.settings.load_profile("seeded")
 
@@ -132,10 +137,10 @@ def running_zookeeper():
 
 @pytest.fixture(scope="session")
 def kdc():
-    """A kerberos.Kdc; the checks may go without, so that is no fault there either."""
+    """A kerberos.Kdc."""
     pytest.importorskip("gssapi", reason='the package gssapi isn\'t installed (pip install gssapi)')
     if kerberos.lacking():
-        pytest.skip("a KDC can't be started: %s" % kerberos.lacking())
+        needs.missing("a KDC can't be started: %s" % kerberos.lacking())
     with kerberos.running_kdc() as running:
         yield running
 

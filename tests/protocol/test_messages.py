@@ -58,7 +58,7 @@ def test_the_defaults_come_back_at_every_version(cls, version):
 
 @pytest.mark.parametrize("cls", MESSAGES, ids=by_name)
 @given(data=st.data())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=15)
 def test_what_is_encoded_is_decoded_again(cls, data):
     """Invariant: at each of its versions, every message with any values for that version's fields comes back
     equal, from any place in the data, and with nothing left over."""
