@@ -1,4 +1,6 @@
 """GSSAPI (RFC 4752), which is Kerberos, by the package gssapi."""
+from __future__ import absolute_import
+
 import binascii
 import os
 
@@ -42,7 +44,9 @@ class GSSAPI(Mechanism):
             cache = "MEMORY:kiel-%s" % binascii.hexlify(os.urandom(8)).decode("ascii")
             self._store = {"client_keytab": os.path.expanduser(settings.text("keytab", keytab)), "ccache": cache}
             self.hint = "; keytab %s must exist and contain keys for %s" % (settings.describe_path(keytab), principal)
-        self._library = libraries.load("gssapi", "gssapi")
+        with libraries.required("gssapi"):
+            import gssapi
+        self._library = gssapi
 
     def exchange(self, host):
         talk = _Talk(self._library, self, host)

@@ -34,7 +34,9 @@ class MskIam(OAuthBearer):
         self.profile = None if profile is None else settings.text("profile", profile)
         self.role_arn = None if role_arn is None else settings.text("role_arn", role_arn)
         self.session_name = settings.text("session_name", session_name)
-        self._signer = libraries.load("aws_msk_iam_sasl_signer.MSKAuthTokenProvider", "aws-msk-iam-sasl-signer-python")
+        with libraries.required("aws-msk-iam-sasl-signer-python"):
+            from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
+        self._signer = MSKAuthTokenProvider
 
     def exchange(self, host):
         # type: (str) -> Any

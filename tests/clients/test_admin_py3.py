@@ -196,6 +196,8 @@ def test_a_cluster_that_cannot_be_reached_any_more(logbook):
         cluster.brokers[0].down()
         error = yield failure(admin.create_topics("a", partitions=1, replication=1))
         assert isinstance(error, kiel.DeadlineError) and "refused" in str(error)
+        error = yield failure(admin.describe_cluster())
+        assert isinstance(error, kiel.NoBrokersError) and isinstance(error, kiel.AdminError)
         logbook.expect("no broker could be reached")
         yield admin.close()
 

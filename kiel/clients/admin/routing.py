@@ -118,11 +118,13 @@ class Routing(OffsetLookup):
     async def _refresh_metadata(self, deadline: float) -> None:
         """Refresh the cluster metadata, or raise the last error."""
         self.check_usable()
+        unreachable = None
         for attempt in itertools.count():
             result = await self._within(deadline, futures.shielded(self.cluster.refresh()))
             if not (is_unreachable(result) and await self._back_off(attempt, deadline)):
                 break
-        checked({"metadata": result})
+            unreachable = result
+        checked({"metadata": unreachable if unreachable and isinstance(result, DeadlineError) else result})
 
     async def _ask_brokers(
         self, routes: Dict[Any, int], request: Callable[[List[Any]], Any], is_change: bool, deadline: float
