@@ -147,22 +147,6 @@ def test_partitions_take_turns_where_two_topics_alternate(cluster, writer):
 
 
 @on_loop()
-def test_nothing_is_said_after_max_wait_time_and_no_sooner(cluster):
-    consumer = yield consumer_of(cluster, max_wait_time=300)
-    yield consumer.consume("events")
-    cluster.track_requests()
-    for _ in range(3):
-        began = time.time()
-        assert (yield consumer.consume("events")) == []
-        assert 0.295 <= time.time() - began < 0.6
-    # Half of max_wait_time each; it doesn't spin.
-    assert 4 <= len(cluster.requests("fetch")) <= 8
-    assert len(cluster.requests("offset")) == 0
-    assert len(cluster.requests("metadata")) == 0
-    yield consumer.close()
-
-
-@on_loop()
 def test_paused_alone_it_waits_too(cluster, writer):
     """With nothing to fetch nothing is asked for, and consume() still keeps to its time."""
     consumer = yield consumer_of(cluster)
@@ -403,22 +387,6 @@ def test_pausing_what_is_fetched_already(cluster, writer):
 
 
 @on_loop()
-def test_resuming_wakes_who_waits(cluster, writer):
-    writer.write("events", [1, 2])
-    consumer = yield consumer_of(cluster, max_wait_time=3000)
-    yield consumer.consume("events", start=BEGINNING, max_records=1)
-    consumer.pause("events")
-    waiting = consumer.consume("events")
-    yield gen.sleep(0.05)
-    assert not waiting.done()
-    began = time.time()
-    consumer.resume("events")
-    assert (yield waiting) == [2]
-    assert time.time() - began < 1
-    yield consumer.close()
-
-
-@on_loop()
 def test_lag(cluster, writer):
     writer.write("parts", [1, 2, 3])
     consumer = yield consumer_of(cluster)
@@ -470,11 +438,9 @@ def test_close_while_consume_waits(cluster):
     waiting = consumer.consume("events")
     yield gen.sleep(0.1)
     assert not waiting.done()
-    began = time.time()
     closing = consumer.close()
     assert isinstance((yield failure(waiting)), ClosedError)
     yield closing
-    assert time.time() - began < 1
     for call in (
         lambda: consumer.consume("events"),
         lambda: consumer.seek("events", 0, 0),

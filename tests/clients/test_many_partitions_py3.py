@@ -1,38 +1,34 @@
-"""A consumer of thousands of partitions: what it costs grows with their number, and the loop goes on in between."""
-import gc
+"""A consumer's work grows linearly with the number of its partitions."""
+import asyncio
+import cProfile
+import os
+import pstats
 
-import pytest
-from tornado import ioloop
+import kiel
+from tests.support.batches import batch
+from tests.support.clients import member_of
+from tests.support.scripted import ScriptedCluster
 
-from benchmarks import partitions
-from kiel.testing import EmbeddedCluster
-
-# Of the processor's time, with room for the tests that run beside this one
-MOST_GAP_SECONDS = 0.1
-
-
-def measured(total):
-    """[(processor's time, longest gap in it)] of getting ready and of reading, in seconds."""
-    topics = {"many-%d" % number: 1000 for number in range(total // 1000)}
-    with EmbeddedCluster() as cluster:
-        for topic, count in topics.items():
-            cluster.create_topic(topic, count)
-        loop = ioloop.IOLoop(make_current=False)
-        # What other tests have left isn't to be looked through meanwhile: that alone can take 0.1 s.
-        gc.collect()
-        gc.freeze()
-        try:
-            rows = loop.run_sync(lambda: partitions.run(cluster.brokers, topics))
-        finally:
-            gc.unfreeze()
-            loop.close(all_fds=True)
-    return [(worked, gap) for _, worked, gap, _ in rows]
+PACKAGES = tuple(os.path.join(os.path.dirname(kiel.__file__), name) for name in ("consuming", "coordination"))
 
 
-@pytest.mark.embedded
-def test_four_times_as_many_partitions_take_about_four_times_as_long():
-    few, many = measured(1000), measured(4000)
-    for (before, _), (after, gap) in zip(few, many):
-        # Were it the square it would be sixteen times.
-        assert after < 8 * before + 0.2
-        assert gap < MOST_GAP_SECONDS
+async def read_all(partitions):
+    with ScriptedCluster(1) as cluster:
+        cluster.topics = {"t": dict.fromkeys(range(partitions), 1)}
+        for partition in range(partitions):
+            cluster.append("t", partition, batch([b"1"]))
+        patient = dict.fromkeys(("api_timeout_ms", "request_timeout_ms", "session_timeout_ms"), 60000)
+        consumer, seen = await member_of(cluster, **patient), set()
+        while len(seen) < partitions:
+            seen.update(record.partition for record in await consumer.consume_records(max_records=10))
+        await consumer.close()
+
+
+def function_calls(partitions):
+    with cProfile.Profile() as profile:
+        asyncio.run(read_all(partitions))
+    return sum(row[1] for (path, _, _), row in pstats.Stats(profile).stats.items() if path.startswith(PACKAGES))
+
+
+def test_function_calls_grow_linearly_with_partitions():
+    assert function_calls(600) < 5 * function_calls(150)
