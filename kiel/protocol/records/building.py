@@ -44,7 +44,7 @@ class _Builder(object):
 
         Each step is short; nothing may be appended before the last.
         """
-        if self._payload_count == self.count:
+        if not self.codec or self._payload_count == self.count:
             return
         pieces = []
         for piece in compression.compress_pieces(self.codec, self.encoded(), self._level, self.magic):
@@ -56,6 +56,8 @@ class _Builder(object):
     def _prepared(self):
         if not self.count:
             raise exc.ProtocolError("cannot build a record batch with no records")
+        if not self.codec:
+            return self.encoded()
         for _ in self.prepare():
             pass
         return self._payload

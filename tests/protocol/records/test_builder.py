@@ -145,6 +145,6 @@ def test_compressing_is_done_in_short_steps_for_who_wants_them(codec):
     for number in range(1000):
         builder.append(number, None, b"%d" % number * 300)
     steps = len(list(builder.prepare()))
-    assert steps == 1 if codec == 0 else steps > builder.size // 65536
+    assert steps == 0 if codec == 0 else steps > builder.size // 65536
     assert list(builder.prepare()) == []
     assert len(craft.rows(builder.build())) == 1000
