@@ -13,6 +13,8 @@ from tests.support.managing import App
 from tests.support.secured import ONLY_LATEST, mechanism_of
 from tests.support.waiting import until
 
+VERSIONS = ["4.4.0", pytest.param("2.8.2", marks=pytest.mark.soak), pytest.param("0.10.2.2", marks=pytest.mark.slow)]
+
 # Some forty clients prove who they are at once: on a busy machine the last ones wait for the others.
 PATIENT = dict(QUICK, connect_timeout_ms=20000, api_timeout_ms=20000)
 
@@ -54,6 +56,7 @@ def use_all_clients(topic, zookeeper, options):
         assert sorted(app.values) == list(range(100)), "%r got something else" % app.consumer
 
 
+@pytest.mark.parametrize("secured_kafka", VERSIONS, indirect=True)
 @on_loop(timeout=110)
 def test_every_client_through_every_listener_and_mechanism(secured_kafka, running_zookeeper):
     ways = ways_into(secured_kafka)
