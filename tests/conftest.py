@@ -175,10 +175,6 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.embedded)
 
 
-def pytest_runtest_setup(item):
-    kafka_servers.running = item.nodeid, getattr(item, "execution_count", 1)
-
-
 def pytest_collection_finish():
     # Otherwise every full garbage collection scans thousands of collected tests, and stalls the running one.
     if six.PY3:
