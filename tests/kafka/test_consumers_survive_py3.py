@@ -19,7 +19,7 @@ MEMBERS = 1
 LIBRDKAFKA = "tests.support.librdkafka_member"
 # A group that hasn't caught up so long after the last death is stuck, and what it hasn't handled is lost.
 STUCK_SECONDS = 60
-MOST_TOLD = 3
+MAX_EXAMPLES = 3
 
 
 class Group:
@@ -72,11 +72,6 @@ class Group:
         }
         return ["[%d] %d" % each for each in sorted(missing.items()) if each[1]]
 
-    @property
-    def gap(self):
-        """The longest that the loop of a member was held, in seconds; None where there is none."""
-        return max([event["gap"] for event in self.events if "gap" in event] or [None])
-
     def close(self):
         for member in self._members:
             member.close()
@@ -117,7 +112,7 @@ class Account:
 
     def __init__(self, group, servers, flow, deaths, handled):
         events, uncommitted = group.events, group.uncommitted(servers)
-        self.name, self.gap = group.name, group.gap
+        self.name = group.name
         # It says more of the group than the pause does, of which most is the cluster's.
         self.behind = group_log.longest(group_log.waits(events, handled))
         self.pause = group_log.longest(group_log.waits(events, flow.appended))
@@ -137,12 +132,12 @@ class Account:
             self.name, self.coordinator_deaths, group_log.seconds(self.pause), group_log.seconds(self.behind)
         )
         faults = ", ".join("%d %s" % (count, what) for what, (count, _) in self.faults.items())
-        return text + faults + ("; the loop's longest gap %.2f s" % self.gap if self.gap is not None else "")
+        return text + faults
 
-    def told(self):
+    def describe_faults(self):
         """Its faults as texts, with the first few of each kind."""
         return [
-            "%s: %d %s:\n    %s" % (self.name, count, what, "\n    ".join(texts[:MOST_TOLD]))
+            "%s: %d %s:\n    %s" % (self.name, count, what, "\n    ".join(texts[:MAX_EXAMPLES]))
             for what, (count, texts) in self.faults.items()
             if count
         ]
@@ -170,7 +165,7 @@ async def trial(servers, groups, flow, count, chance):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @on_loop(timeout=580)
-def test_nothing_is_lost_twice_or_stuck_when_brokers_die(kafka_cluster, pairs, kills, logbook, record_property):
+def test_groups_survive_broker_kills(kafka_cluster, pairs, kills, logbook, record_property):
     groups = sorted({group for pair in pairs for group in pair}, key=lambda group: group.name)
     flow = Flow(kafka_cluster.bootstrap, groups[0].topic)
     deaths = yield trial(kafka_cluster, groups, flow, kills, random.Random(SEED))
@@ -179,5 +174,5 @@ def test_nothing_is_lost_twice_or_stuck_when_brokers_die(kafka_cluster, pairs, k
     measured = ["%d records, %d brokers killed" % (len(flow.appended), len(deaths))]
     record_property("figures", "\n".join(measured + [str(accounts[group]) for group in groups]))
     logbook.allow("no broker could be reached")
-    faults = [fault for group, _ in pairs for fault in accounts[group].told()]
+    faults = [fault for group, _ in pairs for fault in accounts[group].describe_faults()]
     assert not faults, "\n".join(faults)

@@ -186,14 +186,14 @@ def prove(trial, record_property):
     kiel.RangeProtocol, pytest.param(kiel.CooperativeStickyProtocol, marks=pytest.mark.soak),
 ])
 @on_loop(timeout=120)
-def test_a_member_that_is_cut_off_from_its_coordinator(servers, protocol, logbook, record_property):
+def test_member_stops_when_cut_off_from_coordinator(servers, protocol, logbook, record_property):
     yield prove(FromCoordinator(servers, protocol), record_property)
     logbook.expect("delivery is paused")
     logbook.expect("lost membership of generation")
 
 
 @on_loop(timeout=120)
-def test_a_member_that_is_cut_off_from_zookeeper(servers, zookeeper, logbook, record_property):
+def test_member_stops_when_cut_off_from_zookeeper(servers, zookeeper, logbook, record_property):
     yield prove(FromZooKeeper(servers, zookeeper), record_property)
     logbook.expect("has not responded for the session timeout")
     logbook.expect("ZooKeeper session expired")

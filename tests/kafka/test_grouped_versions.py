@@ -125,7 +125,7 @@ def succession_of(kafka, zookeeper, earlier, tmpdir):
 @pytest.mark.slow
 @pytest.mark.parametrize("is_upgrade", [True, pytest.param(False, marks=pytest.mark.soak)])
 @on_loop(timeout=110)
-def test_two_versions_follow_each_other(succession_of, is_upgrade, record_property):
+def test_old_and_new_kiel_share_a_group(succession_of, is_upgrade, record_property):
     trial = succession_of("versions-%s" % ("up" if is_upgrade else "down"), is_upgrade)
     yield trial.run()
     events = trial.events

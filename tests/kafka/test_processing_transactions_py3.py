@@ -68,7 +68,7 @@ def test_messages_retries_and_dead_letters_come_once_though_one_cannot_be_sent(k
         logbook.allow(text)
 
 
-def test_who_has_the_id_next_ends_the_one_before(kafka, logbook):
+def test_new_producer_fences_process(kafka, logbook):
     kafka.create_topic("taken-over")
 
     async def scene():
@@ -98,7 +98,7 @@ async def committed_of(consumer):
 @pytest.mark.parametrize("count, kills", [(10000, 2), pytest.param(100000, 10, marks=pytest.mark.soak)])
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-def test_what_killed_processes_send_counts_once(kafka, count, kills, tmp_path, record_property):
+def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_property):
     name = "exact%d" % count
     kafka.create_topic(name, PARTITIONS)
     kafka.create_topic(name + ".out", PARTITIONS)

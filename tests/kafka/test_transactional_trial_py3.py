@@ -51,7 +51,7 @@ def trial_of(tmp_path):
 
 
 @pytest.mark.parametrize("disconnects", [6, pytest.param(40, marks=pytest.mark.soak)])
-def test_every_number_is_counted_once_whenever_connections_end(disconnects, trial_of, record_property):
+def test_exactly_once_across_disconnects(disconnects, trial_of, record_property):
     needs.kafka()
 
     async def scene(servers, trial):
@@ -70,7 +70,7 @@ def test_every_number_is_counted_once_whenever_connections_end(disconnects, tria
 
 
 @pytest.mark.parametrize("version, brokers, kills", [("4.4.0", 3, (3, 1))] + soak(3, (24, 6)))
-def test_every_number_is_counted_once_whoever_is_killed(servers, kills, trial_of, logbook, record_property):
+def test_exactly_once_across_member_and_broker_kills(servers, kills, trial_of, logbook, record_property):
     trial = trial_of(servers, "killed")
 
     async def scene():
@@ -84,7 +84,7 @@ def test_every_number_is_counted_once_whoever_is_killed(servers, kills, trial_of
 
 
 @pytest.mark.parametrize("version, brokers, rounds", [("4.4.0", 1, 1), ("1.1.1", 1, 1)] + soak(3, 3))
-def test_who_was_stopped_in_a_transaction_commits_nothing_of_it(servers, rounds, trial_of, record_property):
+def test_paused_member_cannot_commit_its_transaction(servers, rounds, trial_of, record_property):
     trial = trial_of(servers, "stopped", transaction_timeout_ms=TRANSACTION_MS)
 
     async def scene():

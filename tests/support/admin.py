@@ -15,7 +15,6 @@ from kiel.protocol.delete_records import DeleteRecordsPartition, DeleteRecordsRe
 from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from kiel.protocol.elect_leaders import ElectLeadersRequest, TopicPartitions
 from kiel.protocol.errors import lookup
-from kiel.protocol.list_groups import ListGroupsRequest
 from kiel.protocol.list_offsets import LATEST, ListOffsetsPartition, ListOffsetsTopic, OffsetRequest
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
@@ -105,16 +104,6 @@ def metadata(port, topics=()):
         return call(port, MetadataRequest(topics=asked, allow_auto_topic_creation=False), 4)
     except socket.error:
         return None
-
-
-def topics(port):
-    """The names of all topics that the broker knows."""
-    return [topic.name for topic in call(port, MetadataRequest(topics=None), 1).topics]
-
-
-def groups(port):
-    """The names of the groups that the broker coordinates."""
-    return {group.group_id for group in call(port, ListGroupsRequest(), 0).groups}
 
 
 def brokers_known(port):

@@ -5,7 +5,7 @@ Times are in seconds on one machine's clock. The logs' events are {"time", "memb
 - "take", "release", "lost": "partitions" that the member begins with, gives up, or finds taken from it
 - "handled": "ranges" [[partition, first offset, last offset], ...] of a batch that it is done with
 - "told": it was told an "error"
-- "closed": it has left; the longest "gap" of its loop, if it was on trial
+- "closed": it has left
 - "killed": it was gone for certain; "committed" {partition: offset} of the group right then. The test writes it.
 
 Each function that looks for faults gives them as texts: there are none where all is well.
@@ -365,14 +365,4 @@ def unmoved(events, round_):
         for held in tenures(events).values()
         for tenure in held
         if tenure.began <= round_.began and round_.ended <= tenure.ended
-    }
-
-
-def died_with(events, member):
-    """The partitions that a member had when it was killed."""
-    return {
-        tenure.partition
-        for held in tenures(events).values()
-        for tenure in held
-        if tenure.member == member and tenure.end == "killed"
     }

@@ -3,8 +3,7 @@
     python -m tests.support.group_member '{"name": ..., "log": path, "brokers": [...], "group": ..., "topic": ...,
         "protocol": the name of one of kiel's classes, or null for the default, "options": {...}}'
 
-An error that it is told ends it, unless "on_trial" is true: then it logs that and goes on, and says as it ends what the
-longest gap of its loop was.
+An error that it is told ends it, unless "on_trial" is true: then it logs that and goes on.
 
 With "zk_hosts" among the options it is a GroupedConsumer, and otherwise a ManagedConsumer.
 group_log.py says what the log's lines are.
@@ -19,7 +18,6 @@ import time
 from tornado import gen, ioloop
 
 import kiel
-from tests.support.waiting import Ticker
 
 # What the application does with a batch.
 HANDLING_SECONDS = 0.005
@@ -41,7 +39,7 @@ class Member(object):
     def __init__(self, name, log, brokers, group, topic, protocol, options, on_trial=False):
         self.log, self.topic = Log(log, name), topic
         self.held, self.stopping = set(), False
-        self.ticker = Ticker() if on_trial else None
+        self.on_trial = on_trial
         if protocol is not None:
             options = dict(options, membership_protocol=getattr(kiel, protocol))
         consumer = kiel.GroupedConsumer if "zk_hosts" in options else kiel.ManagedConsumer
@@ -74,18 +72,14 @@ class Member(object):
                 yield gen.sleep(HANDLING_SECONDS)
                 self.log("handled", ranges=ranges(batch))
         yield self.consumer.close(acknowledge=True)
-        if self.ticker is None:
-            self.log("closed")
-        else:
-            yield self.ticker.stop()
-            self.log("closed", gap=self.ticker.gap)
+        self.log("closed")
 
     @gen.coroutine
     def _consume(self):
         try:
             batch = yield self.consumer.consume_records(self.topic)
         except kiel.KielError as error:
-            if self.ticker is None:
+            if not self.on_trial:
                 raise
             self.log("told", error="%s: %s" % (type(error).__name__, error))
             raise gen.Return([])

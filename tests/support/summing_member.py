@@ -15,8 +15,6 @@ sums.py says what the sums are. The log's lines are {"time", "member", "kind"} a
 - "told": an "error" after which it went on
 - "anew": an "error" after which it began anew, with other clients
 - "closed": it has left the group
-
-"gap" is the longest gap of its loop so far.
 """
 import asyncio
 import json
@@ -28,7 +26,6 @@ import sys
 import kiel
 from tests.support.group_member import Log
 from tests.support.sums import sums_of
-from tests.support.waiting import Ticker
 
 PAUSE_SECONDS = 0.1
 # How long the application is at work in each transaction
@@ -41,7 +38,7 @@ class Member:
     def __init__(
         self, name, log, brokers, group, numbers, sums, place, options, stops=None, transaction_timeout_ms=60000
     ):
-        self._log, self._ticker, self._name = Log(log, name), Ticker(), name
+        self._log, self._name = Log(log, name), name
         self._brokers, self._group, self._place, self._stops = brokers, group, place, stops
         self._timeout_ms = transaction_timeout_ms
         self._numbers, self._sums, self._options = numbers, sums, options
@@ -54,12 +51,11 @@ class Member:
                 async with self._consumer() as consumer:
                     await self._serve(consumer)
             except kiel.KielError as error:
-                self._note("anew", error=_text(error))
+                self._log("anew", error=_text(error))
                 await asyncio.sleep(PAUSE_SECONDS)
             finally:
                 await self._close(list(self._producers))
-        await self._ticker.stop()
-        self._note("closed")
+        self._log("closed")
 
     def _consumer(self):
         return kiel.ManagedConsumer(
@@ -72,30 +68,28 @@ class Member:
         await self._close([partition for _, partition in revoked])
 
     async def _after(self, consumer, old, new):
-        self._note("take", partitions=sorted(partition for _, partition in new))
+        self._log("take", partitions=sorted(partition for _, partition in new))
 
     def _producer(self, transactional_id):
         return kiel.Producer(
             self._brokers, transactional_id=transactional_id, transaction_timeout_ms=self._timeout_ms
         )
 
-    def _note(self, kind, **details):
-        self._log(kind, gap=self._ticker.gap, **details)
-
     async def _close(self, partitions):
         closing = [self._producers.pop(partition).close() for partition in partitions if partition in self._producers]
         for error in await asyncio.gather(*closing, return_exceptions=True):
             if error is not None:
-                self._note("told", error=_text(error))
+                self._log("told", error=_text(error))
 
     def _sums_of(self, batch):
         return [dict(each, by=self._name) for each in sums_of(batch)]
 
     async def _stop(self, moment, producer, sums):
         if self._stops == moment:
-            await producer.flush()
+            # Cleared first: with a producer per partition, several transactions get here concurrently.
             self._stops = None
-            self._note("stops", sums=sums)
+            await producer.flush()
+            self._log("stops", sums=sums)
             os.kill(os.getpid(), signal.SIGSTOP)
 
 
@@ -108,7 +102,7 @@ class WithOneProducer(Member):
                         await self._count(consumer, producer)
             except kiel.FencedError as error:
                 # Another producer takes its place, and the consumer stays.
-                self._note("told", error=_text(error))
+                self._log("told", error=_text(error))
 
     async def _count(self, consumer, producer):
         try:
@@ -124,11 +118,11 @@ class WithOneProducer(Member):
         except kiel.FencedError:
             raise
         except kiel.KielError as error:
-            self._note("told", error=_text(error))
+            self._log("told", error=_text(error))
             await asyncio.sleep(PAUSE_SECONDS)
         else:
             if sums:
-                self._note("counted", sums=sums)
+                self._log("counted", sums=sums)
 
 
 class WithAProducerForEachPartition(Member):
@@ -170,11 +164,11 @@ class WithAProducerForEachPartition(Member):
                 await self._stop("sent", producer, [each])
                 await self._commit(transaction)
         except kiel.TransactionAbortedError as error:
-            self._note("told", error=_text(error))
+            self._log("told", error=_text(error))
             if self._producers.get(partition) is producer:
                 consumer.seek(self._numbers, partition, each["first"])
         else:
-            self._note("counted", sums=[each])
+            self._log("counted", sums=[each])
 
     async def _commit(self, transaction):
         """Until it is known what has become of it: what is to be counted next depends on that."""
@@ -182,7 +176,7 @@ class WithAProducerForEachPartition(Member):
             try:
                 return await transaction.commit()
             except kiel.UncertainError as error:
-                self._note("told", error=_text(error))
+                self._log("told", error=_text(error))
 
 
 def _text(error):

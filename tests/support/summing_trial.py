@@ -179,7 +179,8 @@ class Trial:
         await self._until(lambda: not before.running, "a member has left")
         member = self.begin(place, stops=moment)
         await self._until(lambda: self._has_logged(member, "stops"), "a member has stopped")
-        ends = dict(self.flow.ends)
+        (stopped,) = [each for each in self.events if (each["member"], each["kind"]) == (member.name, "stops")]
+        ends = {**self.flow.ends, **{each["partition"]: each["last"] for each in stopped["sums"]}}
         await self._until(
             lambda: all(self.reader.ends[partition] >= last for partition, last in ends.items()), "others count"
         )
@@ -221,10 +222,10 @@ class Trial:
             "%s: %s" % (each["kind"], _error_in(each)) for each in self.events if "error" in each
         )
         return (
-            "Kafka %s: %d numbers in %d sums; %d members and %d brokers killed; longest pause of a partition %.1f s, "
-            "the loop's longest gap %.2f s; %s" % (
+            "Kafka %s: %d numbers in %d sums; %d members and %d brokers killed; longest pause of a partition %.1f s; "
+            "%s" % (
                 self._servers.version, len(self.flow.appended), len(self.reader.sums), len(self.killed),
-                len(self.deaths), self.reader.pause, max(each["gap"] for each in self.events),
+                len(self.deaths), self.reader.pause,
                 ", ".join("%s %d times" % each for each in sorted(told.items())) or "no errors",
             )
         )  # fmt: skip

@@ -64,8 +64,6 @@ def test_who_has_what_when():
     lost = [take(0, "a", 0, 1), event(5, "a", "lost", partitions=[0])]
     assert [(each.ended, each.end) for each in group_log.tenures(lost)[0]] == [(5, "lost")]
     assert [(each.ended, each.end) for each in group_log.tenures(lost)[1]] == [(group_log.FOREVER, None)]
-    assert group_log.died_with(PEACE, "a") == {0}
-    assert group_log.died_with(PEACE, "b") == set()
 
 
 def test_what_is_handed_to_a_member_after_another_has_taken_the_partition():
