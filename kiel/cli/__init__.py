@@ -1,13 +1,13 @@
-"""``python -m kiel``: what helps whoever runs applications that use kiel."""
+"""The ``kiel`` command."""
 import os
 import sys
 
 import six
 
 from kiel import __version__
-from kiel.cli import doctor, options
+from kiel.cli import doctor, examples, messages, options
 from kiel.cli.arguments import Parser
-from kiel.exc import KielError, NoBrokersError, text_of
+from kiel.exc import AuthenticationError, KielError, NoBrokersError, text_of
 
 if six.PY3:
     from kiel.cli.commands import COMMANDS
@@ -16,14 +16,15 @@ else:
 
 
 def parser():
-    """What reads the arguments; "run" in its result is a function of that result, and gives the exit status."""
-    made = Parser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
-    made.add_argument("--version", action="version", version="kiel %s" % __version__)
-    commands = made.add_subparsers(metavar="COMMAND", dest="command")
+    """Build the parser. In its result, ``run`` is a function that takes that result and returns the exit status."""
+    root = Parser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
+    root.add_argument("--version", action="version", version="kiel %s" % __version__)
+    commands = root.add_subparsers(metavar="COMMAND", dest="command")
     commands.required = True
     for command in (doctor,) + COMMANDS:
         command.add_to(commands)
-    return made
+    examples.add_to(root)
+    return root
 
 
 def main(arguments=None):
@@ -36,6 +37,12 @@ def main(arguments=None):
     except KeyboardInterrupt:
         return 130
     except KielError as error:
-        hint = "; run `kiel doctor` to diagnose the connection" if isinstance(error, NoBrokersError) else ""
-        sys.stderr.write(six.ensure_str("kiel %s: %s%s\n" % (chosen.command, text_of(error), hint)))
+        text = messages.with_flags(text_of(error)) + _hint(error, chosen)
+        sys.stderr.write(six.ensure_str("kiel %s: %s\n" % (chosen.command, text)))
         return 1
+
+
+def _hint(error, chosen):
+    if isinstance(error, AuthenticationError) and (chosen.password or "").startswith(("'", '"')):
+        return "; passwords are read literally, so do not put quotes around one in the config file"
+    return "; run `kiel doctor` to diagnose the connection" if isinstance(error, NoBrokersError) else ""

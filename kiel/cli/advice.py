@@ -1,4 +1,5 @@
 """What to do about an address that can't be used: the errors say what is wrong, and this is where to look."""
+from kiel.cli import messages
 from kiel.exc import AuthenticationError
 
 RESOLVE = "Check name resolution: getent hosts %s. The host must be in DNS or /etc/hosts."
@@ -23,24 +24,22 @@ TOKEN = "Check that the token has not expired and that the broker accepts its is
 KERBEROS = "Check your Kerberos tickets with klist, or obtain one with kinit."
 ODD = "Check the broker log."
 
-ADVERTISED = "This address comes from advertised.listeners of broker %d, which must be reachable from this network."
+ADVERTISED = (
+    "This address comes from advertised.listeners of broker %d, which must be reachable from this network. "
+    "Through a tunnel or port-forward, use --address-map."
+)
 HERE = "Broker %d advertises %s, which points each client to its own machine. Correct advertised.listeners."
 SHARED = "Clients must reach each broker directly. Give each broker a unique address in advertised.listeners."
-
-# Errors name an application's settings: these are their options here.
-OPTIONS = (
-    ("ssl_options", "--tls"), ("ca_certs", "--ca"), ("certfile", "--cert"), ("keyfile", "--key"),
-    ("remove sasl", "--sasl-mechanism"),
-)  # fmt: skip
 
 OWN = ("localhost", "127.0.0.1", "::1", "0.0.0.0")
 
 
 def on(stage, error, problem, host, settings):
     """Where to look when the `stage` of an examination has failed with `error`, whose text is `problem`."""
-    named = ["%s is %s" % (name.split()[-1], option) for name, option in OPTIONS if name in problem]
+    flags = messages.FLAGS + (("remove sasl", "--sasl-mechanism"),)
+    named = ["%s is %s" % (flag, name.split()[-1]) for name, flag in flags if name in problem]
     if named:
-        return "On the command line, %s." % ", ".join(named)
+        return "In an application, %s." % ", ".join(named)
     if stage == "sasl":
         return _on_sasl(settings.sasl, problem) if isinstance(error, AuthenticationError) else ODD
     if stage == "connect":

@@ -1,9 +1,10 @@
-"""An argument parser whose usage errors do not repeat values, because a misplaced value may be a password."""
+"""The argument parser. Its usage errors do not repeat values, because a misplaced value may be a password."""
 import argparse
 import re
+import sys
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, NoReturn  # noqa: F401
+    from typing import Any, Dict, List, NoReturn  # noqa: F401
 
 # argparse passes only the formatted message to error(). These match the messages that quote a value.
 _QUOTED_VALUES = (
@@ -15,9 +16,51 @@ _QUOTED_VALUES = (
 
 _OPTION = re.compile(r"(--[a-z][a-z.-]*|-[a-zA-Z])(=|\Z)")
 
+# The options without a value that may precede a subcommand.
+_SWITCHES = ("--tls", "--json", "--yes")
+
+
+class ShortUsage(argparse.HelpFormatter):
+    """Omits options from the usage line, since the help text lists them."""
+
+    def add_usage(self, usage, actions, groups, prefix=None):
+        # type: (Any, Any, Any, Any) -> None
+        super(ShortUsage, self).add_usage(usage, [each for each in actions if not each.option_strings], [], prefix)
+
 
 class Parser(argparse.ArgumentParser):
-    """Names the offending option in an error, but not its value. Subparsers use the same class."""
+    """Accepts a subcommand's options before its name, and starts its help with ``examples``.
+
+    ``subcommands`` is {name: Parser}.
+    """
+
+    def __init__(self, **options):
+        # type: (**Any) -> None
+        options.setdefault("formatter_class", ShortUsage)
+        super(Parser, self).__init__(**options)
+        self.examples = []  # type: List[str]
+        self.subcommands = {}  # type: Dict[str, Parser]
+
+    def add_subparsers(self, **options):
+        # type: (**Any) -> Any
+        action = super(Parser, self).add_subparsers(**options)
+        self.subcommands = action.choices
+        return action
+
+    def format_help(self):
+        # type: () -> str
+        lines = "".join("  kiel %s\n" % line for line in self.examples)
+        return "examples:\n%s\n%s" % (lines, super(Parser, self).format_help())
+
+    def parse_known_args(self, args=None, namespace=None):
+        # type: (Any, Any) -> Any
+        args, index = list(sys.argv[1:] if args is None else args), 0
+        while index < len(args) and args[index].startswith("-") and args[index] not in ("-h", "--help", "--version"):
+            option = _OPTION.match(args[index])
+            index += 2 if option and not option.group(2) and args[index] not in _SWITCHES else 1
+        if index < len(args) and (args[index] in self.subcommands or args[index] in ("-h", "--help")):
+            args.insert(0, args.pop(index))
+        return super(Parser, self).parse_known_args(args, namespace)
 
     def parse_args(self, args=None, namespace=None):
         # type: (Any, Any) -> Any

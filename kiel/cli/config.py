@@ -11,6 +11,7 @@ Each section holds one cluster's connection options, without the leading dashes.
     sasl-mechanism = SCRAM-SHA-512
     username = ann
 """
+import codecs
 import io
 import os
 import re
@@ -25,22 +26,30 @@ if False:  # Python 2.7 has no typing module.
 
 # The environment variable that overrides the default path.
 VARIABLE = "KIEL_CONFIG"
-PLACE = os.path.join("~", ".config", "kiel.ini")
-
-DEFAULT = "DEFAULT"
+DEFAULT_PATH = os.path.join("~", ".config", "kiel.ini")
 
 # configparser appends an indented line to the previous value, which errors and prompts may show.
-_MERGED_OPTION = re.compile(r"\n.*=|\npassword\s|\spassword\s*[=:]", re.IGNORECASE)
+_MERGED_OPTION = re.compile(r"\n.*=|\n(key.)?password\s|\s(key.)?password\s*[=:]", re.IGNORECASE)
+
+# Passwords keep their quotes and comment characters.
+_LITERAL = ("password", "key_password")
+_QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)')(?:\s+[#;].*)?\Z""")
+
+# These values cannot contain a comment character. Names and paths can, so a comment after them requires quotes.
+_STRUCTURED = ("brokers", "address_map", "tls", "sasl_mechanism", "timeout_ms", "api_timeout_ms")
+_COMMENT = re.compile(r"\s[#;].*")
 
 
-def read(cluster, options, flags):
-    # type: (Optional[str], Iterable[str], Iterable[str]) -> Dict[str, Any]
+def read(cluster, options, flags, inherit=True):
+    # type: (Optional[str], Iterable[str], Iterable[str], bool) -> Dict[str, Any]
     """Return {option: value} for a cluster's section. `options` lists the valid names, and `flags` the boolean ones.
+
+    [DEFAULT] applies unless `inherit` is false or the section has its own command-config. Empty options are omitted.
 
     Raise ConfigurationError if the file or section is unreadable or invalid. Errors never quote a value or an unknown
     option name: on a malformed line, either may contain a password.
     """
-    path = os.path.expanduser(os.environ.get(VARIABLE) or PLACE)
+    path = os.path.expanduser(os.environ.get(VARIABLE) or DEFAULT_PATH)
     if cluster is None and not os.environ.get(VARIABLE) and not os.path.exists(path):
         return {}
     lines = _read_lines(path)
@@ -48,27 +57,49 @@ def read(cluster, options, flags):
     if cluster is not None and not parser.has_section(cluster):
         known = ", ".join(parser.sections()) or "none"
         raise ConfigurationError("%s has no section for that cluster; available sections: %s" % (path, known))
+    defaults = list(parser.defaults().items())
+    parser.defaults().clear()
+    items = [] if cluster is None else parser.items(cluster)
+    if inherit and not any(value and name.replace("-", "_") == "command_config" for name, value in items):
+        items = [(name, value) for name, value in defaults if name not in dict(items)] + items
     found = {}  # type: Dict[str, Any]
-    for name, value in parser.items(cluster) if cluster is not None else parser.defaults().items():
+    for name, value in items:
         option = name.replace("-", "_")
         if option not in options:
             number = next(n for n, line in enumerate(lines, 1) if re.split("[=:]", line)[0].strip().lower() == name)
             known = ", ".join(options).replace("_", "-")
             raise ConfigurationError("%s: line %d has an unknown option; use one of %s" % (path, number, known))
-        if option != "password" and _MERGED_OPTION.search(value):
+        if option not in _LITERAL and _runs_into_option(option, value):
             raise ConfigurationError(
                 "%s: the value of %s runs into another option; put each option on its own unindented line"
                 % (path, name)
             )
+        if option not in _LITERAL:
+            value = _unquoted(_COMMENT.sub("", value).strip() if option in _STRUCTURED else value)
         found[option] = _truth(path, name, value) if option in flags else value
-    return found
+    return {option: value for option, value in found.items() if value != ""}
+
+
+def _runs_into_option(option, value):
+    # type: (str, str) -> bool
+    # An address map may have one HOST:PORT=HOST:PORT pair per line.
+    return bool(_MERGED_OPTION.search(re.sub(r":\d+\s*=", "", value) if option == "address_map" else value))
+
+
+def _unquoted(value):
+    # type: (str) -> str
+    match = _QUOTED.match(value)
+    return value if match is None else match.group(1) or match.group(2) or ""
 
 
 def _read_lines(path):
     # type: (str) -> List[str]
     try:
-        with io.open(path, encoding="utf-8-sig") as source:
-            return list(source)
+        with io.open(path, "rb") as source:
+            data = source.read()
+        # Windows PowerShell writes UTF-16.
+        encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+        return list(io.StringIO(data.decode(encoding), newline=None))
     except EnvironmentError as error:
         reason = error.strerror
     except UnicodeError:

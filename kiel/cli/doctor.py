@@ -62,15 +62,15 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
     seen = yield examine_all(addresses, settings)
     named = [seen[address] for address in addresses]
     metadata = next((response for _, response in named if response is not None and response.brokers), None)
-    told = metadata.brokers if metadata is not None else []
-    ids = {(each.host, each.port): each.node_id for each in told}
+    advertised = metadata.brokers if metadata is not None else []
+    ids = {(each.host, each.port): each.node_id for each in advertised}
     for address, (finding, response) in seen.items():
         _compare(finding, response, metadata)
         if address in ids:
             finding["broker"] = ids[address]
     bootstrap = [finding for finding, _ in named]
     show(report.table("Bootstrap addresses", bootstrap))
-    brokers = yield _examine_brokers(told, seen, settings)
+    brokers = yield _examine_brokers(advertised, seen, settings)
     others = [finding for finding in brokers if finding["address"] not in {each["address"] for each in bootstrap}]
     if others:
         show(report.table("Other advertised addresses", others))

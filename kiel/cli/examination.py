@@ -14,7 +14,7 @@ import time
 from tornado import gen
 
 from kiel import clock, futures
-from kiel.cli import advice
+from kiel.cli import advice, messages
 from kiel.connection import attempts, handshake
 from kiel.exc import AuthenticationError, KielError, text_of
 from kiel.protocol import releases
@@ -49,57 +49,58 @@ APIS = (
 STAGGER_SECONDS = 1.0
 
 
-class _Begun(set):
+class _ConnectionHistory(set):
     """The open connections, as kiel.connection.attempts.connect wants them; ``all`` has those that have ended too."""
 
     def __init__(self):
-        super(_Begun, self).__init__()
+        super(_ConnectionHistory, self).__init__()
         self.all = []
 
     def add(self, each):
-        super(_Begun, self).add(each)
+        super(_ConnectionHistory, self).add(each)
         self.all.append(each)
 
 
 @gen.coroutine
 def examine_all(addresses, settings):
     """{(host, port): (finding, metadata response or None)}, one after the other but for what takes long."""
-    under_way = {}
+    pending = {}
     for host, port in addresses:
-        if (host, port) not in under_way:
-            under_way[host, port] = examine(host, port, settings)
+        if (host, port) not in pending:
+            pending[host, port] = examine(host, port, settings)
             try:
-                yield futures.within(STAGGER_SECONDS, under_way[host, port])
+                yield futures.within(STAGGER_SECONDS, pending[host, port])
             except gen.TimeoutError:
                 continue
-    found = yield under_way
+    found = yield pending
     raise gen.Return(found)
 
 
 @gen.coroutine
 def examine(host, port, settings):
     """(finding, metadata response or None) of one address."""
-    begun, secured = _Begun(), {}
+    history, secured = _ConnectionHistory(), {}
     response = error = None
     try:
-        opened = yield attempts.connect(host, port, settings, begun)
+        opened = yield attempts.connect(host, port, settings, history)
         secured = _secured(opened)
         response = yield opened.send(MetadataRequest(topics=[]))
     except KielError as failure:
         error = failure
     ended = clock.now()
     # (When TLS fails, a plain connection follows.)
-    telling = [each for each in begun.all if each.settings.ssl is settings.ssl][-1]
-    telling.close()
-    finding = {"address": telling.address, "ok": error is None, "stages": _stages(telling, ended, error)}
+    attempt = [each for each in history.all if each.settings.ssl is settings.ssl][-1]
+    attempt.close()
+    finding = {"address": attempt.address, "ok": error is None, "stages": _stages(attempt, ended, error)}
     finding.update(secured)
-    if telling.versions:
-        finding["kafka"] = releases.implied(telling.versions)
-        finding["apis"] = {name: list(telling.versions[api.key]) for name, api in APIS if api.key in telling.versions}
+    if attempt.versions:
+        finding["kafka"] = releases.implied(attempt.versions)
+        finding["apis"] = {name: list(attempt.versions[api.key]) for name, api in APIS if api.key in attempt.versions}
     if error is not None:
         stage = finding["stages"][-1]["stage"]
-        finding["problem"] = getattr(error, "reason", None) or text_of(error)
-        finding["advice"] = advice.on(stage, error, finding["problem"], host, settings)
+        problem = getattr(error, "reason", None) or text_of(error)
+        finding["problem"] = messages.with_flags(problem)
+        finding["advice"] = advice.on(stage, error, problem, host, settings)
         if stage == "metadata" and settings.sasl is None:
             finding.update((yield _offer(host, port, settings)))
     raise gen.Return((finding, response))
@@ -128,14 +129,14 @@ def _secured(opened):
     """"tls" and "certificate_until" of a connection that has them."""
     if opened.settings.ssl is None or opened.state != "ready":
         return {}
-    told, certificate = {"tls": opened.socket.version()}, opened.socket.getpeercert()
+    details, certificate = {"tls": opened.socket.version()}, opened.socket.getpeercert()
     if certificate:
         until = time.gmtime(ssl.cert_time_to_seconds(certificate["notAfter"]))
-        told["certificate_until"] = time.strftime("%Y-%m-%d", until)
-    return told
+        details["certificate_until"] = time.strftime("%Y-%m-%d", until)
+    return details
 
 
-class _Nobody(Mechanism):
+class _ProbeMechanism(Mechanism):
     """No mechanism at all: a broker that wants one answers with those that it has."""
 
     name = "none"
@@ -145,10 +146,9 @@ class _Nobody(Mechanism):
 def _offer(host, port, settings):
     """What to say of a broker that hangs up on who doesn't authenticate; {} if it isn't that."""
     try:
-        yield attempts.connect(host, port, settings._replace(sasl=_Nobody()), set())
+        yield attempts.connect(host, port, settings._replace(sasl=_ProbeMechanism()), set())
     except KielError as error:
         if isinstance(error, AuthenticationError) and error.reason != handshake.NOT_WANTED:
             wanted = error.reason.partition(", ")[2] or error.reason
-            told = {"problem": "the listener requires SASL: %s" % wanted, "advice": advice.NO_SASL}
-            raise gen.Return(told)
+            raise gen.Return({"problem": "the listener requires SASL: %s" % wanted, "advice": advice.NO_SASL})
     raise gen.Return({})

@@ -1,106 +1,212 @@
-"""How to reach a cluster, as options of a command."""
+"""Connection options, from flags, environment variables, kiel.ini and client.properties."""
+import argparse
 import getpass
+import logging
 import os
+import re
 import sys
 
 from kiel import __version__, sasl, settings
 from kiel.cli import config
-from kiel.connection import Settings, tls
+from kiel.connection import Settings, address_map, tls
 from kiel.exc import ConfigurationError
 
-# Where a password is read from. Other users of the machine see a process's arguments, but not its environment.
-PASSWORD = "KIEL_PASSWORD"
-# and the brokers, if they aren't named
-BROKERS = "KIEL_BROKERS"
+# Environment variables. Passwords have no flags, because other users can see a process's arguments.
+BROKERS, PASSWORD, KEY_PASSWORD = "KIEL_BROKERS", "KIEL_PASSWORD", "KIEL_KEY_PASSWORD"
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI")
 
+TIMEOUT_MS = 10000
+DEFAULTS = {"tls": False, "service": "kafka"}
 
-# What is so unless it is named; whether something was named shows by its being None until then.
-DEFAULTS = {"timeout_ms": 10000, "tls": False, "service": "kafka"}
-NAMES = ("brokers", "timeout_ms", "tls", "ca", "cert", "key", "sasl_mechanism", "username", "password", "service")
-NAMES += ("principal", "keytab")
+# The options of the config file. In parsed arguments, None means that the option was not given.
+NAMES = (
+    "brokers", "command_config", "address_map", "timeout_ms", "api_timeout_ms", "tls", "ca", "cert", "key",
+    "key_password", "sasl_mechanism", "username", "password", "service", "principal", "keytab",
+)  # fmt: skip
+
+# (property, option, flag). Using an application's file must not make a command join its consumer group, for example.
+_FLAG_ONLY_PROPERTIES = (
+    ("group.id", "group", "--group"),
+    ("auto.offset.reset", "begin", "--from"),
+    ("isolation.level", "isolation", "--isolation"),
+    ("partitioner", "partitioner", "--partitioner"),
+    ("compression.type", "compression", "--compression"),
+)
 
 
-def add_to(parser):
-    parser.add_argument(
+def add_to(parser, reserved=()):
+    """Add the connection options. `reserved` lists the aliases that the command uses for something else."""
+
+    def flags(*names):
+        return [name for name in names if name not in reserved]
+
+    connection = parser.add_argument_group("connection")
+    connection.add_argument(
         "-b", "--brokers", "--bootstrap-server", metavar="HOST:PORT,...",
         help="bootstrap brokers; the port defaults to 9092 (default: $%s)" % BROKERS,
     )
-    parser.add_argument(
-        "--cluster", metavar="NAME", help="read connection options from this section of %s" % config.PLACE
+    connection.add_argument(
+        "-F", "--command-config", metavar="FILE", help="client.properties file, in Java's or librdkafka's spelling"
     )
-    parser.add_argument("--timeout-ms", type=float, metavar="MS", help="connection timeout (default: 10000)")
-    secured = parser.add_argument_group("TLS")
+    connection.add_argument(
+        "--cluster", metavar="NAME", help="read connection options from this section of %s" % config.DEFAULT_PATH
+    )
+    connection.add_argument(
+        "--address-map", action="append", metavar="HOST:PORT=HOST:PORT",
+        help="replace an advertised address, for a tunnel or port-forward; repeatable",
+    )
+    connection.add_argument("--timeout-ms", type=float, metavar="MS", help="connection timeout (default: 10000)")
+    connection.add_argument(
+        "--api-timeout-ms", type=float, metavar="MS", help="deadline for an admin call or lookup (default: 60000)"
+    )
+    secured = parser.add_argument_group(
+        "TLS", "kiel reads the password of an encrypted key from %s, or prompts for it." % KEY_PASSWORD
+    )
     secured.add_argument(
         "--tls", action="store_true", default=None, help="use TLS, with the system CA certificates unless --ca is set"
     )
     secured.add_argument("--ca", metavar="FILE", help="CA certificates for verifying brokers (PEM)")
     secured.add_argument("--cert", metavar="FILE", help="client certificate for mutual TLS (PEM)")
     secured.add_argument(
-        "--tls-key", "--key", dest="key", metavar="FILE", help="client private key, unless --cert contains it"
+        *flags("--tls-key", "--key"), dest="key", metavar="FILE", help="client private key, unless --cert contains it"
     )
     authenticated = parser.add_argument_group(
         "SASL", "kiel reads the password or token from the environment variable %s, or prompts for it." % PASSWORD
     )
     authenticated.add_argument(
-        "--sasl-mechanism", choices=MECHANISMS, metavar="MECHANISM", help="one of %s" % ", ".join(MECHANISMS)
+        "--sasl-mechanism", type=str.upper, choices=MECHANISMS, metavar="MECHANISM",
+        help="one of %s" % ", ".join(MECHANISMS),
     )
     authenticated.add_argument("--username", metavar="NAME", help="username for PLAIN and SCRAM")
     authenticated.add_argument("--service", metavar="NAME", help="Kerberos service name (GSSAPI; default: kafka)")
-    authenticated.add_argument("--principal", metavar="NAME", help="Kerberos client principal (GSSAPI)")
+    authenticated.add_argument(
+        *flags("--kerberos-principal", "--principal"), dest="principal", metavar="NAME",
+        help="Kerberos client principal (GSSAPI)"
+    )
     authenticated.add_argument("--keytab", metavar="FILE", help="Kerberos keytab for the principal (GSSAPI)")
-    parser.set_defaults(password=None)
+    parser.set_defaults(password=None, key_password=None)
 
 
-def complete(options):
-    """Fill in what wasn't named: from the environment, the config file, and DEFAULTS."""
-    told = config.read(options.cluster, NAMES, ("tls",))
-    told.update({"brokers": os.environ[BROKERS]} if os.environ.get(BROKERS) and options.cluster is None else {})
+def complete(options, inherit=True):
+    """Fill in the options that no flag sets, and ``properties``, the client settings from --command-config.
+
+    `inherit` is whether the config file's [DEFAULT] section applies.
+    """
+    inherit = inherit and options.command_config is None
+    stored = config.read(options.cluster, NAMES, ("tls",), inherit)
+    if inherit and options.cluster is None and os.environ.get(BROKERS):
+        stored["brokers"] = os.environ[BROKERS]
+    for name, variable in (("password", PASSWORD), ("key_password", KEY_PASSWORD)):
+        if variable in os.environ and (options.cluster is None or name not in stored):
+            stored[name] = os.environ[variable]
     for name in NAMES:
         if getattr(options, name) is None:
-            setattr(options, name, told.get(name, DEFAULTS.get(name)))
-    if PASSWORD in os.environ and (options.cluster is None or options.password is None):
-        options.password = os.environ[PASSWORD]
+            setattr(options, name, stored.get(name, DEFAULTS.get(name)))
+    options.properties = {} if options.command_config is None else _load_properties(options)
     if options.brokers is None:
-        raise ConfigurationError("no brokers specified; use --brokers HOST:PORT, %s or a config file" % BROKERS)
-    settings.one_of("sasl-mechanism", options.sasl_mechanism, (None,) + MECHANISMS)
-    options.timeout_ms = _milliseconds(options.timeout_ms)
+        options.brokers = options.properties.get("brokers")
+    if options.brokers is None and options.command_config is not None:
+        raise ConfigurationError("the properties file has no bootstrap.servers; add it, or use --brokers HOST:PORT")
+    if options.brokers is None:
+        raise ConfigurationError("no brokers specified; use --brokers HOST:PORT, %s or --command-config" % BROKERS)
+    addresses_of(options)
+    if options.sasl_mechanism is not None:
+        options.sasl_mechanism = settings.one_of("sasl-mechanism", options.sasl_mechanism.upper(), MECHANISMS)
+    if options.timeout_ms is None:
+        options.timeout_ms = options.properties.get("connect_timeout_ms", TIMEOUT_MS)
+    options.timeout_ms = _milliseconds("timeout-ms", options.timeout_ms)
 
 
-def _milliseconds(value):
-    """(The config file has a text.)"""
+def other_cluster(cluster, **given):
+    """Return the client settings for a second cluster. Only a named section inherits from [DEFAULT]."""
+    options = argparse.Namespace(cluster=cluster, **dict(dict.fromkeys(NAMES), **given))
+    complete(options, inherit=cluster is not None)
+    return client_settings(options)
+
+
+def _load_properties(options):
+    """Load a properties file, and print its warnings. Logging is not configured yet."""
+    # Most commands run without a properties file, and need not import its parser.
+    from kiel import properties
+    from kiel.properties.property_file import PropertyFile
+
+    overrides = {} if options.sasl_mechanism is None else {"sasl": None}
+    log, handler = logging.getLogger(properties.__name__), logging.StreamHandler()
+    handler.setFormatter(logging.Formatter("warning: %(message)s"))
+    log.addHandler(handler)
     try:
-        return settings.number("--timeout-ms", float(value), 1)
+        loaded = properties.load(options.command_config, **overrides)
+    finally:
+        log.removeHandler(handler)
+    source, is_admin_command = PropertyFile(options.command_config), hasattr(options, "action")
+    for name, attribute, flag in () if is_admin_command else _FLAG_ONLY_PROPERTIES:
+        value = source.take(name)
+        if value and getattr(options, attribute, value) != value:
+            sys.stderr.write("warning: ignoring %s in the properties file; only %s sets it\n" % (name, flag))
+    return loaded
+
+
+def _milliseconds(name, value):
+    try:
+        return settings.number("--" + name, float(value), 1)
     except ValueError:
-        raise ConfigurationError("--timeout-ms (timeout-ms in the config file) must be a number of at least 1")
+        raise ConfigurationError("--%s (%s in the config file) must be a number of at least 1" % (name, name))
 
 
 def addresses_of(options):
-    """[(host, port)] of ``--brokers``."""
+    """Return ``--brokers`` as [(host, port)]."""
     return settings.addresses("--brokers", options.brokers)
 
 
 def settings_of(options):
-    """What connections need (kiel.connection.Settings); it may ask for a password."""
+    """Return the kiel.connection.Settings. This may prompt for a password."""
     seconds = options.timeout_ms / 1000.0
-    return Settings("kiel", __version__, seconds, seconds, _ssl_of(options), _sasl_of(options))
+    return Settings(
+        options.properties.get("client_id", "kiel"), __version__, seconds, seconds, _ssl_of(options), _sasl_of(options),
+        address_map=address_map.parse("--address-map", _address_map_of(options)),
+    )  # fmt: skip
 
 
 def client_settings(options):
-    """The arguments that a client takes to reach the cluster; it may ask for a password."""
-    return {
-        "brokers": options.brokers,
-        "connect_timeout_ms": options.timeout_ms,
-        "ssl_options": _ssl_of(options),
-        "sasl": _sasl_of(options),
-    }
+    """Return the keyword arguments for a client. This may prompt for a password."""
+    found = dict(
+        options.properties,
+        brokers=options.brokers,
+        connect_timeout_ms=options.timeout_ms,
+        ssl_options=_ssl_of(options),
+        sasl=_sasl_of(options),
+        address_map=_address_map_of(options),
+    )
+    if options.api_timeout_ms is not None:
+        found["api_timeout_ms"] = _milliseconds("api-timeout-ms", options.api_timeout_ms)
+    return found
+
+
+def _address_map_of(options):
+    """Return {advertised address: actual address}, or None. Flags supply a list, and the config file a string."""
+    given = options.address_map or ""
+    items = re.split(r"[,\n]", ",".join(given) if isinstance(given, list) else given)
+    pairs = [[address.strip() for address in item.split("=")] for item in items if item.strip()]
+    if not all(len(pair) == 2 and all(pair) for pair in pairs):
+        raise ConfigurationError("--address-map must be ADVERTISED=ACTUAL, such as kafka-0:9092=localhost:19092")
+    return dict(pairs) or None
 
 
 def _ssl_of(options):
-    named = {"ca_certs": options.ca, "certfile": options.cert, "keyfile": options.key}
-    given = {key: path for key, path in named.items() if path is not None}
-    return tls.context("TLS", given or options.tls or None, lambda: _ask("Private key password: "))
+    loaded = options.properties.get("ssl_options")
+    given = dict(loaded) if isinstance(loaded, dict) else {}
+    if options.cert is not None:
+        # The key in the properties file belongs to the certificate that --cert replaces.
+        given = {key: value for key, value in given.items() if key not in ("keyfile", "password")}
+    paths = {"ca_certs": options.ca, "certfile": options.cert, "keyfile": options.key}
+    given.update((key, path) for key, path in paths.items() if path is not None)
+
+    def key_password():
+        options.key_password = _secret(options.key_password, "Private key password: ", KEY_PASSWORD)
+        return options.key_password
+
+    return tls.context("TLS", given or options.tls or loaded, key_password)
 
 
 def _sasl_of(options):
@@ -108,25 +214,23 @@ def _sasl_of(options):
     if name is None:
         if options.username is not None:
             raise ConfigurationError("--username requires --sasl-mechanism (%s)" % ", ".join(MECHANISMS[:3]))
-        return None
+        return options.properties.get("sasl")
     if name == "GSSAPI":
         return sasl.GSSAPI(options.service, options.principal, options.keytab)
     if name == "OAUTHBEARER":
-        token = _secret(options, "Token: ")
+        token = _secret(options.password, "Token: ")
         return sasl.OAuthBearer(lambda: token)
     if options.username is None:
         raise ConfigurationError("--sasl-mechanism %s requires --username" % name)
-    password = _secret(options, "SASL password: ")
+    password = _secret(options.password, "SASL password: ")
     return sasl.Plain(options.username, password) if name == "PLAIN" else sasl.Scram(options.username, password, name)
 
 
-def _secret(options, prompt):
-    if options.password is not None:
-        return options.password
-    return _ask(prompt, "; set the environment variable %s" % PASSWORD)
-
-
-def _ask(prompt, otherwise=""):
+def _secret(known, prompt, variable=PASSWORD):
+    if known is not None:
+        return known
     if not sys.stdin.isatty():
-        raise ConfigurationError("cannot prompt for a password because stdin is not a terminal%s" % otherwise)
+        raise ConfigurationError(
+            "cannot prompt for a password because stdin is not a terminal; set the environment variable %s" % variable
+        )
     return getpass.getpass(prompt)

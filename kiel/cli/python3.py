@@ -3,7 +3,7 @@ import argparse
 
 from kiel.exc import UsageError
 
-NAMES = ("topics", "groups", "produce", "consume", "copy", "replay", "configs", "acls", "users", "cluster")
+NAMES = "topics groups produce consume copy replay configs acls users quotas transactions cluster".split()
 
 
 class _Python3(object):
@@ -11,7 +11,8 @@ class _Python3(object):
         self._name = name
 
     def add_to(self, commands):
-        parser = commands.add_parser(self._name, help="(requires Python 3.8 or later)", add_help=False)
+        # With another prefix character, options count as ordinary arguments.
+        parser = commands.add_parser(self._name, help="(requires Python 3.8+)", add_help=False, prefix_chars="+")
         parser.add_argument("rest", nargs=argparse.REMAINDER)
         parser.set_defaults(run=self._refuse)
 

@@ -30,8 +30,8 @@ def table(title, findings):
 def conclusion(document):
     """What the brokers speak, what is wrong and what to do about it, and how many can be used."""
     brokers = document["brokers"]
-    told = {finding["address"] for finding in brokers}
-    findings = [finding for finding in document["bootstrap"] if finding["address"] not in told] + brokers
+    advertised = {finding["address"] for finding in brokers}
+    findings = [finding for finding in document["bootstrap"] if finding["address"] not in advertised] + brokers
     failed = [finding for finding in findings if not finding["ok"]]
     parts = [sorted({_spoken(finding) for finding in findings if "kafka" in finding})]
     parts += [["%s: %s" % (_label(finding), finding["problem"]), "  " + finding["advice"]] for finding in failed]

@@ -3,21 +3,20 @@ import json
 import os
 import pty
 import re
+import shlex
 
 import pytest
 
-from kiel import cli
-from kiel.cli import config, options
 from kiel.cli.commands import output
-from kiel.exc import ConfigurationError
 from tests.support import commands
 from tests.support.clients import member_of
+from tests.support.commands import eventually
 from tests.support.loop import on_loop
 
 
 @pytest.fixture
-def run(kafka, monkeypatch, capsys, caplog):
-    return commands.typist(kafka, monkeypatch, capsys, caplog)
+def run(kafka, kiel_cli):
+    return lambda line: kiel_cli(kafka, *shlex.split(line))
 
 
 def rows(text):
@@ -28,7 +27,7 @@ def test_topics(run):
     assert run("topics create cli-a cli-b --partitions 2 --config retention.ms=60000") == (
         0, "cli-a: created\ncli-b: created\n", "",
     )  # fmt: skip
-    assert {"cli-a", "cli-b"} <= set(run("topics list")[1].split())
+    eventually(lambda: {"cli-a", "cli-b"} <= set(run("topics list")[1].split()))
     assert rows(run("topics describe cli-a")[1]) == [
         ["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE"],
         ["cli-a", "0", "1", "1", "1", "-"],
@@ -42,7 +41,7 @@ def test_topics(run):
     assert rows(run("configs describe topic cli-a")[1])[-1] == ["retention.ms", "60000", "topic"]
     assert run("configs set topic cli-a retention.ms=1000")[:2] == (0, "retention.ms: set\n")
     assert run("configs unset topic cli-a retention.ms")[:2] == (0, "retention.ms: unset\n")
-    assert "retention.ms" not in run("configs describe topic cli-a")[1]
+    eventually(lambda: "retention.ms" not in run("configs describe topic cli-a")[1])
     # Nobody is there to be asked.
     status, out, err = run("topics delete cli-a cli-b")
     assert (status, out) == (1, "") and err.startswith("kiel topics: Delete cli-a, cli-b") and "--yes" in err
@@ -62,7 +61,9 @@ def test_groups(run, kafka, tmp_path):
     (tmp_path / "two.txt").write_text("one\ntwo\n")
     assert run("produce cli-groups %s" % (tmp_path / "two.txt"))[0] == 0
     consumed(kafka, "cli-groups", "cli-g")
-    assert ["cli-g", "Empty", "classic"] in rows(run("groups list")[1])
+    assert ["cli-g", "Empty", "classic"] in rows(run("groups list --state empty")[1])
+    assert "cli-g" not in run("groups list --state STABLE")[1].split()
+    assert "kiel groups: --state must be" in run("groups list --state idle")[2]
     assert rows(run("groups lag cli-g")[1])[-1] == ["cli-g", "cli-groups", "0", "2", "2", "0"]
     assert rows(run("groups reset cli-g --to beginning --dry-run")[1])[-1] == ["cli-groups", "0", "2", "0"]
     assert rows(run("topics offsets cli-groups")[1])[-1] == ["cli-groups", "0", "0", "2", "2"]
@@ -77,6 +78,87 @@ def test_groups(run, kafka, tmp_path):
     assert "GROUP_ID_NOT_FOUND" in run("groups lag cli-g")[2]
 
 
+def test_create_if_not_exists(run, kafka):
+    kafka.create_topic("cli-old")
+    line = "topics create --if-not-exists --replication-factor 1 cli-old"
+    assert run(line + " cli-new") == (0, "cli-new: created\ncli-old: already exists; unchanged\n", "")
+    assert json.loads(run(line + " --json")[1]) == {"made": [], "existing": ["cli-old"]}
+    status, _, err = run(line + " cli/invalid")
+    assert status == 1 and "INVALID_TOPIC" in err and "EXISTS" not in err
+    assert "--replication-factor must be" in run("topics create cli-old --replication 0")[2]
+
+
+def test_describe_filters_and_partial_results(run, kafka):
+    kafka.create_topic("cli-healthy")
+    for flag in ("--under-replicated-partitions", "--unavailable-partitions"):
+        assert run("topics describe cli-healthy --json " + flag) == (0, "{}\n", "")
+    for action in ("describe", "offsets"):
+        status, out, err = run("topics %s cli-healthy cli/invalid" % action)
+        assert status == 1 and rows(out)[1][:2] == ["cli-healthy", "0"] and "cli/invalid" in err
+
+
+def test_config_append_subtract_and_unset(run, kafka):
+    kafka.create_topic("cli-configs")
+    for action, item, expected in (("append", "compact", "delete,compact"), ("subtract", "delete", "compact")):
+        assert run("configs %s topic cli-configs cleanup.policy=%s" % (action, item))[0] == 0
+        eventually(lambda value=expected: value in run("configs describe topic cli-configs")[1].split())
+    status, out, err = run("configs unset topic cli-configs cleanup.policy retenton.ms")
+    assert (status, out) == (1, "") and "did you mean retention.ms?" in err
+    status, _, err = run("configs unset topic cli-configs cleanup.policy retention.ms")
+    assert (status, err) == (0, "warning: topic cli-configs had no override for retention.ms\n")
+
+
+def test_timestamps_are_not_offsets(run, kafka):
+    kafka.create_topic("cli-epoch", config={"retention.ms": -1})
+    commands.fill(kafka, "cli-epoch", [{"message": b"x", "timestamp": 1714564800000 + n} for n in range(3)])
+    reset = "groups reset cli-epoch --topic cli-epoch --yes --to "
+    status, out, err = run(reset + "1714564800001")
+    assert (status, out) == (1, "") and "use --to @1714564800001" in err
+    assert "milliseconds, not seconds" in run(reset + "@1714564800")[2]
+    assert rows(run(reset + "@1714564800001")[1])[1] == ["cli-epoch", "0", "-", "1"]
+    assert "using 3 instead of 50" in run(reset + "50")[2]
+    assert rows(run("topics offsets cli-epoch --at 1714564800002")[1])[1][2] == "2"
+    assert rows(run("topics offsets cli-epoch --at 1h")[1])[1] == ["cli-epoch", "0", "-", "-"]
+
+
+def test_printed_command_undoes_offset_change(run, kafka):
+    def committed():
+        return [row[-3] for row in rows(run("groups lag 'cli undo'")[1])[1:]]
+
+    kafka.create_topic("cli-undo", 2)
+    commands.fill(kafka, "cli-undo", [{"message": b"x"}] * 3)
+    assert run("groups reset 'cli undo' --offsets cli-undo:0=1 --yes")[0] == 0
+    for line, changed in (("reset 'cli undo' --to latest", ["3", "0"]), ("delete-offsets 'cli undo' cli-undo", [])):
+        undo = run("groups %s --yes" % line)[2].partition(": kiel ")[2]
+        assert committed() == changed
+        assert run(undo + " --yes")[0] == 0
+        assert committed() == ["1", "-"]
+    for offsets, message in (("0=9", "out of range"), ("5=0", "no partition"), ("0", "TOPIC:N=OFFSET")):
+        assert message in run("groups reset 'cli undo' --dry-run --offsets cli-undo:" + offsets)[2]
+
+
+def test_rewind_skips_retry_topics(run, kafka):
+    topics = ["cli-rewind", "retry.cli-rewind.cli-rewind.0s"]
+    for topic in topics:
+        kafka.create_topic(topic)
+        assert run("groups reset cli-rewind --to earliest --yes --topic " + topic)[0] == 0
+    _, out, err = run("groups reset cli-rewind --to earliest --dry-run --json")
+    assert list(json.loads(out)) == topics[:1] and topics[1] in err
+    assert list(json.loads(run("groups reset cli-rewind --to latest --dry-run --json")[1])) == topics
+
+
+def test_quotas(run):
+    entity = "--user cli-ann --client-id <default>"
+    assert run("quotas set %s producer_byte_rate=1024" % entity) == (0, "producer_byte_rate: set\n", "")
+    eventually(lambda: ["cli-ann", "<default>", "-", "producer_byte_rate", "1024"] in rows(run("quotas list")[1]))
+    assert json.loads(run("quotas list --user cli-ann --json")[1])[0]["quotas"] == {"producer_byte_rate": 1024}
+    assert "was not set" in run("quotas unset --user cli-ann producer_byte_rate")[2]
+    assert run("quotas unset %s producer_byte_rate" % entity) == (0, "producer_byte_rate: unset\n", "")
+    eventually(lambda: "cli-ann" not in run("quotas list")[1])
+    assert "requires --user" in run("quotas set producer_byte_rate=1")[2]
+    assert "NAME=NUMBER" in run("quotas set --user cli-ann producer_byte_rate=1MB")[2]
+
+
 def test_the_cluster(run):
     lines = rows(run("cluster describe")[1])
     assert lines[2][0] == "1" and lines[2][-1] == "controller"
@@ -86,7 +168,7 @@ def test_the_cluster(run):
 
 
 def test_acls_that_nobody_asks_for(run):
-    assert "--who, --operation, --resource, --name" in run("acls add")[2]
+    assert "--principal, --operation, --resource, --name" in run("acls add")[2]
     assert "pass a filter" in run("acls remove")[2]
     assert "SECURITY_DISABLED" in run("acls list")[2]
 
@@ -94,65 +176,11 @@ def test_acls_that_nobody_asks_for(run):
 def test_a_password_is_not_printed(run, monkeypatch):
     monkeypatch.setenv("KIEL_NEW_PASSWORD", "a long one")
     assert run("users set-password cli-ann") == (0, "cli-ann: password set\n", "")
-    assert ["cli-ann", "SCRAM-SHA-256", "8192"] in rows(run("users list")[1])
+    eventually(lambda: ["cli-ann", "SCRAM-SHA-256", "8192"] in rows(run("users list")[1]))
     assert run("users delete-password cli-ann --yes")[0] == 0
 
 
 # -- without a cluster
-
-
-def test_no_brokers_are_named(monkeypatch, capsys, tmp_path):
-    monkeypatch.delenv("KIEL_BROKERS", raising=False)
-    monkeypatch.setattr(config, "PLACE", str(tmp_path / "none.ini"))
-    monkeypatch.delenv("KIEL_CONFIG", raising=False)
-    assert cli.main(["topics", "list"]) == 1
-    assert "KIEL_BROKERS" in capsys.readouterr().err
-
-
-TWO = "\ufeff[DEFAULT]\r\nbrokers=one\r\ntls=yes\r\n[far]\r\nbrokers=two\r\ntimeout-ms=500\r\n"
-
-
-@pytest.fixture
-def completed(monkeypatch, tmp_path):
-    """Gives the options of a line, with the config file that there is."""
-
-    def completed(text, line):
-        path = tmp_path / "kiel.ini"
-        path.write_bytes(text.encode("utf-8"))
-        monkeypatch.setenv("KIEL_CONFIG", str(path))
-        chosen = cli.parser().parse_args(("topics list " + line).split())
-        options.complete(chosen)
-        return chosen
-
-    monkeypatch.delenv("KIEL_BROKERS", raising=False)
-    return completed
-
-
-def test_what_is_not_named_is_in_the_config_file(completed, monkeypatch):
-    found = [completed(TWO, line) for line in ("", "--cluster far", "--brokers three", "--cluster far --timeout-ms 7")]
-    assert [(each.brokers, each.tls, each.timeout_ms) for each in found] == [
-        ("one", True, 10000), ("two", True, 500), ("three", True, 10000), ("two", True, 7),
-    ]  # fmt: skip
-    monkeypatch.setenv("KIEL_BROKERS", "four")
-    assert [completed(TWO, line).brokers for line in ("", "--cluster far")] == ["four", "two"]
-
-
-@pytest.mark.parametrize(
-    "text, line, told",
-    [
-        (TWO, "--cluster near", "available sections: far"),
-        ("[DEFAULT]\nbroker = a\n", "", "line 2 has an unknown option"),
-        ("[DEFAULT]\nbrokers = a\ntls = perhaps\n", "", "tls must be yes or no"),
-        ("[DEFAULT]\nbrokers = a\ntimeout-ms = soon\n", "", "timeout-ms"),
-        ("[DEFAULT]\nbrokers = a\nsasl-mechanism = MD5\n", "", "SCRAM-SHA-512"),
-        ("password = xyzzy\n", "", "kiel.ini: line 1 is malformed"),
-        ("[DEFAULT]\npassword xyzzy\n", "", "kiel.ini: line 2 is malformed"),
-    ],
-)
-def test_a_config_file_that_cannot_be_right(text, line, told, completed):
-    with pytest.raises(ConfigurationError) as caught:
-        completed(text, line)
-    assert told in str(caught.value) and "xyzzy" not in str(caught.value)
 
 
 def test_a_table_on_a_terminal_has_a_line_for_each_row(monkeypatch):

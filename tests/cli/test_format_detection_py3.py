@@ -93,7 +93,7 @@ def test_what_is_not_utf8_is_refused_with_its_line():
 
 def test_binary_lines_are_sent_as_they_are():
     data = b"\xff\xfe\x00\x01\r\x80\nb\x00\r\n\xef\xbb\xbfc"
-    assert values(data, encoding="binary") == [b"\xff\xfe\x00\x01\r\x80", b"b\x00", b"\xef\xbb\xbfc"]
+    assert values(data, encoding="binary") == [b"\xff\xfe\x00\x01\r\x80", b"b\x00\r", b"\xef\xbb\xbfc"]
     found = read("é→".encode("utf-8") + b"\xff\n", encoding="binary", delimiter="→")
     assert found[:2] == ([b"\xff"], ["é".encode("utf-8")])
 
@@ -158,6 +158,26 @@ def test_a_log_is_no_json(line):
     assert values(line + "\nnext\n") == [line.encode("ascii"), b"next"]
 
 
+@pytest.mark.parametrize(
+    "line, reason",
+    [
+        ("{", "invalid JSON"),
+        ('{"key": "a"}', 'requires an object with "value"'),
+        ('{"value": "a", "kee": "b"}', "field 'kee'"),
+        ('{"value": {}}', '"value" must be'),
+        ('{"value": "\\ud800"}', '"value" must be'),
+        ('{"value_base64": "?"}', "Base64"),
+        ('{"value": "", "value_base64": ""}', "cannot combine"),
+        ('{"value": "", "partition": true}', '"partition" must be'),
+        ('{"value": "", "timestamp": -2}', '"timestamp" must be'),
+        ('{"value": "", "headers": [{"name": null, "value": ""}]}', '"headers" must be'),
+    ],
+)
+def test_restore_rejects_only_invalid_line(line, reason):
+    restored, keys, _, ((number, cause),) = read(line + '\n{"key": "k", "value": null}', restore=True)
+    assert (restored, keys, number) == ([None], [b"k"], 1) and reason in cause
+
+
 # -- CSV
 
 
@@ -185,6 +205,7 @@ def test_a_row_is_an_object_with_the_names_of_the_header():
         '"id","name"\n"1","Ann"\n"2","Bob"\n',
         "sep=;\n" + TABLE.replace(",", ";"),
         "Our people\n\n" + TABLE,
+        ",Our people\n,\n" + TABLE,
         "Our people,\n" + TABLE,
         "Our people,\n,\n" + TABLE,
     ],
@@ -192,6 +213,21 @@ def test_a_row_is_an_object_with_the_names_of_the_header():
 def test_tables_are_the_same_however_they_were_saved(text):
     assert documents(text) == [ANN, BOB]
     assert documents(text.encode("utf-16")) == [ANN, BOB]
+
+
+@pytest.mark.parametrize(
+    "text, expected",
+    [
+        (",id,name\n0,1,Ann\n", dict(ANN, index="0")),
+        ('"";"id";"name"\r\n"0";1;"Ann"\r\n', dict(ANN, index="0")),
+        (",name\n0,Ann\n", {"index": "0", "name": "Ann"}),
+        (",0,1\n0,5,6\n", {"index": "0", "0": "5", "1": "6"}),
+        (",index\n0,5\n", {"level_0": "0", "index": "5"}),
+        (",,name\n0,b,Ann\n", {"level_0": "0", "level_1": "b", "name": "Ann"}),
+    ],
+)
+def test_unnamed_index_column(text, expected):
+    assert documents(text) == [expected]
 
 
 def test_texts_stay_as_they_are():
@@ -254,10 +290,11 @@ def test_a_quote_that_is_never_closed_ends_somewhere(monkeypatch):
     [
         ("a,b;c\n1,2;3\n", "line 1 could be ',' or ';'; set --delimiter"),
         ("a,b,a\n1,2,3\n", "duplicate column 'a'"),
-        (",a,b\n0,1,2\n", "column 1 has no name"),
+        ("a,,b\n0,1,2\n", "column 2 has no name"),
         ("People\nid,name\n1,Ann\n2,Bob\n", "--header-line 2"),
         ("People, 2024\nid,name,age\n1,Ann,7\n2,Bob,8\n", "--header-line"),
         ("name\nDoe, Ann\nRoe, Bob\n", "--header-line"),
+        (",name\na,Ann\n", "--header-line 1"),
         ("price\n1,5\n2,5\n", "--header-line"),
         ("1,2\n3,4\n", "--header-line"),
     ],
@@ -270,6 +307,7 @@ def test_what_is_ambiguous_can_be_named():
     assert documents("People\n" + TABLE, header=2) == [ANN, BOB]
     assert documents("People, 2024\nid,name,age\n1,Ann,7\n", header=2) == [{"id": "1", "name": "Ann", "age": "7"}]
     assert documents("name\nDoe, Ann\nRoe, Bob\n", delimiter="\t") == [{"name": "Doe, Ann"}, {"name": "Roe, Bob"}]
+    assert documents(",name\na,Ann\n", header=1) == [{"index": "a", "name": "Ann"}]
     assert documents("1,2\n3,4\n", header=1) == [{"1": "3", "2": "4"}]
     assert documents("a,b;c\n1,2;3\n", delimiter=";") == [{"a,b": "1,2", "c": "3"}]
 
@@ -301,6 +339,12 @@ def test_an_encoding_that_the_file_denies():
     assert "omit --encoding cp1252" in failure(codecs.BOM_UTF8 + b"a\n", encoding="cp1252")
 
 
+@pytest.mark.parametrize("byte", [b"x", b" "])
+def test_oversized_first_line_is_not_rescanned(byte):
+    # Rescanning the buffer for each of these 16,000 chunks would process 256 GiB.
+    assert "line 1 is longer than 32 MiB" in failure(byte * (text_decoding.LONGEST_LINE + 1), step=2048)
+
+
 def test_a_line_without_an_end(monkeypatch):
     monkeypatch.setattr(text_decoding, "LONGEST_LINE", 1000)
     assert "line 1 is longer" in failure(b"a" * 3000, step=100)
@@ -318,6 +362,9 @@ def test_a_line_without_an_end(monkeypatch):
         ({"encoding": "utf-9"}, "unknown --encoding"),
         ({"encoding": "hex"}, "unknown --encoding"),
         ({"delimiter": ""}, "--delimiter must not be empty"),
+        ({"null_marker": ""}, "-Z requires a key delimiter"),
+        ({"null_marker": "x", "format": "csv"}, "require plain lines"),
+        ({"restore": True, "key": "id"}, "omit --format, --key"),
         ({"key": "id"}, "--key requires"),
     ],
 )

@@ -14,6 +14,9 @@ UTC = datetime.timezone.utc
     [
         ("beginning", OffsetBound(BEGINNING)),
         ("end", OffsetBound(END)),
+        ("Earliest", OffsetBound(BEGINNING)),
+        ("latest", OffsetBound(END)),
+        ("s@1714564800123", OffsetBound(datetime.datetime(2024, 5, 1, 12, 0, 0, 123000, tzinfo=UTC))),
         ("0", OffsetBound(offsets=0)),
         ("20240501", OffsetBound(offsets=20240501)),
         ("-10", OffsetBound(offsets=-10)),
@@ -29,8 +32,8 @@ def test_places(text, place):
 
 @pytest.mark.parametrize("text, seconds", [("30s", 30), ("15m", 900), ("1.5h", 5400), ("7d", 604800), ("2w", 1209600)])
 def test_durations_count_back_from_now(text, seconds):
-    place = parse("--from", text)
-    assert seconds <= (datetime.datetime.now(UTC) - place.time).total_seconds() < seconds + 5
+    before = datetime.datetime.now(UTC)
+    assert before <= parse("--from", text).time + datetime.timedelta(seconds=seconds) <= datetime.datetime.now(UTC)
 
 
 def test_times_without_a_zone_are_in_that_of_the_machine():

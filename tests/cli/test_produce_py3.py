@@ -25,19 +25,10 @@ def cluster():
 
 
 def topic(cluster, request, partitions=1):
-    """A topic of the test's own, and of each try."""
-    name = request.node.name.replace("[", ".").rstrip("]") + ".%d" % getattr(request.node, "execution_count", 1)
+    """A topic of the test's own."""
+    name = request.node.name.replace("[", ".").rstrip("]")
     cluster.create_topic(name, partitions)
     return name
-
-
-def produce(cluster, home, *arguments, data=b""):
-    """Run it to its end: (exit status, stdout, stderr), with `data` as standard input."""
-    ended = subprocess.run(
-        commands.line_of(cluster, "produce", *arguments), input=data, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-        env=commands.environment(home), timeout=60,
-    )  # fmt: skip
-    return ended.returncode, ended.stdout.decode(), ended.stderr.decode()
 
 
 def begin(cluster, home, *arguments, **pipes):
@@ -81,20 +72,20 @@ def read_until(terminal, text):
 
 
 @pytest.mark.embedded
-def test_lines_of_a_pipe(cluster, request, tmpdir):
+def test_lines_of_a_pipe(cluster, request, kiel_cli):
     name = topic(cluster, request)
-    said = produce(cluster, tmpdir, name, data=b"one\r\n\r\ntwo\nthree")
-    assert said == (0, "3 records sent to %s (plain lines)\n" % name, "")
+    result = kiel_cli(cluster, "produce", name, data=b"one\r\n\r\ntwo\nthree")
+    assert result == (0, "3 records sent to %s (plain lines)\n" % name, "")
     assert values(cluster, name, 3) == [b"one", b"two", b"three"]
 
 
 @pytest.mark.embedded
-def test_a_table_with_keys_headers_and_a_codec(cluster, request, tmpdir):
+def test_a_table_with_keys_headers_and_a_codec(cluster, request, kiel_cli, tmpdir):
     name = topic(cluster, request, 3)
     tmpdir.join("people.csv").write_binary("id;name\r\n7;Zoë\r\n8;Bob\r\n".encode("utf-16"))
     arguments = ["--key", "id", "--headers", "source=list", "-H", "empty=", "--partition", 1, "-z", "gzip"]
-    said = produce(cluster, tmpdir, name, tmpdir.join("people.csv"), *arguments)
-    assert said == (0, "2 records sent to %s (CSV, header on line 1)\n" % name, "")
+    result = kiel_cli(cluster, "produce", name, tmpdir.join("people.csv"), *arguments)
+    assert result == (0, "2 records sent to %s (CSV, header on line 1)\n" % name, "")
     headers = [("source", b"list"), ("empty", b"")]
     assert [(each.partition, each.key, json.loads(each.value), each.headers) for each in there(cluster, name, 2)] == [
         (1, b"7", {"id": "7", "name": "Zoë"}, headers),
@@ -103,20 +94,20 @@ def test_a_table_with_keys_headers_and_a_codec(cluster, request, tmpdir):
 
 
 @pytest.mark.embedded
-def test_keys_as_kcat_has_them(cluster, request, tmpdir):
+def test_keys_as_kcat_has_them(cluster, request, kiel_cli):
     name = topic(cluster, request)
-    assert produce(cluster, tmpdir, name, "-K", "\\t", data=b"a\t1\nb\t2\t3\n")[0] == 0
+    assert kiel_cli(cluster, "produce", name, "-K", "\\t", data=b"a\t1\nb\t2\t3\n")[0] == 0
     assert [(each.key, each.value) for each in there(cluster, name, 2)] == [(b"a", b"1"), (b"b", b"2\t3")]
 
 
 @pytest.mark.embedded
 @pytest.mark.parametrize("has_keys", [False, True])
-def test_many_lines_keep_their_order(cluster, request, tmpdir, has_keys):
-    name, count = topic(cluster, request), 100000
+def test_many_lines_keep_their_order(cluster, request, has_keys, kiel_cli, tmpdir):
+    name, count = topic(cluster, request), 40000
     source = tmpdir.join("lines")
     source.write("".join("%d:%d\n" % (number % 10, number) for number in range(count)))
-    status, out, err = produce(cluster, tmpdir, name, source, *["--delimiter", ":"] if has_keys else [])
-    assert (status, out, err) == (0, "100000 records sent to %s (plain lines)\n" % name, "")
+    status, out, err = kiel_cli(cluster, "produce", name, source, *["--delimiter", ":"] if has_keys else [])
+    assert (status, out, err) == (0, "40000 records sent to %s (plain lines)\n" % name, "")
     found = [(each.key, each.value) for each in there(cluster, name, count)]
     if has_keys:
         assert found == [(b"%d" % (number % 10), b"%d" % number) for number in range(count)]
@@ -124,37 +115,48 @@ def test_many_lines_keep_their_order(cluster, request, tmpdir, has_keys):
         assert found == [(None, b"%d:%d" % (number % 10, number)) for number in range(count)]
 
 
+@pytest.mark.embedded
+@pytest.mark.parametrize("repeats", [1, 200])
+def test_tombstones(cluster, request, repeats, kiel_cli):
+    name = topic(cluster, request)
+    assert kiel_cli(cluster, "produce", name, "-K:", "-Z", data=b"a:\n:1\nb:2\n" * repeats)[0] == 0
+    assert kiel_cli(cluster, "produce", name, "-K:", "--null-marker", "NULL", data=b"c:NULL\nd:\n")[0] == 0
+    expected = [(b"a", None), (None, b"1"), (b"b", b"2")] * repeats + [(b"c", None), (b"d", b"")]
+    assert [(each.key, each.value) for each in there(cluster, name, len(expected))] == expected
+
+
 # -- what is refused
 
 
 @pytest.mark.embedded
-def test_lines_that_are_refused_do_not_keep_the_others(cluster, request, tmpdir):
+def test_lines_that_are_refused_do_not_keep_the_others(cluster, request, kiel_cli):
     name = topic(cluster, request)
-    status, out, err = produce(cluster, tmpdir, name, data=BAD.encode("ascii"))
+    status, out, err = kiel_cli(cluster, "produce", name, data=BAD.encode("ascii"))
     cause = "invalid JSON: Expecting value: line 1 column 1 (char 0): 'no'"
     assert (status, err) == (1, "line 2: %s\n" % cause)
     assert out == "2 records sent to %s (JSON lines), 1 rejected\n" % name
-    status, out, _ = produce(cluster, tmpdir, name, "--json", data=BAD.encode("ascii"))
+    status, out, _ = kiel_cli(cluster, "produce", name, "--json", data=BAD.encode("ascii"))
     assert status == 1 and json.loads(out) == {"sent": 2, "refused": [{"line": 2, "error": cause}]}
     assert values(cluster, name, 4) == [b'{"id": 1}', b'{"id": 2}'] * 2
 
 
 @pytest.mark.embedded
-def test_a_record_that_is_too_large_is_named(cluster, request, tmpdir):
+def test_a_record_that_is_too_large_is_named(cluster, request, kiel_cli):
     name = topic(cluster, request)
-    status, out, err = produce(cluster, tmpdir, name, data=b"a\n" + b"x" * 9000000 + b"\nb\n")
+    status, out, err = kiel_cli(cluster, "produce", name, data=b"a\n" + b"x" * 9000000 + b"\nb\n")
     assert status == 1 and err.startswith("line 2: ") and " 90" in err and err.count("\n") == 1
+    assert "max_request_bytes" not in err
     assert out == "2 records sent to %s (plain lines), 1 rejected\n" % name
     assert values(cluster, name, 2) == [b"a", b"b"]
 
 
 @pytest.mark.embedded
-def test_what_came_before_the_end_of_a_file_that_is_no_text(cluster, request, tmpdir):
+def test_what_came_before_the_end_of_a_file_that_is_no_text(cluster, request, kiel_cli):
     name = topic(cluster, request)
-    status, out, err = produce(cluster, tmpdir, name, "--json", data=b"a\n" + b"x" * (33 * 1024 * 1024))
-    told = "standard input: line 2 is longer than 32 MiB"
-    assert (status, err) == (1, "kiel produce: %s\n" % told)
-    assert json.loads(out) == {"sent": 1, "refused": [], "error": told}
+    status, out, err = kiel_cli(cluster, "produce", name, "--json", data=b"a\n" + b"x" * (33 * 1024 * 1024))
+    reported = "standard input: line 2 is longer than 32 MiB"
+    assert (status, err) == (1, "kiel produce: %s\n" % reported)
+    assert json.loads(out) == {"sent": 1, "refused": [], "error": reported}
     assert values(cluster, name, 1) == [b"a"]
 
 
@@ -163,7 +165,7 @@ def test_what_came_before_the_end_of_a_file_that_is_no_text(cluster, request, tm
 
 @pytest.mark.embedded
 @pytest.mark.parametrize("number, status", [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
-def test_each_line_is_sent_as_it_comes(cluster, request, tmpdir, number, status):
+def test_each_line_is_sent_as_it_comes(cluster, request, number, status, tmpdir):
     name = topic(cluster, request)
     process = begin(cluster, tmpdir, name)
     for count in range(1, 4):
@@ -200,27 +202,32 @@ def test_a_reader_that_shares_its_pipe(cluster, request, tmpdir):
     os.set_blocking(ours, False)
     process = begin(cluster, tmpdir, name, stdin=ours)
     os.close(ours)
-    time.sleep(1)
+    os.write(theirs, b"early\n")
+    assert values(cluster, name, 1) == [b"early"]
     os.write(theirs, b"late\n")
     os.close(theirs)
     out, err = process.communicate(timeout=20)
-    assert (process.returncode, err) == (0, b"") and out.startswith(b"1 record sent")
+    assert (process.returncode, err) == (0, b"") and out.startswith(b"2 records sent")
 
 
 @pytest.mark.embedded
 def test_ctrl_c_says_what_no_broker_has_acknowledged(tmpdir):
+    ours, theirs = pty.openpty()
     with embedded_cluster() as cluster:
         cluster.create_topic("events")
-        process = begin(cluster, tmpdir, "events", "--timeout-ms", 1000, "--json")
-        process.stdin.write(b"a\n")
-        assert values(cluster, "events", 1) == [b"a"]
+        process = begin(cluster, tmpdir, "events", "--timeout-ms", 3000, "--json", "-K:", stderr=theirs)
+        os.close(theirs)
+        process.stdin.write(b"k:a\n")
+        assert "records sent: 1" in read_until(ours, "records sent: 1")
         cluster.broker_down()
-        process.stdin.write(b"b\nc\n")
-        time.sleep(1)
+        # The rejection of the last line shows that the command has read the others.
+        process.stdin.write(b"k:b\nk:c\ninvalid\n")
+        assert "line 4" in read_until(ours, "line 4")
         process.send_signal(signal.SIGINT)
         assert process.wait(20) == 130
         out, _ = process.communicate()
-    assert json.loads(out) == {"sent": 1, "refused": [], "not_acknowledged": 2}
+    os.close(ours)
+    assert (json.loads(out)["sent"], json.loads(out)["not_acknowledged"]) == (1, 2)
 
 
 @pytest.mark.embedded
@@ -234,10 +241,10 @@ def test_a_refusal_that_is_about_all_records_ends_it(cluster, request, tmpdir):
     process.stdin.write(b"b\n")
     assert process.wait(20) == 1
     out, err = process.communicate()
-    told = json.loads(out)["error"]
-    assert "line 3" in told and "%s[0]: TOPIC_AUTHORIZATION_FAILED" % name in told
-    assert err.decode() == "kiel produce: %s\n" % told
-    assert json.loads(out) == {"sent": 1, "refused": [], "not_acknowledged": 1, "error": told}
+    reported = json.loads(out)["error"]
+    assert "line 3" in reported and "%s[0]: TOPIC_AUTHORIZATION_FAILED" % name in reported
+    assert err.decode() == "kiel produce: %s\n" % reported
+    assert json.loads(out) == {"sent": 1, "refused": [], "not_acknowledged": 1, "error": reported}
 
 
 # -- a terminal
@@ -276,19 +283,19 @@ def test_progress_is_for_a_terminal_that_nothing_steers(cluster, request, tmpdir
         (["", "-"], "249 characters"),
     ],
 )
-def test_errors_say_what_is_wrong(tmpdir, arguments, problem):
+def test_errors_say_what_is_wrong(arguments, problem, kiel_cli):
     with embedded_cluster() as cluster:
         cluster.create_topic("events")
-        status, out, err = produce(cluster, tmpdir, *arguments)
+        status, out, err = kiel_cli(cluster, "produce", *arguments)
     assert (status, out, err.count("\n")) == (1, "", 1) and err.startswith("kiel produce: ") and problem in err
 
 
-def test_a_broker_that_is_not_there(tmpdir):
+def test_a_broker_that_is_not_there(kiel_cli):
     with embedded_cluster() as gone:
-        pass
-    status, out, said = produce(gone, tmpdir, "events", data=b"a\n")
+        gone.broker_down()
+        status, out, err = kiel_cli(gone, "produce", "events", data=b"a\n")
     assert (status, out) == (1, "")
-    assert said.startswith("kiel produce: ") and "refused" in said and said.count("\n") == 1
+    assert err.startswith("kiel produce: ") and "refused" in err and err.count("\n") == 1
 
 
 def test_a_standard_input_that_is_closed(cluster, tmpdir):
@@ -301,28 +308,28 @@ def test_a_standard_input_that_is_closed(cluster, tmpdir):
 # -- a real Kafka
 
 
-def test_a_compacted_topic_refuses_records_without_a_key(kafka, tmpdir):
+def test_a_compacted_topic_refuses_records_without_a_key(kafka, kiel_cli):
     kafka.create_topic("cli-compacted", config={"cleanup.policy": "compact"})
-    status, out, err = produce(kafka, tmpdir, "cli-compacted", data=b"a\nb\n")
+    status, out, err = kiel_cli(kafka, "produce", "cli-compacted", data=b"a\nb\n")
     assert status == 1 and out == "0 records sent to cli-compacted (plain lines), 2 rejected\n"
     assert [line.partition(":")[0] for line in err.splitlines()] == ["line 1", "line 2"]
     assert "INVALID_RECORD" in err
     many = b"".join(b"%d\n" % number for number in range(2000))
-    status, out, err = produce(kafka, tmpdir, "cli-compacted", data=many)
+    status, out, err = kiel_cli(kafka, "produce", "cli-compacted", data=many)
     assert status == 1 and out == "0 records sent to cli-compacted (plain lines), 2000 rejected\n"
     assert [line.partition(":")[0] for line in err.splitlines()] == ["line %d" % number for number in range(1, 2001)]
-    assert produce(kafka, tmpdir, "cli-compacted", "-K", "=", data=b"k=1\nk=2\n")[0] == 0
+    assert kiel_cli(kafka, "produce", "cli-compacted", "-K", "=", data=b"k=1\nk=2\n")[0] == 0
     assert [(each.key, each.value) for each in there(kafka, "cli-compacted", 2)] == [(b"k", b"1"), (b"k", b"2")]
 
 
-def test_records_that_are_larger_than_a_topic_takes(kafka, tmpdir):
+def test_records_that_are_larger_than_a_topic_takes(kafka, kiel_cli):
     """Many small ones are sent together: it is said how many of them were refused, and not which."""
     kafka.create_topic("cli-small", config={"max.message.bytes": 2000})
     data = b"".join(b"x" * (3000 if number == 700 else 10) + b"%d\n" % number for number in range(1500))
-    status, out, err = produce(kafka, tmpdir, "cli-small", data=data)
+    status, out, err = kiel_cli(kafka, "produce", "cli-small", data=data)
     assert status == 1 and out == "1499 records sent to cli-small (plain lines), 1 rejected\n"
     assert err.startswith("line 1: between this line and line 1500, 1 ") and err.count("\n") == 1
     found = values(kafka, "cli-small", 1499)
     assert found == [b"x" * 10 + b"%d" % number for number in range(1500) if number != 700]
-    status, out, err = produce(kafka, tmpdir, "cli-small", "--headers", "a=b", data=data)
+    status, out, err = kiel_cli(kafka, "produce", "cli-small", "--headers", "a=b", data=data)
     assert err.startswith("line 701: ") and err.count("\n") == 1

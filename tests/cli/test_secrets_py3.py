@@ -3,7 +3,6 @@ import traceback
 
 import pytest
 
-from kiel import cli
 from kiel.cli import config, options
 from kiel.exc import ConfigurationError
 from tests.support.secrets import PASSWORD, TOKEN_HEADER, found_in
@@ -13,25 +12,13 @@ TOKEN = TOKEN_HEADER + ".e30."
 
 
 @pytest.fixture
-def ini(monkeypatch, tmp_path):
-    path = tmp_path / "kiel.ini"
-    path.write_text("")
-    monkeypatch.setenv(config.VARIABLE, str(path))
-    return path
-
-
-@pytest.fixture
-def check(ini, monkeypatch, capsys):
+def check(kiel_cli, monkeypatch):
     """Run a command with each kind of secret in place of {}. It must fail and mention `hint`, but not the secret."""
 
     def check(broker, line, status, hint):
         monkeypatch.setenv(options.BROKERS, broker)
         for secret in (PASSWORD, TOKEN, PEM):
-            try:
-                code = cli.main([word.format(secret) for word in line.split()])
-            except SystemExit as error:
-                code = error.code
-            out, err = capsys.readouterr()
+            code, out, err = kiel_cli(None, *[word.format(secret) for word in line.split()])
             assert found_in(out, err) == [], err
             assert code == status and hint in err.splitlines()[-1], err
 
@@ -46,7 +33,9 @@ def check(ini, monkeypatch, capsys):
         ("topics list --token={}", 2, "--token"),
         ("topics list -Xsasl.password={}", 2, "unrecognized"),
         ("users set-password ann {}", 2, "unrecognized"),
-        ("--password {} doctor", 2, "invalid choice"),
+        ("--password {} doctor", 2, "KIEL_PASSWORD"),
+        ("doctor --command-config {}", 1, "cannot read"),
+        ("doctor --address-map {}", 1, "--address-map"),
         ("doctor --sasl-mechanism {}", 2, "PLAIN"),
         ("doctor --tls={}", 2, "--tls"),
         ("doctor --ke={}", 2, "--keytab"),
@@ -89,6 +78,7 @@ def test_value_rejected_by_broker_is_hidden(kafka, check, line):
         ("password {0}", "line 2"),
         ("password {0}==", "line 2"),
         ("{0}=\n{0}=", "line 3"),
+        ("address-map = a:1=b:2\n  key-password = {0}", "address-map"),
         ("tls = {0}", "tls"),
         ("brokers = a\n  password = {0}", "brokers"),
         ("brokers = a\n  password {0}", "brokers"),
@@ -98,7 +88,7 @@ def test_value_rejected_by_broker_is_hidden(kafka, check, line):
     ],
 )
 def test_malformed_config_line_is_hidden(ini, text, hint):
-    ini.write_bytes(("[DEFAULT]\n" + text.format(PASSWORD)).encode("latin-1"))
+    ini.write_binary(("[DEFAULT]\n" + text.format(PASSWORD)).encode("latin-1"))
     with pytest.raises(ConfigurationError, match=hint) as caught:
         config.read(None, options.NAMES, ["tls"])
     assert found_in(*traceback.format_exception(caught.type, caught.value, None)) == []
@@ -112,5 +102,5 @@ def test_config_contents_given_as_path_are_hidden(monkeypatch):
 
 
 def test_config_accepts_multiline_brokers_and_any_password(ini):
-    ini.write_text("[DEFAULT]\nbrokers = a:1,\n  b:2\npassword = my password: x=\n")
+    ini.write("[DEFAULT]\nbrokers = a:1,\n  b:2\npassword = my password: x=\n")
     assert config.read(None, options.NAMES, ["tls"]) == {"brokers": "a:1,\nb:2", "password": "my password: x="}

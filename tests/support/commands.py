@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 
 from kiel import Producer, cli
 from tests.support.clients import addresses_of
@@ -73,3 +74,11 @@ def fill(cluster, topic, records):
             await asyncio.gather(*[producer.produce(topic, **dict({"partition": 0}, **each)) for each in records])
 
     asyncio.run(main())
+
+
+def eventually(condition):
+    """Poll until `condition` holds. Brokers apply a change shortly after they acknowledge it."""
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, "the condition did not hold within a minute"
+        time.sleep(0.2)

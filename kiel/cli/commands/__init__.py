@@ -1,5 +1,18 @@
 """The commands that need Python 3.8: all but the doctor."""
 
-from kiel.cli.commands import acls, cluster, configs, consume, copying, groups, produce, replay, topics, users
+from kiel.cli.commands import (
+    acls,
+    cluster,
+    configs,
+    consume,
+    copying,
+    groups,
+    produce,
+    quotas,
+    replay,
+    topics,
+    transactions,
+    users,
+)
 
-COMMANDS = (topics, groups, produce, consume, copying, replay, configs, acls, users, cluster)
+COMMANDS = (topics, groups, produce, consume, copying, replay, configs, acls, users, quotas, transactions, cluster)

@@ -3,32 +3,55 @@
 from __future__ import annotations
 
 import argparse
-from typing import Any, Dict, Iterable, List
+import functools
+from typing import Any, Callable, Dict, Iterable, List
 
 from kiel import Acl, Admin
 from kiel.cli.commands import output, running
 from kiel.clients.admin.access import OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES
 from kiel.exc import ConfigurationError
 
-# (option, Acl field) for each option that a new ACL requires.
-REQUIRED = (("who", "principal"), ("operation", "operation"), ("resource", "resource"))
+# The options that identify an ACL and have no default.
+REQUIRED = ("principal", "operation", "resource", "name")
 
 
 def add_to(commands: Any) -> None:
-    action = running.actions(commands, "acls", "list, add and remove ACLs")
+    action = running.actions(commands, "acls", "list, add and remove ACLs", reserved=["--principal"])
+    listed = action("list", _list, "list ACLs that match the filter (default: all)")
+    added = action("add", _add, "add an ACL that allows or denies an operation")
     removed = action("remove", _remove, "remove all ACLs that match the filter")
-    for parser in (
-        action("list", _list, "list ACLs that match the filter (default: all)"),
-        action("add", _add, "add an ACL that allows or denies an operation"),
-        removed,
-    ):
+    for parser in (listed, added, removed):
         _add_filter(parser)
+        parser.set_defaults(run=functools.partial(_run, parser.get_default("run")))
+    removed.add_argument(
+        "--exact", action="store_true", help="remove only the ACLs that `acls add` creates from the same options"
+    )
     running.add_yes(removed)
 
 
+def _run(run: Callable[[Any], int], chosen: Any) -> int:
+    """Interpret --principal, then run the action. With GSSAPI, a name without a type is the Kerberos principal."""
+    for principal in chosen.principals:
+        if ":" in principal:
+            chosen.who = chosen.who + [principal]
+        elif chosen.sasl_mechanism == "GSSAPI":
+            chosen.principal = principal
+        else:
+            raise ConfigurationError('--principal must start with its type, as in "User:ann"')
+    return run(chosen)
+
+
 def _add_filter(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--who", metavar="TYPE:NAME", help='principal, such as "User:ann"')
-    parser.add_argument("--operation", choices=sorted(OPERATIONS), metavar="OPERATION", help=_one_of(OPERATIONS))
+    repeatable = functools.partial(parser.add_argument, action="append", default=[])
+    repeatable("--principal", dest="principals", metavar="TYPE:NAME", help='such as "User:ann"; repeatable')
+    repeatable("--who", metavar="TYPE:NAME", help="same as --principal")
+    repeatable(
+        "--operation",
+        type=str.lower,
+        choices=sorted(OPERATIONS),
+        metavar="OPERATION",
+        help=_one_of(OPERATIONS) + "; repeatable",
+    )
     parser.add_argument("--resource", choices=sorted(RESOURCES), metavar="TYPE", help=_one_of(RESOURCES))
     parser.add_argument("--name", metavar="NAME", help='resource name, or "*" for all')
     parser.add_argument(
@@ -44,9 +67,26 @@ def _one_of(names: Iterable[str]) -> str:
     return "one of %s" % ", ".join(sorted(names))
 
 
-def _named(chosen: Any) -> Dict[str, Any]:
-    names = ("operation", "resource", "name", "pattern", "host", "permission")
-    return dict({name: getattr(chosen, name) for name in names}, principal=chosen.who)
+def _filters(chosen: Any) -> List[Dict[str, Any]]:
+    """Return the given Acl fields for each combination of principal and operation."""
+    shared = {name: getattr(chosen, name) for name in ("resource", "name", "pattern", "host", "permission")}
+    filters = [
+        dict(shared, principal=principal, operation=operation)
+        for principal in dict.fromkeys(chosen.who or [None])
+        for operation in dict.fromkeys(chosen.operation or [None])
+    ]
+    return [{name: value for name, value in each.items() if value is not None} for each in filters]
+
+
+def _exact_acls(chosen: Any) -> List[Acl]:
+    """Return the ACLs that the options specify, with defaults for the pattern, host and permission."""
+    filters = _filters(chosen)
+    missing = [name for name in REQUIRED if name not in filters[0] and (name, chosen.resource) != ("name", "cluster")]
+    if missing:
+        raise ConfigurationError("cannot %s the ACL; missing options: --%s" % (chosen.action, ", --".join(missing)))
+    if chosen.pattern == "match":
+        raise ConfigurationError("--pattern match does not specify a single ACL; use literal or prefixed")
+    return [Acl(**each) for each in filters]
 
 
 def _show(chosen: Any, acls: List[Acl]) -> None:
@@ -54,32 +94,40 @@ def _show(chosen: Any, acls: List[Acl]) -> None:
 
 
 async def _list(chosen: Any, admin: Admin) -> None:
-    _show(chosen, await admin.list_acls(**_named(chosen)))
+    _show(chosen, [acl for each in _filters(chosen) for acl in await admin.list_acls(**each)])
 
 
 async def _add(chosen: Any, admin: Admin) -> None:
-    given = {name: value for name, value in _named(chosen).items() if value is not None}
-    missing = [option for option, name in REQUIRED if name not in given]
-    if "name" not in given and given.get("resource") != "cluster":
-        missing.append("name")
-    if missing:
-        raise ConfigurationError("cannot add the ACL; missing options: --%s" % ", --".join(missing))
-    acl = Acl(**given)
-    await admin.create_acls(acl)
-    _show(chosen, [acl])
+    acls = _exact_acls(chosen)
+    await admin.create_acls(acls)
+    _show(chosen, acls)
 
 
 async def _remove(chosen: Any, admin: Admin) -> None:
-    named = _named(chosen)
-    if not any(named.values()):
-        raise ConfigurationError("refusing to remove all ACLs; pass a filter such as --who or --name")
-    found = await admin.list_acls(**named)
+    filters = [acl._asdict() for acl in _exact_acls(chosen)] if chosen.exact else _filters(chosen)
+    if not any(filters[0].values()):
+        raise ConfigurationError("refusing to remove all ACLs; pass a filter such as --principal or --name")
+    found = [acl for each in filters for acl in await admin.list_acls(**each)]
     if found:
         if not chosen.json:
             _show(chosen, found)
+        warnings = [text for acl in found for text in _side_effects(acl)]
+        for text in warnings:
+            output.warn(text)
+        if warnings and not chosen.exact:
+            output.warn("to keep these rules, pass --exact, or --permission allow --pattern literal")
         running.confirm(chosen, "Remove %d matching ACL(s)?" % len(found))
-        found = await admin.delete_acls(**named)
+        found = [acl for each in filters for acl in await admin.delete_acls(**each)]
     if chosen.json:
         _show(chosen, found)
     elif not found:
         output.show("no ACLs match the filter")
+
+
+def _side_effects(acl: Acl) -> Iterable[str]:
+    """Describe how removing an ACL does more than revoke access to one resource."""
+    rule = "(%s %s on %s %s)" % (acl.principal, acl.operation, acl.resource, acl.name)
+    if acl.permission == "deny":
+        yield "removing the DENY rule %s may grant access" % rule
+    if acl.pattern == "prefixed":
+        yield "removing the prefixed rule %s affects every %s with that prefix" % (rule, acl.resource)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import difflib
 from typing import Any
 
 from kiel import Admin
-from kiel.cli.commands import running
+from kiel.cli.commands import output, running
 from kiel.clients.admin.configs import KINDS, OWN
 from kiel.exc import ConfigurationError
 
@@ -16,10 +17,14 @@ def add_to(commands: Any) -> None:
     shown.add_argument("--all", action="store_true", help="include default and static configs")
     changed = action("set", _set, "set configs, leaving the others unchanged")
     reset = action("unset", _unset, "reset configs to their defaults")
-    for each in (shown, changed, reset):
+    appended = action("append", _set, "add items to list configs")
+    subtracted = action("subtract", _set, "remove items from list configs")
+    for each in (shown, changed, reset, appended, subtracted):
         each.add_argument("kind", choices=sorted(KINDS), metavar="KIND", help="one of %s" % ", ".join(sorted(KINDS)))
         each.add_argument("name", metavar="NAME", help='topic, group or broker id ("" for all brokers)')
     changed.add_argument("settings", metavar="CONFIG=VALUE", nargs="+", help="such as retention.ms=60000")
+    for each in (appended, subtracted):
+        each.add_argument("settings", metavar="CONFIG=ITEM,...", nargs="+", help="such as cleanup.policy=compact")
     reset.add_argument("settings", metavar="CONFIG", nargs="+", help="such as retention.ms")
 
 
@@ -32,12 +37,24 @@ async def _describe(chosen: Any, admin: Admin) -> None:
 
 async def _set(chosen: Any, admin: Admin) -> None:
     changes = running.settings_named(chosen.settings)
-    await admin.alter_configs(chosen.kind, {chosen.name: changes})
-    running.done(chosen, "set", list(changes))
+    if chosen.action != "set" and len(changes) < len(chosen.settings):
+        raise ConfigurationError("name each config once, and separate its items with commas")
+    await admin.alter_configs(chosen.kind, {chosen.name: changes}, operation=chosen.action)
+    running.done(chosen, "set" if chosen.action == "set" else chosen.action + "ed", list(changes))
 
 
 async def _unset(chosen: Any, admin: Admin) -> None:
     if any("=" in name for name in chosen.settings):
         raise ConfigurationError("unset requires config names without values; use `kiel configs set` for NAME=VALUE")
+    # Kafka accepts any name here. It describes all of a topic's configs, but only some of a broker's.
+    current = (await admin.describe_configs(chosen.kind, chosen.name))[chosen.name]
+    for name in chosen.settings:
+        if chosen.kind == "topic" and name not in current:
+            similar = difflib.get_close_matches(name, current, 1)
+            hint = "did you mean %s?" % similar[0] if similar else "see `kiel configs describe --all`"
+            raise ConfigurationError("topic %s has no config %s; %s" % (chosen.name, output.plain(name), hint))
     await admin.alter_configs(chosen.kind, {chosen.name: dict.fromkeys(chosen.settings)})
     running.done(chosen, "unset", chosen.settings)
+    for name in chosen.settings:
+        if name not in current or current[name].source != (chosen.kind if chosen.name else "all brokers"):
+            output.warn("%s %s had no override for %s" % (chosen.kind, chosen.name or "defaults", name))

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import logging
 import sys
 from typing import Any, Dict, List, Optional
 
 from kiel import Admin, ManagedConsumer, SingleConsumer, settings
 from kiel.cli import options
-from kiel.cli.commands import running, signals
+from kiel.cli.commands import output, running, signals
 from kiel.cli.commands.records import filters, formats, offset_bounds
-from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader
+from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, RangeResolver
 from kiel.cli.commands.records.stdout_writer import Printer
 from kiel.exc import ConfigurationError
 
@@ -26,7 +27,7 @@ def add_to(commands: Any) -> None:
     )
     parser.add_argument("topic", metavar="TOPIC")
     offset_bounds.add_to(parser, "end", "never")
-    parser.add_argument("--count", type=int, metavar="N", help="stop after N records")
+    parser.add_argument("-c", "--count", "--max-messages", type=int, metavar="N", help="stop after N records")
     parser.add_argument(
         "--format",
         default=formats.VALUE,
@@ -75,6 +76,7 @@ class ConsumeCommand:
         self._takes_values = chosen.format == formats.VALUE and not self._filters
         # The records in the final batch that follow the last printed one.
         self._unhandled: List[Any] = []
+        self._has_nothing_to_read = False
         common = dict(
             client_settings,
             deserializer=bytes,
@@ -98,7 +100,13 @@ class ConsumeCommand:
                 "committed offsets" % chosen.begin
             )
         common["auto_offset_reset"] = "earliest" if self._begin.time == offset_bounds.BEGINNING else "latest"
-        return ManagedConsumer(group=chosen.group, topics=[self._topic], **common)
+        return ManagedConsumer(
+            group=chosen.group, topics=[self._topic], post_rebalance_callback=self._assigned, **common
+        )
+
+    def _assigned(self, consumer: Any, old: Any, new: Any) -> None:
+        # A member that has lost its partitions also has none, but it rejoins.
+        self._has_nothing_to_read = self._until is not None and not new and consumer.health()["is_member"]
 
     async def run(self) -> None:
         if self._group is not None:
@@ -111,29 +119,31 @@ class ConsumeCommand:
             await self._consumer.connect()
             # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
-            await self._print(await self._open_range())
+            reader = await self._open_range()
+            with contextlib.closing(Printer(sys.stdout.fileno())) as printer:
+                await self._print(reader, printer)
+            if self._left != 0 and reader.unassigned:
+                text = "skipped partition %s of topic %s, assigned to other members of group %s"
+                output.warn(text % (offset_bounds.abridged(reader.unassigned), self._topic, self._group))
         finally:
             await self._consumer.close(timeout_ms=self._timeout_ms)
 
     async def _open_range(self) -> RangeReader:
         """Seek to the start of the range and return its reader."""
-        topic, ends, begin = self._topic, None, None
+        topic = self._topic
         numbers = await offset_bounds.partitions_of(self._consumer, topic, self._numbers)
-        if self._until is not None or self._begin.offsets is not None:
-            async with offset_bounds.BoundResolver(self._is_committed, **self._settings) as resolver:
-                if self._until is not None:
-                    ends = await resolver.find(topic, numbers, self._until)
-                if self._begin.offsets is not None:
-                    begin = await resolver.begin(topic, numbers, self._begin)
-        if isinstance(self._consumer, SingleConsumer):
-            await self._consumer.determine_offsets(topic, self._begin.time)
-            for number, offset in (begin or {}).items():
-                self._consumer.seek(topic, number, offset)
-        return RangeReader(self._consumer, topic, ends)
+        if self._until is None and self._begin.offsets is None:
+            if self._group is None:
+                await self._consumer.determine_offsets(topic, self._begin.time)
+            return RangeReader(self._consumer, topic)
+        async with RangeResolver(topic, numbers, self._is_committed, self._settings) as resolver:
+            found = await resolver.resolve(self._begin, self._until)
+        if self._group is None:
+            return await found.open(self._consumer, topic)
+        return RangeReader(self._consumer, topic, found.ends)
 
-    async def _print(self, reader: RangeReader) -> None:
-        printer = Printer(sys.stdout.fileno())
-        while not (reader.is_over or self._left == 0):
+    async def _print(self, reader: RangeReader, printer: Printer) -> None:
+        while not (reader.is_over or self._has_nothing_to_read or self._left == 0):
             data = await self._values(reader) if self._takes_values else None
             if data is None:
                 data = await self._records(reader)

@@ -9,12 +9,13 @@ import logging
 import sys
 from typing import Any, Deque, Dict, List, Sequence, Tuple
 
-from kiel import Producer, Record, SingleConsumer, clock, constants, settings
+from kiel import Record, SingleConsumer, clock, settings
 from kiel.cli import options
 from kiel.cli.commands import output, running, signals
-from kiel.cli.commands.records import offset_bounds
-from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, begin
+from kiel.cli.commands.records import offset_bounds, producer_options
+from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, RangeResolver
 from kiel.exc import DeadlineError, KielError, UsageError
+from kiel.futures import shielded
 
 DESCRIPTION = """\
 Copy records to an existing topic, preserving keys, values, headers, timestamps, partitions and the order within each
@@ -22,8 +23,6 @@ partition. By default, stop at the end offsets found when the command starts."""
 
 # Records per batch, and batches in flight. Each record has about 1 KB of memory overhead.
 AT_A_TIME, BATCHES = 2000, 10
-
-CODECS = ("gzip", "snappy", "lz4", "zstd")
 
 
 def add_to(commands: Any) -> None:
@@ -33,12 +32,7 @@ def add_to(commands: Any) -> None:
     parser.add_argument("source", metavar="SOURCE", help="topic to read")
     parser.add_argument("target", metavar="TARGET", help="topic to write")
     offset_bounds.add_to(parser, "beginning", "end")
-    parser.add_argument(
-        "--any-partition",
-        action="store_true",
-        help="partition records by key instead of preserving the source partition",
-    )
-    parser.add_argument("--compression", choices=CODECS, help="compression codec for the target (default: none)")
+    producer_options.add_to(parser)
     parser.add_argument(
         "--isolation",
         choices=("read_uncommitted", "read_committed"),
@@ -49,6 +43,7 @@ def add_to(commands: Any) -> None:
     other = parser.add_argument_group("target cluster")
     other.add_argument("--to-brokers", metavar="HOST:PORT,...", help="bootstrap brokers, if they need no TLS or SASL")
     other.add_argument("--to-cluster", metavar="NAME", help="config file section with brokers, TLS and SASL options")
+    other.add_argument("--to-command-config", metavar="FILE", help="client.properties file")
     options.add_to(parser)
     parser.set_defaults(run=run)
 
@@ -57,7 +52,7 @@ def run(chosen: Any) -> int:
     """Run the command and return its exit status."""
     for topic in (chosen.source, chosen.target):
         settings.check_topic(topic)
-    is_elsewhere = chosen.to_brokers is not None or chosen.to_cluster is not None
+    is_elsewhere = any(each is not None for each in (chosen.to_brokers, chosen.to_cluster, chosen.to_command_config))
     if chosen.source == chosen.target and not is_elsewhere:
         raise _onto_itself(chosen.source)
     here = options.client_settings(chosen)
@@ -67,10 +62,14 @@ def run(chosen: Any) -> int:
 
 def _target_settings(chosen: Any) -> Dict[str, Any]:
     """Return the client settings for the target cluster."""
-    named = argparse.Namespace(**dict.fromkeys(options.NAMES))
-    named.cluster, named.brokers = chosen.to_cluster, chosen.to_brokers
-    options.complete(named)
-    return options.client_settings(named)
+    if chosen.to_brokers is not None:
+        settings.addresses("--to-brokers", chosen.to_brokers)
+    return options.other_cluster(
+        chosen.to_cluster,
+        brokers=chosen.to_brokers,
+        command_config=chosen.to_command_config,
+        timeout_ms=chosen.timeout_ms if chosen.to_cluster is None else None,
+    )
 
 
 def _onto_itself(topic: str) -> UsageError:
@@ -95,17 +94,11 @@ class Copy:
             max_wait_time=LOOK_MS,
             **here,
         )
-        self._producer: Any = Producer(
-            serializer=bytes,
-            compression=chosen.compression,
-            # Leave the record size limit to the target broker.
-            max_request_bytes=constants.MAX_FRAME_BYTES,
-            buffer_bytes=2 * constants.MAX_FRAME_BYTES,
-            **there,
-        )
+        self._producer = producer_options.create_producer(chosen, there, is_copy=True)
         # {partition: offset after the last copied record}, and the number of records copied.
         self._copied: Dict[int, int] = {}
         self._count = 0
+        self._left_behind: Dict[int, int] = {}
 
     async def run(self) -> None:
         try:
@@ -125,8 +118,11 @@ class Copy:
         self._show()
 
     def _show(self) -> None:
+        if self._left_behind:
+            output.warn("the copy is incomplete until the open transaction ends. " + self._resume_hint(False))
         if self._is_json:
-            output.show_json({"records": self._count, "copied_up_to": self._copied})
+            incomplete = {"left_behind": self._left_behind} if self._left_behind else {}
+            output.show_json({"records": self._count, "copied_up_to": self._copied, **incomplete})
         else:
             output.show("%s: %d records copied to %s" % (self._source, self._count, self._target))
 
@@ -134,10 +130,10 @@ class Copy:
         """Seek to the start of the range, and return (reader, number of offsets in the range)."""
         numbers = await offset_bounds.partitions_of(self._consumer, self._source, self._numbers)
         await self._check_target(numbers)
-        found, self._copied, total = await begin(
-            self._consumer, self._source, numbers, self._begin, self._until, self._is_committed, self._source_settings
-        )
-        return found, total
+        async with RangeResolver(self._source, numbers, self._is_committed, self._source_settings) as resolver:
+            found = await resolver.resolve(self._begin, self._until)
+        self._copied, self._left_behind = dict(found.starts), found.unstable
+        return await found.open(self._consumer, self._source), found.size
 
     async def _check_target(self, numbers: List[int]) -> None:
         """Raise UsageError unless the target is a different topic with all the required partitions."""
@@ -202,7 +198,7 @@ class Copy:
         for future in futures:
             if not future.done():
                 # Without the shield, Ctrl-C would cancel the Future and lose the record's outcome.
-                await asyncio.shield(future)
+                await shielded(future)
             future.result()
         self._mark_copied(records)
         sent.popleft()

@@ -9,10 +9,9 @@ import sys
 from typing import Any, Tuple
 
 from kiel import Admin
-from kiel.cli.commands import output, running
-from kiel.cli.commands.records import offset_bounds
+from kiel.cli.commands import offset_reset, output, running
 from kiel.clients.admin.groups import NOT_FOUND, GroupMember
-from kiel.exc import BrokerError, ConfigurationError
+from kiel.exc import BrokerError, UsageError
 
 # Clears the terminal and moves the cursor to the top.
 CLEAR = "\x1b[H\x1b[2J"
@@ -28,24 +27,18 @@ def add_to(commands: Any) -> None:
             made.add_argument(dest, metavar=dest.rstrip("s").upper(), nargs=number or None)
         return made
 
-    action("list", _list, "list consumer groups")
+    listed = action("list", _list, "list consumer groups")
+    listed.add_argument("--state", action="append", help="only this state, such as stable or empty; repeatable")
     action("describe", _describe, "show group members and their assignments", ("groups", "+"))
     lag = action("lag", _lag, "show consumer lag (default: all groups)", ("groups", "*"))
     lag.add_argument(
         "--watch", type=float, nargs="?", const=2.0, metavar="SECONDS", help="refresh at this interval (default: 2)"
     )
-    reset = action("reset", _reset, "reset the offsets of an inactive consumer group", ("group", ""))
-    reset.add_argument(
-        "--topic",
-        action="append",
-        metavar="TOPIC",
-        help="topic to reset; repeatable (default: all with committed offsets)",
+    offset_reset.add_to(
+        action("reset", offset_reset.reset, "reset the offsets of an inactive consumer group", ("group", ""))
     )
-    reset.add_argument("--partition", type=int, action="append", metavar="N", help="partition to reset; repeatable")
-    reset.add_argument("--to", metavar="POSITION", help=offset_bounds.FORMS)
-    reset.add_argument("--by", type=int, metavar="N", help="shift offsets by N; a negative N rewinds")
-    reset.add_argument("--dry-run", action="store_true", help="show the new offsets without committing them")
-    running.add_yes(reset)
+    text = "delete a group's offsets for topics that it no longer consumes"
+    running.add_yes(action("delete-offsets", _delete_offsets, text, ("group", ""), ("topics", "+")))
     removed = action(
         "remove-members",
         _remove_members,
@@ -58,18 +51,18 @@ def add_to(commands: Any) -> None:
 
 
 async def _list(chosen: Any, admin: Admin) -> None:
-    found = await admin.list_groups()
+    found = await admin.list_groups(chosen.state)
     running.present(chosen, found, ("GROUP", "STATE", "KIND"), found.values())
 
 
 async def _describe(chosen: Any, admin: Admin) -> None:
-    found = await admin.describe_groups(chosen.groups)
-    rows = [
-        (name, group.state, each.id, each.host, running.partitions_text(each.partitions))
-        for name, group in found.items()
-        for each in group.members or [GroupMember("-", None, None, None, {})]
-    ]
-    running.present(chosen, found, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
+    async with running.successes(admin.describe_groups(chosen.groups)) as found:
+        rows = [
+            (name, group.state, each.id, each.host, running.partitions_text(each.partitions))
+            for name, group in found.items()
+            for each in group.members or [GroupMember("-", None, None, None, {})]
+        ]
+        running.present(chosen, found, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
 
 
 async def _lag(chosen: Any, admin: Admin) -> None:
@@ -97,40 +90,16 @@ async def _lag(chosen: Any, admin: Admin) -> None:
         await asyncio.sleep(chosen.watch)
 
 
-async def _reset(chosen: Any, admin: Admin) -> None:
-    if (chosen.to is None) == (chosen.by is None):
-        raise ConfigurationError("resetting offsets requires exactly one of --to POSITION and --by N")
+async def _delete_offsets(chosen: Any, admin: Admin) -> None:
     committed = await admin.committed(chosen.group)
-    names = chosen.topic or list(committed)
-    if not names:
-        raise ConfigurationError("group %s has no committed offsets; pass --topic" % chosen.group)
-    topics = {name: chosen.partition for name in names} if chosen.partition else names
-    to = None if chosen.to is None else _start(chosen.to)
-    planned = await admin.reset_offsets(chosen.group, topics, to, chosen.by, dry_run=True)
-    if not committed:
-        sys.stderr.write("group %s has no committed offsets yet\n" % output.plain(chosen.group))
-    if not chosen.dry_run:
-        count = sum(map(len, planned.values()))
-        running.confirm(chosen, "Reset the offsets of group %s for %d partition(s) of %s?" % (
-            chosen.group, count, ", ".join(planned)
-        ))  # fmt: skip
-        planned = await admin.reset_offsets(chosen.group, topics, to, chosen.by)
-    rows = [
-        (topic, number, committed.get(topic, {}).get(number), offset)
-        for topic, each in planned.items()
-        for number, offset in each.items()
-    ]
-    running.present(chosen, planned, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
-
-
-def _start(text: str) -> Any:
-    """Convert ``--to`` to the `to` argument of Admin.reset_offsets."""
-    bound = offset_bounds.parse("--to", text)
-    if bound.offsets is None:
-        return bound.time
-    if isinstance(bound.offsets, int) and bound.offsets >= 0:
-        return bound.offsets
-    raise ConfigurationError("--to must be %s, not %r" % (offset_bounds.FORMS, text))
+    missing = [topic for topic in chosen.topics if topic not in committed]
+    if missing:
+        raise UsageError("group %s has no committed offsets for %s" % (chosen.group, ", ".join(missing)))
+    offsets = {topic: committed[topic] for topic in chosen.topics}
+    running.confirm(chosen, "Delete the offsets of group %s for %s?" % (chosen.group, ", ".join(offsets)))
+    offset_reset.show_undo(chosen.group, offsets)
+    await admin.delete_offsets(chosen.group, offsets)
+    running.done(chosen, "deleted", list(offsets), "offsets deleted")
 
 
 async def _remove_members(chosen: Any, admin: Admin) -> None:

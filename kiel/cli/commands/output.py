@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import datetime
 import json
 import re
 import shutil
 import sys
 import unicodedata
-from typing import Any, Iterable, List, Sequence
+from typing import Any, Iterable, List, Optional, Sequence
 
 # Characters that can move the cursor, or change colours or the text direction.
 _CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ud800-\udfff]")
@@ -25,8 +26,26 @@ def plain(text: str) -> str:
 
 
 def show(text: str) -> None:
-    """Print a line."""
-    sys.stdout.write(text + "\n")
+    """Print a line, escaping the characters that the locale cannot encode."""
+    encoding = sys.stdout.encoding or "utf-8"
+    sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding) + "\n")
+
+
+def warn(text: str) -> None:
+    """Print a warning on stderr, after any output so far."""
+    sys.stdout.flush()
+    sys.stderr.write("warning: %s\n" % plain(text))
+
+
+def time_text(milliseconds: Optional[int]) -> Optional[str]:
+    """Format a Kafka timestamp in ISO 8601, in the local time zone."""
+    if milliseconds is None or milliseconds < 0:
+        return None
+    try:
+        return datetime.datetime.fromtimestamp(milliseconds / 1000).astimezone().isoformat(timespec="milliseconds")
+    except (OverflowError, ValueError, OSError):
+        # A producer can set any timestamp.
+        return str(milliseconds)
 
 
 def show_json(document: Any) -> None:

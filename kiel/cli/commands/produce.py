@@ -7,15 +7,17 @@ import asyncio
 import logging
 from typing import Any, BinaryIO, Optional
 
-from kiel import Producer, settings
+from kiel import settings
 from kiel.cli import options
+from kiel.cli.arguments import ShortUsage
 from kiel.cli.commands import running, signals
 from kiel.cli.commands.files import format_detection
 from kiel.cli.commands.files.background_reader import STDIN, BackgroundReader, source
+from kiel.cli.commands.files.line_formats import Records
 from kiel.cli.commands.files.produce_report import Report
 from kiel.cli.commands.files.record_sender import RecordSender
-from kiel.cli.commands.records import offset_bounds
-from kiel.exc import ConfigurationError, DeadlineError, KielError, text_of
+from kiel.cli.commands.records import offset_bounds, producer_options
+from kiel.exc import ConfigurationError, DeadlineError, KielError, UsageError, text_of
 
 DESCRIPTION = """\
 Send each line of FILE or standard input as a record, as soon as it is read.
@@ -23,12 +25,14 @@ A CSV row becomes a JSON object of strings, named after the header's columns.
 Empty lines are skipped. Invalid lines are reported by number and skipped."""
 
 EPILOG = """\
-from kcat:    -t TOPIC -l FILE  ->  TOPIC FILE      -K, -H, -p and -z are the same here
+from kcat:    -t TOPIC -l FILE  ->  TOPIC FILE      -K, -H, -p, -z and -Z are the same here
 from kafka-console-producer.sh:  --property parse.key=true --property key.separator=:  ->  --delimiter :
 
 exit status:  0 if all records were sent, 1 if not, 130 after Ctrl-C"""
 
-CODECS = "none", "gzip", "snappy", "lz4", "zstd"
+
+class _RawHelp(ShortUsage, argparse.RawDescriptionHelpFormatter):
+    """Keeps the line breaks of the description and the epilog."""
 
 
 def add_to(commands: Any) -> None:
@@ -37,9 +41,7 @@ def add_to(commands: Any) -> None:
         help="send lines, JSON or CSV as records",
         description=DESCRIPTION,
         epilog=EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-        # Here --key names the key field. --tls-key still sets the TLS client key.
-        conflict_handler="resolve",
+        formatter_class=_RawHelp,
     )
     parser.add_argument("topic", metavar="TOPIC")
     parser.add_argument("file", metavar="FILE", nargs="?", help="input file (default: standard input)")
@@ -56,6 +58,21 @@ def add_to(commands: Any) -> None:
         metavar="TEXT",
         help="key separator for plain lines, or CSV delimiter (detected by default); \\t is a tab",
     )
+    records.add_argument("--key", dest="field", metavar="FIELD", help="JSON field or CSV column to use as the key")
+    records.add_argument(
+        "-Z",
+        "--tombstones",
+        dest="null_marker",
+        action="store_const",
+        const="",
+        help="with -K, send an empty value as a tombstone and an empty key as null",
+    )
+    records.add_argument("--null-marker", metavar="TEXT", help="send a key or value that equals TEXT as null")
+    records.add_argument(
+        "--restore",
+        action="store_true",
+        help="restore the output of `kiel consume --format json`: keys, values, headers, timestamps and partitions",
+    )
     records.add_argument(
         "-H", "--headers", action="append", default=[], metavar="NAME=VALUE", help="record header; repeatable"
     )
@@ -66,9 +83,7 @@ def add_to(commands: Any) -> None:
         metavar="N",
         help="target partition (default: by key; records without a key are spread across partitions)",
     )
-    records.add_argument(
-        "-z", "--compression", choices=CODECS, default="none", help="compression codec (default: none)"
-    )
+    producer_options.add_to(records)
     records.add_argument(
         "--encoding",
         metavar="NAME",
@@ -79,8 +94,7 @@ def add_to(commands: Any) -> None:
         "--header-line", type=int, metavar="N", help="line number of the CSV header (detected by default)"
     )
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
-    options.add_to(parser)
-    records.add_argument("--key", dest="field", metavar="FIELD", help="JSON field or CSV column to use as the key")
+    options.add_to(parser, reserved=["--key"])
     parser.set_defaults(run=run)
 
 
@@ -92,8 +106,9 @@ def run(chosen: Any) -> int:
     if chosen.header_line is not None:
         settings.whole("--header-line", chosen.header_line, 1)
     known = format_detection.Settings(
-        chosen.format, chosen.field, _unescaped(chosen.delimiter), chosen.header_line, chosen.encoding
-    )
+        chosen.format, chosen.field, _unescaped(chosen.delimiter), chosen.header_line, chosen.encoding,
+        chosen.null_marker, chosen.restore,
+    )  # fmt: skip
     format_detection.check(known)
     command = ProduceCommand(chosen, format_detection.Reader(chosen.file or STDIN, known), source(chosen.file))
     return running.run(lambda: signals.until_stopped(command.run()), says_warnings=False)
@@ -115,8 +130,8 @@ class ProduceCommand:
     def __init__(self, chosen: Any, reader: format_detection.Reader, file: BinaryIO) -> None:
         self._chosen, self._reader, self._file = chosen, reader, file
         self._headers = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
-        codec = None if chosen.compression == "none" else chosen.compression
-        self._producer = Producer(serializer=bytes, compression=codec, **options.client_settings(chosen))
+        self._producer = producer_options.create_producer(chosen, options.client_settings(chosen), chosen.restore)
+        self._partition_count = 0
 
     async def run(self) -> int:
         """Send the input and return the exit status. Raise KielError if reading or sending fails."""
@@ -130,6 +145,7 @@ class ProduceCommand:
                 # A mistyped name must not create a topic.
                 self._producer.cluster.auto_create = False
                 await offset_bounds.partitions_of(self._producer, topic, () if number is None else [number])
+                self._partition_count = len(await offset_bounds.partitions_of(self._producer, topic))
                 return await self._send(topic, number)
             finally:
                 await self._producer.close()
@@ -143,7 +159,7 @@ class ProduceCommand:
         else:
             report.show_progress(sender, chunks)
         try:
-            error = await _feed(chunks, sender, report)
+            error = await self._feed(chunks, sender, report)
         except asyncio.CancelledError:
             chunks.stop()
             try:
@@ -169,16 +185,31 @@ class ProduceCommand:
             pass
         await sender.finish()
 
+    async def _feed(self, chunks: BackgroundReader, sender: RecordSender, report: Report) -> Optional[KielError]:
+        """Send all input and wait for the outcomes. Return the error that stopped reading, or None."""
+        error = None
+        try:
+            async for records in chunks:
+                if self._reader.hint and not (sender.taken or report.refused):
+                    report.say("warning: " + self._reader.hint)
+                for line, cause in records.refused:
+                    report.refuse(line, cause)
+                await sender.send(self._with_target_partitions(records))
+        except KielError as raised:
+            error = raised
+        await sender.finish()
+        return error
 
-async def _feed(chunks: BackgroundReader, sender: RecordSender, report: Report) -> Optional[KielError]:
-    """Send all input and wait for the outcomes. Return the error that stopped reading, or None."""
-    error = None
-    try:
-        async for records in chunks:
-            for line, cause in records.refused:
-                report.refuse(line, cause)
-            await sender.send(records)
-    except KielError as raised:
-        error = raised
-    await sender.finish()
-    return error
+    def _with_target_partitions(self, records: Records) -> Records:
+        """Apply --any-partition to restored records, or raise UsageError if the topic lacks a record's partition."""
+        if not records.attributes or self._chosen.partition is not None:
+            return records
+        if self._chosen.any_partition:
+            return records._replace(attributes=[each._replace(partition=None) for each in records.attributes])
+        highest = max(each.partition or 0 for each in records.attributes)
+        if highest >= self._partition_count:
+            raise UsageError(
+                "topic %s has no partition %d, so nothing was sent from line %d on; run `kiel topics add-partitions`, "
+                "or use --any-partition to partition by key" % (self._chosen.topic, highest, records.lines[0])
+            )
+        return records

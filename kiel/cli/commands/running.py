@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import logging
 import os
 import signal
 import sys
-from typing import Any, Awaitable, Callable, Coroutine, Dict, Iterable, List, Mapping, Sequence, Tuple
+from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Iterable, List, Mapping, Sequence, Tuple
 
 from kiel import Admin
-from kiel.cli import options
+from kiel.cli import messages, options
 from kiel.cli.commands import output
+from kiel.clients.admin.results import by_topic
 from kiel.exc import AdminError, ConfigurationError, KielError, UsageError
 
 # The exit status that shells report for SIGPIPE.
@@ -21,7 +23,9 @@ CLOSED_PIPE = 128 + 13
 
 def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True) -> int:
     """Run an async function that returns the exit status, or None for 0."""
-    logging.basicConfig(format="%(message)s", level=logging.WARNING if says_warnings else logging.CRITICAL)
+    handler = logging.StreamHandler()
+    handler.setFormatter(messages.FlagFormatter())
+    logging.basicConfig(handlers=[handler], level=logging.WARNING if says_warnings else logging.CRITICAL)
     try:
         status = asyncio.run(work())
         sys.stdout.flush()
@@ -34,26 +38,23 @@ def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True
     return status or 0
 
 
-class ShortUsage(argparse.HelpFormatter):
-    """Omits options from the usage line, since the help text lists them."""
-
-    def add_usage(self, usage: Any, actions: Iterable[Any], groups: Any, prefix: Any = None) -> None:
-        super().add_usage(usage, [each for each in actions if not each.option_strings], groups, prefix)
-
-
-def actions(commands: Any, name: str, text: str) -> Callable[..., argparse.ArgumentParser]:
+def actions(
+    commands: Any, name: str, text: str, reserved: Sequence[str] = ()
+) -> Callable[..., argparse.ArgumentParser]:
     """Add a command with subcommands. Return a function that adds a subcommand and returns its parser.
 
-    That function takes the name, ``async def work(chosen, admin)`` and the help text.
+    That function takes the name, ``async def work(chosen, admin)`` and the help text. `reserved` lists connection
+    flags that the subcommands define differently.
     """
     parser = commands.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".")
     added = parser.add_subparsers(metavar="ACTION", dest="action", required=True)
+    connection = argparse.ArgumentParser(add_help=False)
+    options.add_to(connection, reserved)
 
     def add(name: str, work: Callable[[Any, Admin], Awaitable[Any]], text: str) -> argparse.ArgumentParser:
         made: argparse.ArgumentParser = added.add_parser(
-            name, help=text, description=text[0].upper() + text[1:] + ".", formatter_class=ShortUsage
+            name, help=text, description=text[0].upper() + text[1:] + ".", parents=[connection]
         )
-        options.add_to(made)
         made.add_argument("--json", action="store_true", help="print the result as JSON")
         made.set_defaults(run=lambda chosen: administer(chosen, lambda admin: work(chosen, admin)))
         return made
@@ -107,9 +108,24 @@ async def do(chosen: Any, what: str, things: List[str], work: Awaitable[Any], la
     try:
         await work
     except AdminError as error:
-        done(chosen, what, [thing for thing in things if not isinstance(error.results[thing], KielError)], label)
+        if len(error.results) > 1:
+            done(chosen, what, [thing for thing in things if not isinstance(error.results[thing], KielError)], label)
         raise
     done(chosen, what, things, label)
+
+
+@contextlib.asynccontextmanager
+async def successes(work: Awaitable[Any]) -> AsyncIterator[Any]:
+    """Yield the results of an Admin call for the resources that succeeded, then raise its error if any failed."""
+    try:
+        found = await work
+    except AdminError as error:
+        found = {name: result for name, result in error.results.items() if not isinstance(result, KielError)}
+        if found:
+            # Results for partitions are keyed by (topic, partition).
+            yield by_topic(found) if isinstance(next(iter(found)), tuple) else found
+        raise
+    yield found
 
 
 def present(chosen: Any, found: Any, names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:

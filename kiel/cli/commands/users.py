@@ -24,7 +24,11 @@ def add_to(commands: Any) -> None:
     for each in (given, gone):
         each.add_argument("user", metavar="USER")
         each.add_argument(
-            "--mechanism", choices=sorted(MECHANISMS), default="SCRAM-SHA-256", help="default: %(default)s"
+            "--mechanism",
+            type=str.upper,
+            choices=sorted(MECHANISMS),
+            default="SCRAM-SHA-256",
+            help="default: %(default)s",
         )
     running.add_yes(gone)
 

@@ -108,6 +108,8 @@ class Table:
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
         """Parse complete lines into records. `first` is the number of the first line."""
+        if not (text or is_last):
+            return NOTHING
         if not self._lines:
             self._first = first
         # Unlike str.splitlines, StringIO splits only at \n.
@@ -198,13 +200,18 @@ class Table:
         if self._header is not None and header.row is table[0]:
             return
         row = header.row
-        above, is_numbers = table[: table.index(row)], [not cell.strip(_OF_NUMBERS) for cell in row.cells]
+        above = table[: table.index(row)]
+        is_numbers = [not cell.strip(_OF_NUMBERS) for cell in row.cells if cell.strip()]
         if above:
             # A title is either the only value in a full-width row, or separated from the table by a blank line.
             is_apart = len(above[-1].cells) == len(row.cells) or above[-1].end < row.begin
             is_clear = is_apart and not any(is_numbers)
+        elif row.filled == 1:
+            # Unless index numbers or dates follow, this may be a title above the last column.
+            is_clear = not any(cell.strip(_OF_NUMBERS) for each in table[1:2] for cell in each.cells[:1])
         else:
-            is_clear = not all(is_numbers)
+            # pandas numbers the columns of a DataFrame that has no column names.
+            is_clear = not all(is_numbers) or row.cells == ["", *map(str, range(len(row.cells) - 1))]
         if not is_clear or (header.is_followed and not header.is_fitting):
             shown_lines = "; ".join(
                 "line %d: %s" % (self._first + each.begin, shown(sample[each.begin].rstrip("\n"))) for each in table[:3]
@@ -214,10 +221,11 @@ class Table:
 
     def _use_header(self, header: _Header) -> None:
         line, number = self._lines[header.row.begin], self._first + header.row.begin
-        names = _trimmed([cell.strip() for cell in header.row.cells])
+        names = _with_index_names(_trimmed([cell.strip() for cell in header.row.cells]))
         for index, name in enumerate(names):
             if not name:
-                raise UsageError("column %d has no name in the header on line %d" % (index + 1, number))
+                text = "column %d has no name in the header on line %d; name it, or set --header-line"
+                raise UsageError(text % (index + 1, number))
             if name in names[:index]:
                 raise UsageError("duplicate column %s in the header on line %d" % (shown(name), number))
         if self._key is not None:
@@ -241,9 +249,21 @@ def _trimmed(cells: List[str]) -> List[str]:
     return cells[: max((index for index, cell in enumerate(cells, 1) if cell.strip()), default=0)]
 
 
+def _with_index_names(names: List[str]) -> List[str]:
+    """Name the leading unnamed columns, where pandas writes its index, as ``DataFrame.reset_index()`` does."""
+    count = next(index for index, name in enumerate(names) if name)
+    if count == 1 and "index" not in names:
+        return ["index"] + names[1:]
+    return ["level_%d" % level for level in range(count)] + names[count:]
+
+
 def _header(delimiter: str, table: List[Row]) -> Optional[_Header]:
     """Return the first row that `delimiter` splits into several values as a header candidate, or None."""
     position = next((index for index, row in enumerate(table) if row.filled > 1), None)
+    if table and len(table[0].cells) > 1 and not any(table[0].cells[:-1]):
+        # An unnamed index and a single column, unless a blank line sets the row apart as a title.
+        if len(table) == 1 or table[0].end == table[1].begin:
+            position = 0
     if position is None:
         return None
     after, width = table[position + 1 :], len(_trimmed(table[position].cells))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Any, NamedTuple, Optional
+from typing import Any, List, NamedTuple, Optional
 
 from kiel.cli.commands import output
-from kiel.cli.commands.files import csv_format, text_decoding
+from kiel.cli.commands.files import csv_format, dump_format, text_decoding
 from kiel.cli.commands.files.line_formats import NOTHING, JsonLines, PlainLines, Records, nature
 from kiel.cli.commands.files.text_decoding import BINARY
 from kiel.exc import ConfigurationError, UsageError
@@ -17,9 +17,7 @@ PLAIN, JSON, CSV = FORMATS = "lines", "json", "csv"
 # Formats by file extension.
 ENDINGS = {".csv": CSV, ".tsv": CSV, ".tab": CSV, ".json": JSON, ".jsonl": JSON, ".ndjson": JSON}
 
-
-# The line ending may not have been read yet.
-_FIRST_LINE = re.compile(r"\S[^\r\n]*([\r\n]?)")
+_FIRST_LINE = re.compile(r"\S[^\r\n]*")
 
 _NO_LINES = {
     "begun": "the JSON document spans several lines; use `jq -c .` for one record, `jq -c '.[]'` for one record per "
@@ -37,12 +35,18 @@ class Settings(NamedTuple):
     delimiter: Optional[str] = None
     header: Optional[int] = None
     encoding: Optional[str] = None
+    null_marker: Optional[str] = None
+    restore: bool = False
 
 
 def check(settings: Settings) -> None:
     """Raise ConfigurationError for invalid or conflicting options."""
     text_decoding.check_encoding(settings.encoding)
-    _check_format(settings, settings.format)
+    if settings.restore and (settings.format not in (None, JSON) or settings.key or settings.delimiter):
+        raise ConfigurationError("--restore reads keys and values from JSON; omit --format, --key and --delimiter")
+    if settings.null_marker == "" and settings.delimiter is None:
+        raise ConfigurationError("-Z requires a key delimiter: with -K :, the line KEY: is a tombstone")
+    _check_format(settings, JSON if settings.restore else settings.format)
 
 
 def _check_format(settings: Settings, form: Optional[str]) -> None:
@@ -59,12 +63,40 @@ def _check_format(settings: Settings, form: Optional[str]) -> None:
         raise ConfigurationError("--delimiter for CSV must be one character other than a quote or line break")
     if form not in (CSV, None) and settings.header is not None:
         raise ConfigurationError("--header-line requires CSV input")
+    if form not in (PLAIN, None) and settings.null_marker is not None:
+        raise ConfigurationError("-Z and --null-marker require plain lines, not %s; set --format lines" % form)
     if form not in (PLAIN, None) and settings.encoding == BINARY:
         raise ConfigurationError("--encoding binary requires plain lines, not %s" % form)
 
 
+class _FirstLineBuffer:
+    """Collects text until the first non-blank line is complete. Each chunk is scanned only once."""
+
+    def __init__(self) -> None:
+        self._chunks: List[str] = []
+        self._size = 0
+        self._last_character = ""
+
+    def add(self, text: str) -> bool:
+        """Append a chunk and return whether the line is complete."""
+        self._chunks.append(text)
+        self._size += len(text)
+        text = self._last_character + text if self._last_character else text.lstrip()
+        self._last_character = text[-1:]
+        # A trailing \r may be the start of \r\n.
+        if "\n" in text or "\r" in text[:-1]:
+            return True
+        if self._size > text_decoding.LONGEST_LINE:
+            raise UsageError("line 1 is longer than %d MiB" % (text_decoding.LONGEST_LINE >> 20))
+        return False
+
+    def take(self) -> str:
+        text, self._chunks = "".join(self._chunks), []
+        return text
+
+
 class Reader:
-    """Parses a file's bytes into records incrementally.
+    """Parses a file's bytes into records incrementally. ``hint`` is advice about the input, or None.
 
     :param name: the file name for error messages; its extension may select the format
     """
@@ -72,7 +104,8 @@ class Reader:
     def __init__(self, name: str, settings: Settings) -> None:
         self._name, self._settings = name, settings
         self._decoder = text_decoding.Decoder(settings.encoding)
-        self._begin = ""
+        self._head = _FirstLineBuffer()
+        self.hint: Optional[str] = None
         self._lines: Any = None
         self._format: Any = None
 
@@ -86,35 +119,33 @@ class Reader:
         try:
             text = self._decoder.decode(data, is_last)
             if self._format is None:
-                self._begin = text = self._begin + text
-                if not self._choose(text, is_last):
+                if not (self._head.add(text) or is_last):
                     return NOTHING
-                self._begin = ""
+                text = self._head.take()
+                self._choose(text)
             first = self._lines.next
             return self._format.read(self._lines.take(text, is_last), first, is_last)
         except UsageError as error:
             raise UsageError("%s: %s" % (output.plain(self._name), error))
 
-    def _choose(self, text: str, is_last: bool) -> bool:
-        """Select the parser. Return False if the first line is still incomplete."""
+    def _choose(self, text: str) -> None:
+        """Select the parser from the start of the input."""
         found = _FIRST_LINE.search(text)
-        if not is_last and (found is None or found.group(1) in ("", "\r") and found.end() == len(text)):
-            # A trailing \r may be the start of \r\n.
-            if len(text) > text_decoding.LONGEST_LINE:
-                raise UsageError("line 1 is longer than %d MiB" % (text_decoding.LONGEST_LINE >> 20))
-            return False
-        form = self._settings.format or self._guess(found.group() if found else "")
+        line = found.group() if found else ""
+        form = JSON if self._settings.restore else self._settings.format or self._guess(line)
         _check_format(self._settings, form)
         encoding, key = self._decoder.encoding, self._settings.key
         if form == CSV:
             self._format = csv_format.Table(self._settings.delimiter, key, self._settings.header, encoding)
+        elif self._settings.restore:
+            self._format = dump_format.DumpLines(encoding)
         elif form == JSON:
+            self.hint = dump_format.HINT if dump_format.is_dump(line) else None
             self._format = JsonLines(key, encoding)
         else:
-            self._format = PlainLines(self._settings.delimiter, encoding)
+            self._format = PlainLines(self._settings.delimiter, encoding, self._settings.null_marker)
         # A plain line may contain a lone \r. If there is no \n at all, \r ends lines, as on classic Mac OS.
-        self._lines = text_decoding.LineSplitter(form != PLAIN or "\n" not in text and encoding != BINARY)
-        return True
+        self._lines = text_decoding.LineSplitter(form != PLAIN or "\n" not in text, encoding == BINARY)
 
     def _guess(self, line: str) -> str:
         form = ENDINGS.get(os.path.splitext(self._name)[1].lower())

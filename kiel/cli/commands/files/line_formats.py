@@ -14,23 +14,32 @@ T = TypeVar("T")
 SHOWN = 60
 
 
+class Attributes(NamedTuple):
+    """A restored record's partition, timestamp and headers. None lets the producer choose."""
+
+    partition: Optional[int] = None
+    timestamp: Optional[int] = None
+    headers: Sequence[Tuple[str, Optional[bytes]]] = ()
+
+
 class Records(NamedTuple):
     """The records parsed from a chunk of lines.
 
     ``keys`` is None for input without keys. ``lines`` holds each record's line number. ``refused`` is [(line number,
-    reason)] for invalid lines.
+    reason)] for invalid lines. Only restored records have ``attributes``.
     """
 
-    values: Sequence[bytes]
+    values: Sequence[Optional[bytes]]
     keys: Optional[Sequence[Optional[bytes]]]
     lines: Sequence[int]
     refused: Sequence[Tuple[int, str]]
+    attributes: Optional[Sequence[Attributes]] = None
 
 
 NOTHING = Records((), None, (), ())
 
 # (key, value) of a record
-Pair = Tuple[Optional[bytes], bytes]
+Pair = Tuple[Optional[bytes], Optional[bytes]]
 
 
 class Refused(Exception):
@@ -52,7 +61,7 @@ def to_bytes(text: str, encoding: str) -> bytes:
 
 def records_of(items: Iterable[Tuple[int, T]], make: Callable[[T], Optional[Pair]], has_keys: bool) -> Records:
     """Build Records by applying `make` to the item in each (line number, item). A None result is skipped."""
-    values: List[bytes] = []
+    values: List[Optional[bytes]] = []
     keys: List[Optional[bytes]] = []
     lines: List[int] = []
     refused: List[Tuple[int, str]] = []
@@ -70,9 +79,13 @@ def records_of(items: Iterable[Tuple[int, T]], make: Callable[[T], Optional[Pair
 
 
 class PlainLines:
-    """Parses each line as a value. The text before the first `delimiter`, if one is set, is the key."""
+    """Parses each line as a value. The text before the first `delimiter`, if one is set, is the key.
 
-    def __init__(self, delimiter: Optional[str], encoding: str) -> None:
+    A key or value that equals `null_marker` is null.
+    """
+
+    def __init__(self, delimiter: Optional[str], encoding: str, null_marker: Optional[str]) -> None:
+        self._null = None if null_marker is None else null_marker.encode("utf-8", "surrogateescape")
         self._delimiter, self._encoding = delimiter, encoding
         if delimiter and encoding == BINARY:
             self._delimiter = delimiter.encode("utf-8").decode("latin-1")
@@ -80,7 +93,7 @@ class PlainLines:
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
         """Parse complete lines into records. `first` is the number of the first line."""
-        if self._delimiter is None:
+        if self._delimiter is None and self._null is None:
             try:
                 values = text.encode("latin-1" if self._encoding == BINARY else "utf-8").split(b"\n")
             except UnicodeEncodeError:
@@ -99,11 +112,15 @@ class PlainLines:
         if not line:
             return None
         if self._delimiter is None:
-            return None, self._to_bytes(line)
+            return None, self._field(line)
         key, found, value = line.partition(self._delimiter)
         if not found:
             raise Refused("missing the --delimiter between key and value: %s" % shown(line))
-        return self._to_bytes(key), self._to_bytes(value)
+        return self._field(key), self._field(value)
+
+    def _field(self, text: str) -> Optional[bytes]:
+        data = self._to_bytes(text)
+        return None if data == self._null else data
 
     def _to_bytes(self, text: str) -> bytes:
         if self._encoding == BINARY:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
-from typing import Any, Callable, Iterable, Iterator, List, Optional, Sequence, Set, Tuple
+from typing import Any, Callable, Iterator, List, Optional, Sequence, Set, Tuple
 
 from kiel import Producer
-from kiel.cli.commands.files.line_formats import Records
+from kiel.cli import messages
+from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
 
 # The maximum number of chunks in flight. A chunk holds some or all of the records from one read.
@@ -42,7 +43,7 @@ class RecordSender:
         refuse: Callable[[int, str], None],
         fail: Callable[[], None],
     ) -> None:
-        self._producer, self._topic, self._partition, self._headers = producer, topic, partition, headers or None
+        self._producer, self._topic, self._partition, self._headers = producer, topic, partition, headers
         self._refuse, self._fail = refuse, fail
         self._slots = asyncio.Semaphore(MOST_PIECES)
         self._in_flight: Set[Any] = set()
@@ -52,18 +53,18 @@ class RecordSender:
 
     async def send(self, records: Records) -> None:
         """Submit records, waiting while too many chunks are in flight."""
-        values, keys, lines, _ = records
-        if not (self._singly or self._headers or len(values) < PIECE_RECORDS or max(map(len, values)) > SMALL_BYTES):
+        values, keys, lines = records.values, records.keys, records.lines
+        is_small = max(map(len, filter(None, values)), default=0) <= SMALL_BYTES
+        if is_small and len(values) >= PIECE_RECORDS and not (self._singly or self._headers or records.attributes):
             await self._slots.acquire()
             await self._send_many(values, keys, lines)
             return
         for begin in range(0, len(values), PIECE_RECORDS):
             await self._slots.acquire()
-            piece = slice(begin, begin + PIECE_RECORDS)
-            self._send_each(values[piece], itertools.repeat(None) if keys is None else keys[piece], lines[piece])
+            self._send_each(records, slice(begin, begin + PIECE_RECORDS))
 
     async def _send_many(
-        self, values: Sequence[bytes], keys: Optional[Sequence[Optional[bytes]]], lines: Sequence[int]
+        self, values: Sequence[Optional[bytes]], keys: Optional[Sequence[Optional[bytes]]], lines: Sequence[int]
     ) -> None:
         next_key = None if keys is None else functools.partial(_next, iter(keys))
         # To preserve order, wait until the producer has read this chunk before submitting the next.
@@ -73,12 +74,21 @@ class RecordSender:
         self._track(sent, self._many_ended, lines)
         await asyncio.wait([read, sent], return_when=asyncio.FIRST_COMPLETED)
 
-    def _send_each(self, values: Sequence[bytes], keys: Iterable[Optional[bytes]], lines: Sequence[int]) -> None:
+    def _send_each(self, records: Records, piece: slice) -> None:
+        keys = records.keys[piece] if records.keys else itertools.repeat(None)
+        attributes = records.attributes[piece] if records.attributes else itertools.repeat(Attributes())
         futures = [
-            self._producer.produce(self._topic, value, key=key, partition=self._partition, headers=self._headers)
-            for value, key in zip(values, keys)
+            self._producer.produce(
+                self._topic,
+                value,
+                key=key,
+                partition=partition if self._partition is None else self._partition,
+                timestamp=timestamp,
+                headers=[*headers, *self._headers] or None,
+            )
+            for value, key, (partition, timestamp, headers) in zip(records.values[piece], keys, attributes)
         ]
-        self._track(asyncio.gather(*futures, return_exceptions=True), self._each_ended, lines)
+        self._track(asyncio.gather(*futures, return_exceptions=True), self._each_ended, records.lines[piece])
 
     def _track(self, ended: Any, take: Callable[[Sequence[int], Any], None], lines: Sequence[int]) -> None:
         self.taken += len(lines)
@@ -103,7 +113,7 @@ class RecordSender:
         for line, result in zip(lines, results):
             if isinstance(result, ProduceError) and _is_record_error(result):
                 self.refused += 1
-                self._refuse(line, text_of(result.cause))
+                self._refuse(line, messages.with_flags(text_of(result.cause)))
             elif isinstance(result, Exception):
                 self._record_failure(line, result)
             else:
@@ -122,7 +132,7 @@ class RecordSender:
             self._record_failure(lines[0], error)
             return
         self.refused += error.failed
-        cause = text_of(error.cause)
+        cause = messages.with_flags(text_of(error.cause))
         if error.failed == len(lines):
             for line in lines:
                 self._refuse(line, cause)

@@ -91,11 +91,13 @@ def _is_plain(data: bytes) -> bool:
 class LineSplitter:
     """Splits text at line endings and buffers an incomplete final line.
 
-    Lines end in ``\\n`` or ``\\r\\n``, or in a lone ``\\r`` if `has_old_ends`. ``next`` is the next line number.
+    Lines end in ``\\n`` or ``\\r\\n``, or in a lone ``\\r`` if `has_old_ends`. If `is_binary`, every ``\\r`` is data.
+    ``next`` is the next line number.
     """
 
-    def __init__(self, has_old_ends: bool) -> None:
-        self._ends = io.IncrementalNewlineDecoder(None, True) if has_old_ends else None
+    def __init__(self, has_old_ends: bool, is_binary: bool) -> None:
+        self._is_binary = is_binary
+        self._ends = io.IncrementalNewlineDecoder(None, True) if has_old_ends and not is_binary else None
         self._rest: List[str] = []
         self._size = 0
         self.next = 1
@@ -116,7 +118,7 @@ class LineSplitter:
         self._rest, self._size = [], 0
         self._keep(text[end:])
         self.next += whole.count("\n")
-        return whole.replace("\r\n", "\n") if self._ends is None and "\r" in whole else whole
+        return whole.replace("\r\n", "\n") if self._ends is None and not self._is_binary and "\r" in whole else whole
 
     def _keep(self, text: str) -> None:
         self._rest.append(text)

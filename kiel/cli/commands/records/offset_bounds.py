@@ -1,14 +1,14 @@
-"""Parses ``--from`` and ``--until``, and resolves them to offsets."""
+"""Parses and validates positions in a topic, such as ``--from`` and ``--until``."""
 
 from __future__ import annotations
 
 import argparse
 import datetime
 import re
-from typing import Any, Collection, Dict, List, NamedTuple, Union
+from typing import Any, Collection, Dict, Iterable, List, Mapping, NamedTuple, Sequence, Union
 
 from kiel import SingleConsumer, settings
-from kiel.clients.lookup import OffsetLookup
+from kiel.cli.commands import output
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 
 BEGINNING, END = SingleConsumer.BEGINNING, SingleConsumer.END
@@ -18,7 +18,17 @@ _DURATION = re.compile(r"([0-9]+(?:\.[0-9]+)?)([%s])" % "".join(_UNITS))
 _WHOLE = re.compile(r"-?[0-9]+")
 _EACH = re.compile(r"[0-9]+=[0-9]+(,[0-9]+=[0-9]+)*")
 
-FORMS = "beginning, end, a time (2024-05-01T12:00), an age (2h), or an offset"
+# kcat writes s@ for a start time and e@ for an end time.
+_EPOCH = re.compile(r"[se]?@([0-9]+)")
+_NAMES = {"beginning": BEGINNING, "earliest": BEGINNING, "end": END, "latest": END}
+
+# Numbers that may be a time since 1970: in seconds (2011 to 2036), or in milliseconds (2001 to 2128).
+_EPOCH_SECONDS, _EPOCH_MS = range(13 * 10**8, 21 * 10**8), range(10**12, 5 * 10**12)
+
+FORMS = "beginning, end, earliest, latest, a time (2024-05-01T12:00 or @EPOCH_MS), an age (2h), or an offset"
+
+# The maximum number of partitions that a warning lists.
+MOST_LISTED = 10
 
 # How long to retry for a topic that the first broker does not know.
 TOPIC_MS = 3000
@@ -27,7 +37,7 @@ TOPIC_MS = 3000
 class OffsetBound(NamedTuple):
     """A position in each partition of a topic: a ``time`` (or BEGINNING or END), or ``offsets``.
 
-    ``offsets`` is {partition: offset}, or one offset for all partitions. A negative one counts back from the end.
+    ``offsets`` is {partition: offset}, or one offset for all partitions. -N is the Nth record from the end.
     """
 
     time: Union[datetime.datetime, int] = BEGINNING
@@ -37,11 +47,13 @@ class OffsetBound(NamedTuple):
 def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
     """Add the options that select the range to read. `begin` and `until` name the defaults in the help text."""
     parser.add_argument(
+        "-o",
         "--from",
         dest="begin",
         metavar="POSITION",
-        help="start at beginning, end, an age (30s, 15m, 2h, 7d), a time (2024-05-01T12:00, local unless it has a time"
-        " zone), an offset, or -N for the last N offsets of each partition (default: %s)" % begin,
+        help="start at beginning (earliest), end (latest), an age (30s, 15m, 2h, 7d), a time (2024-05-01T12:00, local "
+        "unless it has a time zone, or @EPOCH_MS), an offset, or -N for the last N records of each partition "
+        "(default: %s)" % begin,
     )
     # For compatibility with kafka-console-consumer.sh.
     parser.add_argument(
@@ -52,15 +64,19 @@ def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
         metavar="POSITION",
         help="stop before this time or offset, or at the current end offsets with end (default: %s)" % until,
     )
+    parser.add_argument("-e", dest="until", action="store_const", const="end", help="short for --until end")
     parser.add_argument(
-        "--partition", type=int, action="append", metavar="N", help="partition to read; repeatable (default: all)"
+        "-p", "--partition", type=int, action="append", metavar="N", help="partition to read; repeatable (default: all)"
     )
 
 
-def parse(option: str, text: str) -> OffsetBound:
-    """Parse an option's value, or raise ConfigurationError."""
-    if text in ("beginning", "end"):
-        return OffsetBound(BEGINNING if text == "beginning" else END)
+def parse(option: str, text: str, forms: str = FORMS) -> OffsetBound:
+    """Parse an option's value, or raise a ConfigurationError that lists the valid `forms`."""
+    if text.lower() in _NAMES:
+        return OffsetBound(_NAMES[text.lower()])
+    epoch = _EPOCH.fullmatch(text)
+    if epoch is not None and int(epoch.group(1)) in _EPOCH_SECONDS:
+        raise ConfigurationError("%s takes milliseconds, not seconds; use %s000" % (option, text))
     if _WHOLE.fullmatch(text):
         settings.offset(option, abs(int(text)))
         return OffsetBound(offsets=int(text))
@@ -70,10 +86,14 @@ def parse(option: str, text: str) -> OffsetBound:
     try:
         return OffsetBound(_time(text))
     except (OverflowError, ValueError):
-        raise ConfigurationError("%s must be %s" % (option, FORMS)) from None
+        raise ConfigurationError("%s must be %s" % (option, forms)) from None
 
 
 def _time(text: str) -> datetime.datetime:
+    epoch = _EPOCH.fullmatch(text)
+    if epoch is not None:
+        origin = datetime.datetime.fromtimestamp(0, datetime.timezone.utc)
+        return origin + datetime.timedelta(milliseconds=int(epoch.group(1)))
     duration = _DURATION.fullmatch(text)
     if duration is not None:
         number, unit = duration.groups()
@@ -90,6 +110,32 @@ def parse_until(text: str) -> OffsetBound:
     return bound
 
 
+def refuse_timestamp(option: str, offset: Any, ends: Iterable[int]) -> None:
+    """Raise UsageError for an offset that is past all the end offsets and looks like a time since 1970."""
+    if isinstance(offset, int) and offset > max(ends) and (offset in _EPOCH_MS or offset in _EPOCH_SECONDS):
+        raise UsageError(
+            "%s %d is past the end offset of every partition and looks like a timestamp; use %s @%d for that time, "
+            "or %s end" % (option, offset, option, offset if offset in _EPOCH_MS else offset * 1000, option)
+        )
+
+
+def warn_if_clamped(topic: str, wanted: Mapping[int, int], actual: Mapping[int, int]) -> None:
+    """Warn about the partitions whose `wanted` offset was outside the log."""
+    moved = [
+        "%d instead of %d for partition %d" % (offset, wanted[number], number)
+        for number, offset in actual.items()
+        if offset != wanted[number]
+    ]
+    if moved:
+        output.warn("offset out of range in topic %s; using %s" % (topic, abridged(moved)))
+
+
+def abridged(items: Sequence[Any]) -> str:
+    """Join the first few items for a message."""
+    rest = " and %d more" % (len(items) - MOST_LISTED) if len(items) > MOST_LISTED else ""
+    return ", ".join(map(str, items[:MOST_LISTED])) + rest
+
+
 async def partitions_of(client: Any, topic: str, chosen: Collection[int] = ()) -> List[int]:
     """Return the `chosen` partitions, or all by default. Raise UsageError for an unknown topic or partition."""
     try:
@@ -104,39 +150,3 @@ async def partitions_of(client: Any, topic: str, chosen: Collection[int] = ()) -
             "topic %s has no partition %s; its partitions are %d to %d" % (topic, missing[0], there[0], there[-1])
         )
     return sorted(set(chosen)) or there
-
-
-class BoundResolver(OffsetLookup):
-    """Resolves an OffsetBound to offsets. With `read_committed`, the end is the last stable offset."""
-
-    def __init__(self, read_committed: bool, **client_settings: Any) -> None:
-        super().__init__(**client_settings)
-        self.read_committed = read_committed
-
-    async def begin(self, topic: str, numbers: List[int], bound: OffsetBound) -> Dict[int, int]:
-        """Return {partition: start offset}, clamped to the log start and end offsets."""
-        wanted = await self.find(topic, numbers, bound)
-        first, ends = await self._at(topic, numbers, BEGINNING), await self._at(topic, numbers, END)
-        return {number: min(max(offset, first[number]), ends[number]) for number, offset in wanted.items()}
-
-    async def find(self, topic: str, numbers: List[int], bound: OffsetBound) -> Dict[int, int]:
-        """Return {partition: offset}. An explicit offset may be outside the log."""
-        ends = await self._at(topic, numbers, END)
-        if bound.offsets is None:
-            if not isinstance(bound.time, datetime.datetime):
-                return ends if bound.time == END else await self._at(topic, numbers, BEGINNING)
-            found = (await self.offsets_for_times({topic: dict.fromkeys(numbers, bound.time)}))[topic]
-            return {number: ends[number] if each is None else each.offset for number, each in found.items()}
-        if isinstance(bound.offsets, int):
-            back = bound.offsets < 0
-            return {number: max(0, ends[number] + bound.offsets) if back else bound.offsets for number in numbers}
-        if set(bound.offsets) != set(numbers):
-            raise UsageError(
-                "offsets were given for partitions %r, but the command reads partitions %r; give one offset for "
-                "each, or use --partition" % (sorted(bound.offsets), numbers)
-            )
-        return bound.offsets
-
-    async def _at(self, topic: str, numbers: List[int], time: int) -> Dict[int, int]:
-        found = await self._find_offsets({(topic, number): time for number in numbers})
-        return {number: each.offset for (_, number), each in found.items()}

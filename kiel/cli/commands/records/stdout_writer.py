@@ -7,9 +7,10 @@ import os
 import queue
 import select
 import threading
-from typing import Any, Tuple
+from typing import Any
 
 from kiel.exc import KielError
+from kiel.futures import shielded
 
 # How long shutdown waits for a write in progress. The pipe's reader may have stalled.
 LAST_SECONDS = 1.0
@@ -23,7 +24,7 @@ class Printer:
 
     def __init__(self, target: int) -> None:
         self._target, self.is_done = target, True
-        self._waiting: queue.SimpleQueue[Tuple[bytes, Any]] = queue.SimpleQueue()
+        self._waiting: queue.SimpleQueue[Any] = queue.SimpleQueue()
         # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
         threading.Thread(target=self._run, daemon=True).start()
 
@@ -43,7 +44,7 @@ class Printer:
         self.is_done = False
         self._waiting.put((data, lambda error: loop.call_soon_threadsafe(end, error)))
         try:
-            await asyncio.shield(ended)
+            await shielded(ended)
         except asyncio.CancelledError:
             await asyncio.wait([ended], timeout=LAST_SECONDS)
             raise
@@ -52,9 +53,12 @@ class Printer:
         except OSError as error:
             raise KielError("cannot write the output: %s" % error.strerror) from error
 
+    def close(self) -> None:
+        """End the thread after its current write."""
+        self._waiting.put(None)
+
     def _run(self) -> None:
-        while True:
-            data, on_done = self._waiting.get()
+        for data, on_done in iter(self._waiting.get, None):
             left, error = memoryview(data), None
             try:
                 while left:

@@ -1,0 +1,102 @@
+"""Parses the output of ``kiel consume --format json`` back into records, for ``kiel produce --restore``."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Any, Dict, List, Optional, Tuple
+
+from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, shown, to_bytes
+
+_DATA_FIELDS = {"key", "key_base64", "value", "value_base64"}
+_OTHER_FIELDS = {"topic", "partition", "offset", "timestamp", "headers"}
+
+HINT = (
+    "the input looks like the output of `kiel consume --format json`, and each whole line is sent as a value; "
+    "pass --restore to send the original keys, values and headers"
+)
+
+
+def is_dump(line: str) -> bool:
+    """Whether a line has the fields that ``kiel consume --format json`` writes."""
+    try:
+        return '"offset"' in line and _OTHER_FIELDS <= _document(line).keys()
+    except Refused:
+        return False
+
+
+class DumpLines:
+    """Parses one record per line. Only the value is required, so a dump can be edited or generated."""
+
+    kind = "restored from JSON"
+
+    def __init__(self, encoding: str) -> None:
+        self._encoding = encoding
+
+    def read(self, text: str, first: int, is_last: bool) -> Records:
+        """Parse complete lines into records. `first` is the number of the first line."""
+        rows, refused = [], []
+        for number, line in enumerate(text.split("\n"), first):
+            if not line.strip():
+                continue
+            try:
+                document = _document(to_bytes(line, self._encoding))
+                attributes = Attributes(
+                    _integer(document, "partition"), _integer(document, "timestamp"), _headers(document)
+                )
+                rows.append((_data(document, "value"), _data(document, "key"), number, attributes))
+            except Refused as error:
+                refused.append((number, "%s: %s" % (error, shown(line))))
+        values, keys, lines, all_attributes = zip(*rows) if rows else ((), (), (), ())
+        return Records(values, keys, lines, refused, all_attributes)
+
+
+def _document(line: Any) -> Dict[str, Any]:
+    try:
+        document = json.loads(line)
+    except (ValueError, RecursionError) as error:
+        raise Refused("invalid JSON: %s" % error) from None
+    # A missing value must not become a tombstone, which would delete the key.
+    if not isinstance(document, dict) or not document.keys() & {"value", "value_base64"}:
+        raise Refused('--restore requires an object with "value", as `kiel consume --format json` writes it')
+    unknown = document.keys() - _DATA_FIELDS - _OTHER_FIELDS
+    if unknown:
+        raise Refused("--restore does not support the field %s" % shown(min(unknown)))
+    return document
+
+
+def _data(document: Dict[str, Any], name: str) -> Optional[bytes]:
+    """Return the bytes of a field that is null, a string, or Base64 under NAME_base64."""
+    encoded = name + "_base64"
+    if encoded in document:
+        if name in document:
+            raise Refused('cannot combine "%s" with "%s"' % (name, encoded))
+        try:
+            return base64.b64decode(document[encoded], validate=True)
+        except (TypeError, ValueError):
+            raise Refused('"%s" is not valid Base64' % encoded) from None
+    text = document.get(name)
+    try:
+        return None if text is None else str.encode(text, "utf-8")
+    except (TypeError, UnicodeEncodeError):
+        raise Refused('"%s" must be a valid string or null' % name) from None
+
+
+def _integer(document: Dict[str, Any], name: str) -> Optional[int]:
+    """Return a partition or timestamp, or None if it is missing or -1, Kafka's value for none."""
+    number = document.get(name)
+    if number is not None and (type(number) is not int or not -1 <= number < 2**63):
+        raise Refused('"%s" must be a non-negative integer' % name)
+    return None if number == -1 else number
+
+
+def _headers(document: Dict[str, Any]) -> List[Tuple[str, Optional[bytes]]]:
+    headers = document.get("headers") or []
+    if not isinstance(headers, list) or not all(map(_is_header, headers)):
+        raise Refused('"headers" must be a list of objects with "name" and "value"')
+    return [(header["name"], _data(header, "value")) for header in headers]
+
+
+def _is_header(header: Any) -> bool:
+    has_fields = isinstance(header, dict) and set(header) in ({"name", "value"}, {"name", "value_base64"})
+    return has_fields and _data(header, "name") is not None

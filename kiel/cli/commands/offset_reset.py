@@ -1,0 +1,119 @@
+"""``kiel groups reset``: change a consumer group's committed offsets, and print how to undo the change."""
+
+from __future__ import annotations
+
+import argparse
+import re
+import shlex
+import sys
+from typing import Any, Dict, List, Mapping, Optional
+
+from kiel import Admin, settings
+from kiel.cli.commands import output, running
+from kiel.cli.commands.records import offset_bounds
+from kiel.exc import ConfigurationError
+
+# {topic: {partition: offset}}. None stands for no committed offset.
+Offsets = Mapping[str, Mapping[int, Optional[int]]]
+
+_PARTITION_OFFSET = re.compile(r"([0-9]+)=([0-9]+|none)")
+
+
+def add_to(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--topic", action="append", help="topic to reset; repeatable (default: all with offsets)")
+    parser.add_argument(
+        "-p", "--partition", type=int, action="append", metavar="N", help="partition to reset; repeatable"
+    )
+    parser.add_argument("--to", metavar="POSITION", help=offset_bounds.FORMS)
+    parser.add_argument("--by", "--shift-by", type=int, metavar="N", help="shift offsets by N; a negative N rewinds")
+    parser.add_argument(
+        "--offsets",
+        action="append",
+        metavar="TOPIC:N=OFFSET,...",
+        help="set exact offsets, for example to undo a reset; none deletes an offset; repeatable",
+    )
+    parser.add_argument("--dry-run", action="store_true", help="show the new offsets without committing them")
+    running.add_yes(parser)
+
+
+async def reset(chosen: Any, admin: Admin) -> None:
+    if [chosen.to, chosen.by, chosen.offsets].count(None) != 2:
+        raise ConfigurationError("resetting offsets requires exactly one of --to POSITION, --by N and --offsets")
+    committed: Offsets = await admin.committed(chosen.group)
+    planned = await (_exact_offsets(chosen, admin) if chosen.offsets else _resolved_offsets(chosen, admin, committed))
+    if not committed:
+        output.warn("group %s has no committed offsets yet" % chosen.group)
+    before = {topic: {n: committed.get(topic, {}).get(n) for n in each} for topic, each in planned.items()}
+    if not chosen.dry_run:
+        question = "Reset the offsets of group %s for %d partition(s) of %s?"
+        running.confirm(chosen, question % (chosen.group, sum(map(len, planned.values())), ", ".join(planned)))
+        # This comes first, because the commit may fail for only some partitions.
+        show_undo(chosen.group, before)
+        await admin.set_offsets(chosen.group, planned)
+    rows = [(topic, n, before[topic][n], offset) for topic, each in planned.items() for n, offset in each.items()]
+    running.present(chosen, planned, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
+
+
+def show_undo(group: str, offsets: Offsets) -> None:
+    """Print the command that restores `offsets` on stderr."""
+    words = ["kiel", "groups", "reset", group]
+    for topic, each in offsets.items():
+        pairs = ["%d=%s" % (number, "none" if offset is None else offset) for number, offset in each.items()]
+        words.append("--offsets=%s:%s" % (topic, ",".join(pairs)))
+    sys.stderr.write("To undo, run with the same connection options: %s\n" % output.plain(shlex.join(words)))
+
+
+def _default_topics(chosen: Any, names: List[str]) -> List[str]:
+    """Omit retry topics unless the reset skips to the end. Rewinding them would redeliver finished retries."""
+    # The processing package is slow to import, and most commands do not need it.
+    from kiel.processing.topic_names import is_retry_topic
+
+    retries = [name for name in names if is_retry_topic(name)]
+    is_to_end = chosen.to is not None and offset_bounds.parse("--to", chosen.to).time == offset_bounds.END
+    if is_to_end or retries in ([], names):
+        return names
+    output.warn("skipping retry topics %s; pass --topic to reset them" % offset_bounds.abridged(retries))
+    return [name for name in names if not is_retry_topic(name)]
+
+
+async def _resolved_offsets(chosen: Any, admin: Admin, committed: Any) -> Offsets:
+    """Resolve --to or --by, and warn about offsets outside the log."""
+    names = chosen.topic or _default_topics(chosen, list(committed))
+    if not names:
+        raise ConfigurationError("group %s has no committed offsets; pass --topic" % chosen.group)
+    topics = {name: chosen.partition for name in names} if chosen.partition else names
+    if chosen.by is not None:
+        planned = await admin.reset_offsets(chosen.group, topics, by=chosen.by, dry_run=True)
+        for topic, each in planned.items():
+            offset_bounds.warn_if_clamped(topic, {n: committed[topic][n] + chosen.by for n in each}, each)
+        return planned
+    time, offset = offset_bounds.parse("--to", chosen.to)
+    if offset is None:
+        return await admin.reset_offsets(chosen.group, topics, time, dry_run=True)
+    if not isinstance(offset, int) or offset < 0:
+        raise ConfigurationError("--to must be %s; see also --by and --offsets" % offset_bounds.FORMS)
+    planned = await admin.reset_offsets(chosen.group, topics, offset, dry_run=True)
+    offset_bounds.refuse_timestamp("--to", offset, [max(each.values()) for each in planned.values()])
+    for topic, each in planned.items():
+        offset_bounds.warn_if_clamped(topic, dict.fromkeys(each, offset), each)
+    return planned
+
+
+async def _exact_offsets(chosen: Any, admin: Admin) -> Offsets:
+    """Parse --offsets, and warn about offsets outside the log."""
+    if chosen.topic or chosen.partition:
+        raise ConfigurationError("--offsets names its topics and partitions; omit --topic and --partition")
+    planned: Dict[str, Dict[int, Optional[int]]] = {}
+    for item in chosen.offsets:
+        topic, _, pairs = item.partition(":")
+        for match in map(_PARTITION_OFFSET.fullmatch, pairs.split(",")):
+            if not (topic and match):
+                raise ConfigurationError("--offsets must be TOPIC:N=OFFSET,..., such as orders:0=1200,1=none")
+            offset = None if match[2] == "none" else settings.offset("--offsets", int(match[2]))
+            planned.setdefault(topic, {})[int(match[1])] = offset
+    for topic, logs in (await admin.list_offsets(planned)).items():
+        outside = [n for n, to in planned[topic].items() if to is not None and not logs[n][0] <= to <= logs[n][1]]
+        if outside:
+            text = "offset out of range in topic %s, partition %s; consumers will apply their offset reset policy"
+            output.warn(text % (topic, offset_bounds.abridged(outside)))
+    return planned

@@ -1,0 +1,65 @@
+"""``kiel quotas``: list, set and unset client quotas."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kiel import Admin, settings
+from kiel.cli.commands import output, running
+from kiel.clients.admin import DEFAULT_ENTITY, QuotaEntity
+from kiel.exc import ConfigurationError
+
+QUOTAS = (
+    "producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate, "
+    "or connection_creation_rate for --ip"
+)
+
+
+def add_to(commands: Any) -> None:
+    action = running.actions(commands, "quotas", "list, set and unset client quotas")
+    listed = action("list", _list, "list quotas (default: all)")
+    changed = action("set", _set, "set quotas for a user, a client id, both, or an IP address")
+    removed = action("unset", _unset, "remove quotas")
+    for parser in (listed, changed, removed):
+        for flag, text in (("--user", "user name"), ("--client-id", "client id"), ("--ip", "IP address")):
+            parser.add_argument(flag, help="%s, or '%s' for the default quota" % (text, DEFAULT_ENTITY))
+    changed.add_argument("quotas", metavar="QUOTA=VALUE", nargs="+", help=QUOTAS)
+    removed.add_argument("quotas", metavar="QUOTA", nargs="+", help=QUOTAS)
+
+
+def _entity(chosen: Any) -> QuotaEntity:
+    if (chosen.ip is None) == (chosen.user is None and chosen.client_id is None):
+        raise ConfigurationError("a quota requires --user, --client-id or both, or else --ip")
+    return QuotaEntity(chosen.user, chosen.client_id, chosen.ip)
+
+
+async def _list(chosen: Any, admin: Admin) -> None:
+    found = await admin.describe_quotas(chosen.user, chosen.client_id, chosen.ip)
+    rows = [
+        (*entity, name, int(value) if value.is_integer() else value)
+        for entity, quotas in found.items()
+        for name, value in sorted(quotas.items())
+    ]
+    document = [dict(entity._asdict(), quotas=quotas) for entity, quotas in found.items()]
+    running.present(chosen, document, ("USER", "CLIENT ID", "IP", "QUOTA", "VALUE"), rows)
+
+
+async def _set(chosen: Any, admin: Admin) -> None:
+    message = "a quota must be NAME=NUMBER, such as producer_byte_rate=1048576"
+    try:
+        quotas = {name: settings.number(name, float(text)) for name, text in running.pairs(chosen.quotas, message)}
+    except ValueError:
+        raise ConfigurationError(message) from None
+    await admin.alter_quotas({_entity(chosen): quotas})
+    running.done(chosen, "set", list(quotas))
+
+
+async def _unset(chosen: Any, admin: Admin) -> None:
+    if any("=" in name for name in chosen.quotas):
+        raise ConfigurationError("unset requires quota names without values")
+    entity = _entity(chosen)
+    current = (await admin.describe_quotas(*entity)).get(entity, {})
+    await admin.alter_quotas({entity: dict.fromkeys(chosen.quotas)})
+    running.done(chosen, "unset", chosen.quotas)
+    for name in sorted(set(chosen.quotas).difference(current)):
+        output.warn("quota %s was not set for this entity; see `kiel quotas list`" % name)

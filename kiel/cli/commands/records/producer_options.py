@@ -1,0 +1,39 @@
+"""The producer options that ``kiel produce`` and ``kiel copy`` share."""
+
+from __future__ import annotations
+
+from typing import Any, Dict
+
+from kiel import Producer, constants
+from kiel.exc import ConfigurationError
+
+CODECS = "none", "gzip", "snappy", "lz4", "zstd"
+PARTITIONERS = {"java": "murmur2_random", "librdkafka": "consistent_random"}
+
+
+def add_to(parser: Any) -> None:
+    parser.add_argument("-z", "--compression", choices=CODECS, default="none", help="compression codec (default: none)")
+    parser.add_argument(
+        "--any-partition",
+        action="store_true",
+        help="partition copied or restored records by key instead of preserving their partition",
+    )
+    parser.add_argument(
+        "--partitioner",
+        choices=sorted(PARTITIONERS),
+        help="key hash: murmur2 as in java (default), or CRC32 as in librdkafka, kcat and confluent-kafka",
+    )
+
+
+def create_producer(chosen: Any, client_settings: Dict[str, Any], is_copy: bool) -> Any:
+    """Return a Producer of raw bytes. `is_copy` means that the records come from a topic or its dump."""
+    given = dict(client_settings)
+    given["compression"] = None if chosen.compression == "none" else chosen.compression
+    if is_copy:
+        # Leave the record size limit to the target broker.
+        given.update(max_request_bytes=constants.MAX_FRAME_BYTES, buffer_bytes=2 * constants.MAX_FRAME_BYTES)
+    if chosen.partitioner is not None:
+        if is_copy and not chosen.any_partition:
+            raise ConfigurationError("--partitioner requires --any-partition; otherwise records keep their partition")
+        given["partitioner"] = PARTITIONERS[chosen.partitioner]
+    return Producer(serializer=bytes, **given)

@@ -1,0 +1,40 @@
+"""``kiel transactions``: list and describe transactions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kiel import Admin, settings
+from kiel.cli.commands import output, running
+
+
+def add_to(commands: Any) -> None:
+    action = running.actions(commands, "transactions", "list and describe transactions")
+    listed = action("list", _list, "list transactional ids and their states")
+    listed.add_argument("--state", action="append", help="only this state, such as ongoing; repeatable")
+    listed.add_argument("--producer-id", type=int, action="append", metavar="ID", help="only this producer; repeatable")
+    listed.add_argument("--min-duration-ms", type=int, metavar="MS", help="only transactions older than this")
+    described = action("describe", _describe, "show the producer, start time and partitions of transactions")
+    described.add_argument("ids", metavar="TRANSACTIONAL_ID", nargs="+")
+
+
+async def _list(chosen: Any, admin: Admin) -> None:
+    if chosen.min_duration_ms is not None:
+        settings.offset("--min-duration-ms", chosen.min_duration_ms)
+    for producer_id in chosen.producer_id or ():
+        settings.offset("--producer-id", producer_id)
+    found = await admin.list_transactions(chosen.state, chosen.producer_id, chosen.min_duration_ms)
+    running.present(chosen, found, ("TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"), found.values())
+
+
+async def _describe(chosen: Any, admin: Admin) -> None:
+    async with running.successes(admin.describe_transactions(chosen.ids)) as found:
+        rows = [
+            (
+                each.id, each.state, each.producer_id, each.producer_epoch, each.timeout_ms,
+                output.time_text(each.start_time_ms), running.partitions_text(each.partitions),
+            )
+            for each in found.values()
+        ]  # fmt: skip
+        names = "TRANSACTIONAL ID", "STATE", "PRODUCER", "EPOCH", "TIMEOUT MS", "STARTED", "PARTITIONS"
+        running.present(chosen, found, names, rows)

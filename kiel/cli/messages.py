@@ -1,0 +1,51 @@
+"""Rewrites the library's errors and warnings for the command line, where settings are flags."""
+import logging
+import re
+
+# The flag for each client setting that a message may name.
+FLAGS = (
+    ("ssl_options", "--tls"),
+    ("ca_certs", "--ca"),
+    ("certfile", "--cert"),
+    ("keyfile", "--tls-key"),
+    ("address_map", "--address-map"),
+    ("connect_timeout_ms", "--timeout-ms"),
+    ("api_timeout_ms", "--api-timeout-ms"),
+    ("zk_hosts", "--zookeeper"),
+)
+
+_PHRASES = (
+    (r"\b(set|remove) sasl\b(?!\.\w)", r"\1 --sasl-mechanism"),
+    (r"sasl=kiel\.sasl\.OAuthBearer\(\w+\)", "--sasl-mechanism OAUTHBEARER, with the token in KIEL_PASSWORD"),
+    (r"a mechanism from kiel\.sasl as sasl=", "--sasl-mechanism"),
+    (r"pass an ssl\.SSLContext as ssl_options=", "remove it"),
+    (r"^states must", "--state must"),
+    (r"^by must", "--by must"),
+    # Some messages give both names.
+    (r"(?:\w+_\w+|\w+=) \((--[a-z-]+)\)", r"\1"),
+    # These settings have no flag.
+    (r"\b(?:max_request|buffer)_bytes=(\d+)", r"the limit of \1 bytes"),
+    (r"\bdelivery_timeout_ms\b", "the delivery timeout"),
+    (r" \(buffer_bytes\)|; raise max_(?:decompressed_)?bytes|; check auth_data in zk_options", ""),
+)
+
+# Matches a setting, but not part of a path, topic or host name.
+_SETTING = r"(?<![^\s(])%s(?![^\s),;:=])"
+
+
+def with_flags(text):
+    # type: (str) -> str
+    """Return a message with flags in place of Python argument names."""
+    for pattern, replacement in _PHRASES:
+        text = re.sub(pattern, replacement, text)
+    for name, flag in FLAGS:
+        text = re.sub(_SETTING % name, flag, text)
+    return text
+
+
+class FlagFormatter(logging.Formatter):
+    """Applies ``with_flags`` to log messages."""
+
+    def format(self, record):
+        # type: (logging.LogRecord) -> str
+        return with_flags(super(FlagFormatter, self).format(record))

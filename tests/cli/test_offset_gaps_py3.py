@@ -1,0 +1,95 @@
+"""Commands on transactional and compacted topics, where not every offset holds a record."""
+import json
+
+import pytest
+
+from tests.support.commands import eventually, fill
+
+confluent_kafka = pytest.importorskip("confluent_kafka")
+
+COMMITTED = "--isolation read_committed"
+
+
+@pytest.fixture
+def run(kafka, kiel_cli):
+    """Return a function that runs a command, which must succeed without warnings, and returns the printed words."""
+
+    def run(line):
+        status, out, err = kiel_cli(kafka, *line.split())
+        assert (status, err) == (0, "")
+        return out.split()
+
+    return run
+
+
+def transactional_producer(kafka, name):
+    settings = {"bootstrap.servers": kafka.bootstrap[0], "transactional.id": name, "transaction.timeout.ms": 600000}
+    producer = confluent_kafka.Producer(settings)
+    producer.init_transactions(60)
+    return producer
+
+
+def begin(producer, topic, values):
+    producer.begin_transaction()
+    for value in values:
+        producer.produce(topic, value, partition=0)
+    assert producer.flush(60) == 0
+
+
+def test_markers_and_aborted_records(kafka, run):
+    kafka.create_topic("cli-markers", 2)
+    producer = transactional_producer(kafka, "cli-markers")
+    commit, abort = producer.commit_transaction, producer.abort_transaction
+    for values, end in (("ab", commit), ("c", commit), ("x" * 1200, abort)):
+        begin(producer, "cli-markers", values)
+        end(60)
+    eventually(lambda: "CompleteAbort" in run("transactions describe cli-markers"))
+    assert run("consume cli-markers -e --from -1") == ["x"]
+    assert run("consume cli-markers -e --from -2 " + COMMITTED) == ["b", "c"]
+    assert run("consume cli-markers -e --from -9 " + COMMITTED) == ["a", "b", "c"]
+    assert run("consume cli-markers --from 0 --until -1 " + COMMITTED) == ["a", "b"]
+    assert len(run("consume cli-markers -p 0 --from 0 --until 1100")) == 1098
+    assert run("consume cli-markers -e --from earliest --group cli-markers " + COMMITTED) == ["a", "b", "c"]
+    assert json.loads("".join(run("groups lag cli-markers --json")))["cli-markers"]["cli-markers"]["0"]["lag"] == 0
+
+
+def test_copy_reports_open_transaction_and_resumes(kafka, kiel_cli, run):
+    for topic in ("cli-open", "cli-open-copy"):
+        kafka.create_topic(topic)
+    producer = transactional_producer(kafka, "cli-open")
+    fill(kafka, "cli-open", [{"message": b"before"}])
+    begin(producer, "cli-open", ["open"])
+    fill(kafka, "cli-open", [{"message": b"after"}])
+    assert "cli-open" in run("transactions list --state ongoing")
+    assert run("transactions describe cli-open")[-1] == "cli-open:0"
+
+    status, out, err = kiel_cli(kafka, "copy", "cli-open", "cli-open-copy", "--json")
+    assert (status, json.loads(out)) == (0, {"records": 1, "copied_up_to": {"0": 1}, "left_behind": {"0": 2}})
+    assert "up to 2 records are left behind" in err and err.endswith("--from 0=1\n")
+    _, out, err = kiel_cli(kafka, "consume", "cli-open", "--from", 0, "--until", "0s", *COMMITTED.split())
+    assert out == "before\n" and "open transaction" in err
+    assert run("consume cli-open --from 0 --until 1 " + COMMITTED) == ["before"]
+    assert run("consume cli-open --from 0 -e") == ["before", "open", "after"]
+
+    producer.commit_transaction(60)
+    eventually(lambda: "CompleteCommit" in run("transactions describe cli-open"))
+    run("copy cli-open cli-open-copy --from 0=1")
+    assert run("consume cli-open-copy --from 0 -e") == ["before", "open", "after"]
+
+
+def test_compacted_topic(kafka, run):
+    config = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "segment.ms": 1000}
+    kafka.create_topic("cli-states", config=config)
+    kafka.create_topic("cli-states-copy", config={"retention.ms": -1})
+    records = [{"message": b"%d" % n, "key": key, "timestamp": 1000} for n, key in enumerate("ab" + "a" * 20)]
+    fill(kafka, "cli-states", records)
+    # A much later timestamp starts a new segment, which lets Kafka compact the first.
+    fill(kafka, "cli-states", [{"message": b"22", "key": "c"}])
+    eventually(lambda: run("consume cli-states --from earliest -e") == ["1", "21", "22"])
+    assert run("consume cli-states --from -3 -e") == ["1", "21", "22"]
+    assert run("consume cli-states --from 5 --until 10") == []
+    assert run("consume cli-states --from earliest --until 10 --group cli-states") == ["1"]
+    assert run("consume cli-states -e --group cli-states") == ["21", "22"]
+    run("copy cli-states cli-states-copy --until 10")
+    run("copy cli-states cli-states-copy --from 10")
+    assert run("consume cli-states-copy --from 0 -e") == ["1", "21", "22"]

@@ -1,0 +1,144 @@
+"""Argument parsing, help, and the sources of connection options. No test here opens a connection."""
+import pytest
+
+from kiel.cli import examples, messages, options
+from kiel.cli.commands import acls
+from kiel.exc import ConfigurationError
+
+TWO = "\ufeff[DEFAULT]\r\nbrokers=one\r\ntls=yes\r\n[far]\r\nbrokers=two\r\ntimeout-ms=500\r\n"
+
+
+@pytest.fixture
+def completed(ini, parser):
+    """Return a function that completes a command line's options from the given kiel.ini."""
+
+    def completed(text, line, encoding="utf-8"):
+        ini.write_binary(text.encode(encoding))
+        chosen = parser.parse_args(("topics list " + line).split())
+        options.complete(chosen)
+        return chosen
+
+    return completed
+
+
+def test_flags_override_config_file(completed, monkeypatch):
+    found = [completed(TWO, line) for line in ("", "--cluster far", "--brokers three", "--cluster far --timeout-ms 7")]
+    assert [(each.brokers, each.tls, each.timeout_ms) for each in found] == [
+        ("one", True, 10000), ("two", True, 500), ("three", True, 10000), ("two", True, 7),
+    ]  # fmt: skip
+    monkeypatch.setenv("KIEL_BROKERS", "four")
+    assert [completed(TWO, line).brokers for line in ("", "--cluster far")] == ["four", "two"]
+
+
+@pytest.mark.parametrize(
+    "text, line, message",
+    [
+        (TWO, "--cluster near", "available sections: far"),
+        ("[DEFAULT]\nbroker = a\n", "", "line 2 has an unknown option"),
+        ("[DEFAULT]\nbrokers = a\ntls = perhaps\n", "", "tls must be yes or no"),
+        ("[DEFAULT]\nbrokers = a\ntimeout-ms = soon\n", "", "timeout-ms"),
+        ("[DEFAULT]\nbrokers = a\nsasl-mechanism = MD5\n", "", "SCRAM-SHA-512"),
+        ("password = xyzzy\n", "", "kiel.ini: line 1 is malformed"),
+        ("[DEFAULT]\npassword xyzzy\n", "", "kiel.ini: line 2 is malformed"),
+    ],
+)
+def test_invalid_config_file(text, line, message, completed):
+    with pytest.raises(ConfigurationError) as caught:
+        completed(text, line)
+    assert message in str(caught.value) and "xyzzy" not in str(caught.value)
+
+
+def test_missing_brokers(completed):
+    with pytest.raises(ConfigurationError, match="KIEL_BROKERS"):
+        completed("", "")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_config_values_are_unquoted_except_passwords(completed, encoding):
+    text = """[DEFAULT]
+        Brokers = "a:1,b:2"  # production
+        tls = 'Yes'
+        sasl-mechanism = scram-sha-512 ; lower case
+        username = "ann #1" # comment
+        password = "x" #1
+        key-password = 'y'
+        address-map =
+            a:1 = c:3
+            b:2=d:4, e:5=f:6
+    """
+    chosen = completed(text, "", encoding)
+    assert (chosen.brokers, chosen.tls, chosen.sasl_mechanism) == ("a:1,b:2", True, "SCRAM-SHA-512")
+    assert (chosen.username, chosen.password, chosen.key_password) == ("ann #1", '"x" #1', "'y'")
+    assert options.client_settings(chosen)["address_map"] == {"a:1": "c:3", "b:2": "d:4", "e:5": "f:6"}
+
+
+def test_command_config_replaces_defaults_and_flags_override_it(completed, tmpdir, monkeypatch):
+    tmpdir.join("client.properties").write("bootstrap.servers=hosted:1\nclient.id=ops\n")
+    monkeypatch.setenv("HOME", str(tmpdir))
+    monkeypatch.setenv("KIEL_BROKERS", "variable")
+    text = TWO + "[hosted]\ncommand-config = ~/client.properties\n"
+    for line in ("--command-config ~/client.properties", "--cluster hosted"):
+        found = options.client_settings(completed(text, line))
+        assert (found["brokers"], found["client_id"], found["ssl_options"]) == ("hosted:1", "ops", None)
+        found = options.client_settings(completed(text, line + " -b flag --api-timeout-ms 5"))
+        assert (found["brokers"], found["api_timeout_ms"]) == ("flag", 5)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "-b groups --tls topics list",
+        "--tls topics --bootstrap-server=groups list",
+        "-bgroups --sasl-mechanism plain topics list --tls",
+        "--tls -b groups produce orders orders.csv",
+    ],
+)
+def test_options_before_command(parser, line):
+    chosen = parser.parse_args(line.split())
+    assert (chosen.brokers, chosen.tls) == ("groups", True)
+
+
+def test_flag_replaces_unsupported_mechanism(kiel_cli, completed, tmpdir):
+    path = tmpdir.join("client.properties")
+    path.write("security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n")
+    assert "pass --sasl-mechanism OAUTHBEARER" in kiel_cli(None, "doctor", "-F", path)[2]
+    assert completed("", "-b a --sasl-mechanism oauthbearer -F %s" % path).properties["ssl_options"] is True
+
+
+def test_ignored_properties_are_reported(kiel_cli, tmpdir, logbook):
+    path = tmpdir.join("client.properties")
+    path.write("isolation.level=read_committed\nschema.registry.url=x\n")
+    err = kiel_cli(None, "consume", "orders", "-F", path)[2]
+    assert all(text in err for text in ("only --isolation sets it", "schema.registry.url", "no bootstrap.servers"))
+    logbook.expect("schema.registry.url")
+
+
+def test_acl_and_kerberos_principals_are_distinguished(parser):
+    chosen = parser.parse_args("acls list --sasl-mechanism gssapi --principal ops@REALM --principal User:ann".split())
+    assert acls._run(lambda parsed: (parsed.principal, parsed.who), chosen) == ("ops@REALM", ["User:ann"])
+
+
+def test_help_starts_with_example_and_own_options(parser):
+    pages = [parser]
+    for page in pages:
+        pages.extend(page.subcommands.values())
+        text = page.format_help()
+        assert text.startswith("examples:\n  kiel "), page.prog
+        if not page.subcommands:
+            own, shared = text.split("\nconnection:\n")
+            assert "--brokers" not in own and "--json" not in shared and "--format" not in shared
+    for line in examples.EXAMPLES:
+        assert callable(parser.parse_args(line.split()).run)
+
+
+@pytest.mark.parametrize(
+    "text, expected",
+    [
+        ("remove ssl_options or set sasl", "remove --tls or set --sasl-mechanism"),
+        ("a certificate (certfile, keyfile)", "a certificate (--cert, --tls-key)"),
+        ("set zk_hosts (--zookeeper); use to= (--to)", "set --zookeeper; use --to"),
+        ("(keyfile='/etc/keyfile'); set sasl.username", "(--tls-key='/etc/keyfile'); set sasl.username"),
+    ],
+)
+def test_messages_name_flags(text, expected):
+    assert messages.with_flags(text) == expected
