@@ -38,7 +38,8 @@ def extract(record):
     A span started in it continues the producer's trace. The Context is empty if the headers have no valid trace
     context. Raises MissingDependencyError if opentelemetry-api is not installed.
     """
-    libraries.load(API, "opentelemetry-api")
+    with libraries.required("opentelemetry-api"):
+        import opentelemetry.trace  # noqa: F401
     return context_in(record.headers or ())
 
 

@@ -41,7 +41,8 @@ def instrument(*clients: Any, meter_provider: Any = None) -> None:
     Call it on the clients' event loop, and again for clients created later. It requires the ``opentelemetry`` extra.
     `meter_provider` defaults to the global MeterProvider, which must already be set.
     """
-    library = libraries.load("opentelemetry.metrics", "opentelemetry-api")
+    with libraries.required("opentelemetry-api"):
+        import opentelemetry.metrics as library
     provider = meter_provider or library.get_meter_provider()
     if provider not in _instruments:
         _instruments[provider] = _Instruments(library, provider)

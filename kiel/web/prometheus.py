@@ -37,7 +37,8 @@ class MetricsHandler(web.RequestHandler):
                 raise ConfigurationError(text % settings.describe(client))
 
     async def get(self) -> None:
-        library = libraries.load("prometheus_client", "prometheus-client")
+        with libraries.required("prometheus-client"):
+            import prometheus_client as library
         registry = library.REGISTRY if self._registry is None else self._registry
         self.set_header("Content-Type", library.CONTENT_TYPE_LATEST)
         self.set_header("Cache-Control", "no-store")

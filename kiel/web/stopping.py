@@ -10,7 +10,7 @@ from typing import Any, Dict, List, Optional, Set
 from tornado import process
 from tornado.httpserver import HTTPServer
 
-from kiel import clock, settings
+from kiel import clock, futures, settings
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
@@ -112,7 +112,7 @@ async def _wait_and_shut_down(shutdown: _Shutdown, awaited: List[asyncio.Future[
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         # A shutdown that has begun continues after cancellation: producers still have records to flush.
-        errors = await asyncio.shield(shutdown.run())
+        errors = await futures.shielded(asyncio.ensure_future(shutdown.run()))
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     _raise_error(first, awaited)

@@ -13,7 +13,7 @@ from kiel.web.stream import event_ids, fanout, subscriber
 from tests.support import batches
 from tests.support.handling import until
 from tests.support.scripted import ScriptedCluster
-from tests.support.stream_clients import Page, Site, WebSocketPage, run
+from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, run
 
 both_transports = pytest.mark.parametrize("transport", [Page, WebSocketPage])
 
@@ -290,6 +290,20 @@ def test_backfill_memory_is_bounded():
 
     run(scene())
     assert max(counts) <= 120
+
+
+@pytest.mark.parametrize("headers, accepted", [({}, 200), (UPGRADE, 101)])
+def test_only_own_origin_is_allowed_by_default(logbook, headers, accepted):
+    async def scene():
+        async with streaming() as (stream, _):
+            site = Site(stream)
+            own = "http://" + site.address.split("/")[0]
+            pages = [Page(site, Origin=origin, **headers) for origin in (own, own + "0", "null")]
+            await until(lambda: all(page.code for page in pages))
+            assert [page.code for page in pages] == [accepted, 403, 403]
+
+    run(scene())
+    logbook.expect("403 GET")
 
 
 def test_only_allowed_origins_get_cors_headers(logbook):

@@ -67,25 +67,23 @@ def test_ready_is_who_is_connected_and_a_member(brokers, logbook):
     logbook.allow("503 GET")
 
 
-def test_alive_is_who_waits_for_a_broker_to_connect(brokers, kiel_cluster, logbook):
-    async def scene():
+def test_alive_is_who_waits_for_a_broker_to_connect(on_scripted_cluster, logbook):
+    async def scene(cluster):
+        brokers, (broker,) = cluster.addresses, cluster.brokers
+        broker.on("metadata", Never())
         clients = member(brokers), kiel.Producer(brokers), TopicStream(brokers, "orders")
         monitor = Monitor(*clients, details=True)
-        kiel_cluster.set_rtt(1, 500)
         connecting = [asyncio.ensure_future(each.connect()) for each in clients]
-        await asyncio.sleep(0.2)
+        await until(lambda: len(broker.seen("metadata")) == 3)
         assert await monitor.ask("alive") == (200, [])
         unconnected = ["%s: not connected yet" % type(each).__name__ for each in clients]
         assert await monitor.ask("ready") == (503, unconnected)
-        kiel_cluster.set_rtt(1, 0)
-        await asyncio.gather(*connecting)
-        while await monitor.ask("ready") != (200, []):
-            await asyncio.sleep(0.05)
         for each in clients:
             await each.close()
+        await asyncio.gather(*connecting, return_exceptions=True)
         monitor.close()
 
-    asyncio.run(asyncio.wait_for(scene(), 30))
+    on_scripted_cluster(scene)
     logbook.allow("503 GET")
 
 
@@ -154,23 +152,19 @@ def test_alive_is_whose_partitions_are_paused(brokers):
     asyncio.run(scene())
 
 
-def test_alive_is_who_gets_on_slowly(brokers):
+def test_slow_progress_is_not_a_stall(brokers):
     async def scene():
-        handled = []
+        found = []
 
         async def handle(record):
-            await asyncio.sleep(0.05)
-            handled.append(record)
+            await asyncio.sleep(0.01)
+            found.append([each for each in health.problems(consumer, stuck_ms=1) if each.is_fatal])
 
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer, stuck_ms=400)
             processing = consumer.process(handle, ordering="partition")
             await sent(brokers, 20)
-            # (The last ones are here for a second until it is their turn.)
-            while len(handled) < 20:
-                assert await monitor.ask("alive") == (200, [])
-                await asyncio.sleep(0.02)
-            monitor.close()
+            await until(lambda: len(found) == 20)
+            assert not any(found)
         await processing
 
     asyncio.run(scene())

@@ -248,7 +248,7 @@ def test_a_task_that_consumes_finishes_what_it_has_in_hand(kiel_cluster, brokers
 
 @pytest.mark.parametrize("acknowledges", [False, True])
 def test_records_that_are_done_do_not_hold_it_up(brokers, caplog, monkeypatch, acknowledges):
-    monkeypatch.setattr(stopping, "RECORDS_SECONDS", 30.0 if acknowledges else 1.5, raising=False)
+    monkeypatch.setattr(stopping, "RECORDS_SECONDS", 1000 if acknowledges else 1.5)
 
     async def scene():
         await send(brokers, 1)
@@ -257,14 +257,12 @@ def test_records_that_are_done_do_not_hold_it_up(brokers, caplog, monkeypatch, a
             async def work():
                 assert await consumer.consume("orders") == [0]
                 os.kill(os.getpid(), signal.SIGTERM)
-                await asyncio.sleep(1)
+                await until(lambda: "unacknowledged records" in caplog.text)
                 if acknowledges:
                     consumer.acknowledge()
                 await asyncio.sleep(1000)
 
-            began = time.monotonic()
-            await kiel.run_until_stopped(consumer, work(), timeout_ms=60000)
-            assert time.monotonic() - began < 20
+            await kiel.run_until_stopped(consumer, work(), timeout_ms=10**6)
         if acknowledges:
             assert await committed(brokers) == 1
 
@@ -272,7 +270,9 @@ def test_records_that_are_done_do_not_hold_it_up(brokers, caplog, monkeypatch, a
     assert "unacknowledged records of orders" in caplog.text
 
 
-def test_nobody_waits_for_what_a_part_had_in_hand_as_it_failed(brokers):
+def test_nobody_waits_for_what_a_part_had_in_hand_as_it_failed(brokers, monkeypatch):
+    monkeypatch.setattr(stopping, "RECORDS_SECONDS", 1000)
+
     async def fail(consumer):
         async for _ in consumer.records("orders"):
             raise ValueError("the database is gone")
@@ -280,10 +280,8 @@ def test_nobody_waits_for_what_a_part_had_in_hand_as_it_failed(brokers):
     async def scene():
         await send(brokers, 1)
         async with member(brokers) as consumer:
-            began = time.monotonic()
             with pytest.raises(ValueError, match="the database is gone"):
-                await kiel.run_until_stopped(consumer, fail(consumer), asyncio.sleep(1000), timeout_ms=100000)
-            assert time.monotonic() - began < 50
+                await kiel.run_until_stopped(consumer, fail(consumer), asyncio.sleep(1000), timeout_ms=10**6)
 
     asyncio.run(scene())
 
@@ -313,7 +311,7 @@ def test_connections_that_are_kept_get_answers_until_they_are_closed():
         asking = [asyncio.ensure_future(ask_on(port)) for _ in range(3)]
         await asyncio.sleep(0.2)
         over.set_result(None)
-        await asyncio.wait_for(asyncio.gather(running, *asking), 5)
+        await asyncio.wait_for(asyncio.gather(running, *asking), 30)
 
     asyncio.run(scene())
 

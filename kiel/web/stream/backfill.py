@@ -1,7 +1,6 @@
 """Loads a topic's latest records, across all partitions, when a TopicStream connects."""
 from __future__ import annotations
 
-import asyncio
 import heapq
 import itertools
 import logging
@@ -65,10 +64,10 @@ class Backfill:
     async def _read(self, latest: int) -> None:
         consumer, topic = self._consumer, self._topic
         # Cancellation cannot stop these lookups; they end when the consumer closes.
-        await asyncio.shield(futures.keep_quiet(consumer.determine_offsets(topic, consumer.END)))
+        await futures.shielded(futures.keep_quiet(consumer.determine_offsets(topic, consumer.END)))
         ends = consumer.offsets[topic]
         beginnings = {(topic, each): consumer.BEGINNING for each in ends}
-        firsts = await asyncio.shield(futures.keep_quiet(consumer._find_offsets(beginnings, in_part=True)))
+        firsts = await futures.shielded(futures.keep_quiet(consumer._find_offsets(beginnings, in_part=True)))
         first = {each: firsts[topic, each].offset if (topic, each) in firsts else end for each, end in ends.items()}
         self._starts, self._found = dict(ends), {each: [] for each in ends}
         began, count = clock.now(), min(max(latest, FIRST), self._most)

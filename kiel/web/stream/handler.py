@@ -73,6 +73,13 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """
         return None
 
+    def check_origin(self, origin: str) -> bool:
+        """Return whether pages of this origin may read the stream. The default allows the application's own."""
+        # Tornado's default stopped doing that in 6.6, and its replacement is not applied to server-sent events.
+        site, host = self.request.headers.get("Sec-Fetch-Site"), self.request.headers.get("Host", "")
+        is_own = origin.lower().split("://")[1:] == [host.lower()] if site is None else site == "same-origin"
+        return is_own or super().check_origin(origin)
+
     # -- connection lifecycle
 
     async def get(self, *args: Any, **kwargs: Any) -> None:
