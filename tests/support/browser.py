@@ -2,6 +2,7 @@
 import contextlib
 import os
 import shutil
+import sys
 import tempfile
 
 import pytest
@@ -17,7 +18,12 @@ ARGUMENTS = [
 @contextlib.contextmanager
 def browser(*arguments):
     """A selenium WebDriver of the machine's own Chromium, with an empty profile; all of it is gone afterwards."""
-    webdriver = pytest.importorskip("selenium.webdriver", reason="selenium needs Python 3.10")
+    if sys.version_info < (3, 10):
+        pytest.skip("selenium needs Python 3.10")
+    try:
+        from selenium import webdriver
+    except ImportError:
+        needs.missing("selenium is not installed")
     chromium, driver = shutil.which("chromium"), shutil.which("chromedriver")
     if not (chromium and driver):
         needs.missing("there is no browser: install chromium and chromium-driver")

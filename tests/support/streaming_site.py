@@ -1,10 +1,13 @@
-"""A web application that shows a topic to browsers: python -m tests.support.streaming_site BROKER TOPIC PORT
+"""Streams a topic at /events, and reports resource usage at /state.
 
-/events is the topic, and /state says how the process is doing.
+    python -m tests.support.streaming_site BROKER TOPIC PORT
+
+With ?user=NUMBER, a client receives only that user's records.
 """
 import asyncio
 import resource
 import sys
+import time
 
 from tornado import web
 
@@ -12,30 +15,25 @@ import kiel
 from kiel.web import TopicStream, TopicStreamHandler
 
 
+class Events(TopicStreamHandler):
+    def routing_keys(self):
+        return [int(each) for each in self.get_query_arguments("user")] or self.ALL_RECORDS
+
+
 class State(web.RequestHandler):
-    """{"bytes": its memory, "cpu_seconds", "metrics"}"""
-
-    def initialize(self, stream):
-        self._stream = stream
-
     def get(self):
         with open("/proc/self/statm") as source:
-            pages = int(source.read().split()[1])
-        used = resource.getrusage(resource.RUSAGE_SELF)
-        self.write(
-            {
-                "bytes": pages * resource.getpagesize(),
-                "cpu_seconds": used.ru_utime + used.ru_stime,
-                "metrics": self._stream.metrics(),
-            }
-        )
+            resident = int(source.read().split()[1]) * resource.getpagesize()
+        stream = self.settings["stream"]
+        consumed = sum(each["records"] for each in stream.metrics()["consumed"][stream.topic].values())
+        self.write(dict(bytes=resident, cpu=time.process_time(), consumed=consumed, browsers=stream.spectator_count))
 
 
 async def main(broker, topic, port):
-    async with TopicStream([broker], topic) as stream:
-        routes = [("/events", TopicStreamHandler, {"stream": stream}), ("/state", State, {"stream": stream})]
-        # (Without a line in the log for each request.)
-        server = web.Application(routes, log_function=lambda handler: None).listen(port, "127.0.0.1")
+    async with TopicStream([broker], topic, latest=0, route=lambda record: record.value["user"]) as stream:
+        routes = [("/events", Events, {"stream": stream}), ("/state", State)]
+        server = web.Application(routes, stream=stream, log_function=lambda handler: None).listen(port, "127.0.0.1")
+        print("listening", flush=True)
         await kiel.run_until_stopped(server, stream)
 
 
