@@ -199,7 +199,9 @@ class Queue(object):
         """
         sent_at, size = None, 0
         if self.in_flight:
-            sent_at, size = self.in_flight[0].sent_at, sum(batch.builder.size for batch in self.in_flight)
+            sent_at = self.in_flight[0].sent_at
+            for batch in self.in_flight:
+                size += batch.builder.size
         if not self.waiting:
             return sent_at, size
         if not self.in_flight:

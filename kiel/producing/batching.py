@@ -83,8 +83,8 @@ class Accumulator(object):
         ProtocolError for what can't be encoded, with nothing changed.
         """
         queue = self._queues.get((topic, partition)) or self._new_queue(topic, partition)
-        batch = queue.open_batch(size, generation)
-        is_new = batch is None
+        batch = queue.waiting[-1] if queue.waiting else None
+        is_new = batch is None or not batch.takes(size, generation)
         if is_new:
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))

@@ -82,11 +82,11 @@ class Intake(object):
             known = self.topics[topic] = TopicState(topic)
         generation = self._accumulator.generation
         self._outcomes.unsent[generation] += 1
-        known.used_at = clock.now()
-        deadline = known.used_at + self._client.delivery_timeout_ms / 1000.0
+        known.used_at = now = clock.now()
+        deadline = now + self._client.delivery_timeout_ms / 1000.0
         if known.partitions is not None and not self._line and self._has_room(cost):
             self._admit(
-                known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
+                now, known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
                 partitioner_key,
             )  # fmt: skip
             return
@@ -114,11 +114,10 @@ class Intake(object):
         return self._accumulator.used_bytes + cost <= self._client.buffer_bytes
 
     def _admit(
-        self, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
+        self, now, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
         partitioner_key,
     ):  # fmt: skip
         """Put a record into the accumulator."""
-        now = clock.now()
         try:
             if partition is None and self._client.partitioner is not None:
                 partition = self._custom_partition(topic, partitioner_key)
@@ -198,12 +197,13 @@ class Intake(object):
             return
         end = clock.now() + constants.SLICE_SECONDS
         while self._may_admit():
-            if clock.now() > end:
+            now = clock.now()
+            if now > end:
                 self.sender.schedule()
                 break
             entry = self._line.popleft()
             self.waiting_bytes -= entry.cost
-            self._admit(*entry)
+            self._admit(now, *entry)
 
     @property
     def is_full(self):
@@ -231,9 +231,11 @@ class Intake(object):
         """Admit those whom there is room for, fail those who waited too long, and give the time when the next would."""
         if self.sender.dropping is not None:
             self.fail_all(self.sender.dropping)
-        if self._line:
-            error = DeadlineError("delivery_timeout_ms expired while waiting for buffer space (buffer_bytes)")
-            self._fail_line(self._line, error, now)
+        if not self._line:
+            self._accumulator.is_room_wanted = False
+            return batching.NEVER
+        error = DeadlineError("delivery_timeout_ms expired while waiting for buffer space (buffer_bytes)")
+        self._fail_line(self._line, error, now)
         if self._may_admit():
             self.admit_line()
             self._outcomes.progress.ring()

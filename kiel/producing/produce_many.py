@@ -66,23 +66,25 @@ class ProduceMany(object):
                 if known is not None and known.partitions and key_maker is None and self._client.partitioner is None:
                     is_more = self._read_run(tally, known, messages, partition, end)
                 else:
-                    is_more = self._read_one(tally, topic, messages, partition, key_maker)
+                    is_more = self._read_each(tally, topic, messages, partition, key_maker, end)
                 if not is_more:
                     return
             yield gen.moment
             while self._intake.has_line(topic) and not tally.is_over:
                 yield self._outcomes.progress.wait(self._client.delivery_timeout_ms / 1000.0)
 
-    def _read_one(self, tally, topic, messages, partition, key_maker):
-        """Take a message; gives whether there was one."""
+    def _read_each(self, tally, topic, messages, partition, key_maker, end):
+        """Take messages one at a time, until `end` or until one must wait. Return whether there may be more."""
+        take, intake, now = self._take, self._intake, clock.now
         for message in messages:
             tally.taken += 1
-            self._take(tally, topic, message, None, partition, None, None, key_maker, 0)
-            return True
+            take(tally, topic, message, None, partition, None, None, key_maker, 0)
+            if intake.waiting_bytes or tally.is_over or now() > end:
+                return True
         return False
 
     def _read_run(self, tally, topic, messages, partition, end):
-        """Take messages without keys as `_read_one` does, but many: until `end`, or as one batch has room for.
+        """Take messages without keys as `_read_each` does, but many: until `end`, or as one batch has room for.
 
         They go there together once they are read, so that each of them costs little.
         """

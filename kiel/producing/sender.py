@@ -8,7 +8,6 @@ import functools
 import logging
 import random
 
-import six
 from tornado import gen, locks
 
 from kiel import clock, constants
@@ -101,13 +100,15 @@ class Sender(object):
         if self.is_over:
             return
         now = self._slice_started = clock.now()
-        self._settle(self._accumulator.expire(now))
+        expired = self._accumulator.expire(now)
+        if expired:
+            self._settle(expired)
         wake_at = self._tend(now)
         if self.dropping is not None:
             self._settle(self._accumulator.fail_waiting(self.dropping))
         while True:
             ready = self._accumulator.ready(now, self._client.cluster.leader)
-            for broker_id, batches in six.iteritems(ready):
+            for broker_id, batches in ready.items():
                 self._availability.sent(broker_id, now)
                 self._send(broker_id, batches)
             if not (ready and self._accumulator.are_waiting):
@@ -144,7 +145,7 @@ class Sender(object):
 
     def _send(self, broker_id, batches):
         """Send one request: at once if there is a connection and little to be done for it, as nearly always."""
-        request = ProduceRequest(acks=self._acks, timeout_ms=self._ack_timeout_ms)
+        request = ProduceRequest(transactional_id=None, acks=self._acks, timeout_ms=self._ack_timeout_ms, topic_data=[])
         if self.transactions is not None:
             self.transactions.mark(request)
         self._requests[id(request)] = broker_id, batches, None
@@ -281,10 +282,12 @@ class Sender(object):
         topics = collections.OrderedDict()
         request.magic, request.codec = magic, batches[0].builder.codec
         for batch in list(batches):
+            yield
             unfit = {}
             try:
-                for _ in batch.prepare(magic) if batch.waiters else ():
-                    yield
+                if batch.waiters and (batch.builder.codec or batch.builder.magic != magic):
+                    for _ in batch.prepare(magic):
+                        yield
             except Unfit as error:
                 unfit = error.errors
             if batch.waiters and not unfit:
@@ -327,7 +330,7 @@ class Sender(object):
                 if answer.error_code and errors.lookup(answer.error_code).reaction == errors.REFRESH_METADATA:
                     leaders[topic.name, answer.index] = answer.current_leader
                 self._settle(self._accumulator.answered(batch, answer, now))
-        for batch in six.itervalues(pending):
+        for batch in pending.values():
             missing = ProtocolError("the response omits %s" % batch.partition_name, "produce")
             self._settle(self._accumulator.unanswered(batch, missing, now))
         if leaders:

@@ -54,7 +54,8 @@ class StickyState(object):
         """End the turn and add its bytes to the partition's load."""
         if self.batch is not None:
             self.size = self.batch.builder.size - self.batch.counted_bytes
-            self._got[self.partition] = self._got_by([self.partition])[0] + self.size
+            got = self._got.get(self.partition) or self._got_by([self.partition])[0]
+            self._got[self.partition] = got + self.size
             self.batch.counted_bytes += self.size
             self.batch = None
 
