@@ -1,12 +1,17 @@
-from collections.abc import Sequence
+from asyncio import Future
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
 from typing import Any, Literal, NamedTuple
 
 from typing_extensions import Self
+
+from kiel import Record
 
 # A request's class, the name of its API, or that one's key.
 _Api = type[Any] | str | int
 # A code, a name, or a row of kiel.protocol.errors.
 _Error = int | str | tuple[Any, ...]
+_Isolation = Literal["read_committed", "read_uncommitted"]
 
 class SeenRequest(NamedTuple):
     broker_id: int
@@ -18,13 +23,44 @@ class EmbeddedCluster:
     DISCONNECT: Any
     bootstrap: str
     brokers: list[str]
-    def __init__(self, brokers: int = 1, group_rebalance_delay_ms: int = 0) -> None: ...
+    def __init__(
+        self, brokers: int = 1, group_rebalance_delay_ms: int = 0, max_bytes: int = ..., threaded: bool = True
+    ) -> None: ...
     def __enter__(self) -> Self: ...
     def __exit__(self, *exception: object) -> None: ...
     def close(self) -> None: ...
-    def create_topic(self, name: str, partitions: int = 1, replication: int = 1) -> None: ...
+    def create_topic(
+        self, name: str, partitions: int = 1, replication: int = 1, configs: dict[str, Any] | None = None
+    ) -> None: ...
     def delete_topic(self, name: str) -> None: ...
     def delete_records(self, topic: str, partition: int, before_offset: int) -> None: ...
+    def unique_name(self, prefix: str) -> str: ...
+    def produce(
+        self,
+        topic: str,
+        message: Any,
+        key: Any = None,
+        partition: int | None = None,
+        timestamp: int | datetime | None = None,
+        headers: Any = None,
+        serializer: Callable[[Any], Any] = ...,
+    ) -> None: ...
+    def produce_many(
+        self,
+        topic: str,
+        messages: Iterable[Any],
+        key: Callable[[Any], Any] | None = None,
+        partition: int | None = None,
+        serializer: Callable[[Any], Any] = ...,
+    ) -> None: ...
+    def records(
+        self, topic: str, deserializer: Callable[[bytes], Any] = ..., isolation_level: _Isolation = "read_committed"
+    ) -> list[Record[Any]]: ...
+    def values(
+        self, topic: str, deserializer: Callable[[bytes], Any] = ..., isolation_level: _Isolation = "read_committed"
+    ) -> list[Any]: ...
+    def caught_up(self, group: str, topics: str | Sequence[str], timeout_ms: float = 30000) -> Future[None]: ...
+    def wait_until_caught_up(self, group: str, topics: str | Sequence[str], timeout_ms: float = 30000) -> None: ...
     def topic_error(self, topic: str, error: _Error) -> None: ...
     def set_leader(self, topic: str, partition: int, broker_id: int | None) -> None: ...
     def broker_down(self, broker_id: int | None = None) -> None: ...

@@ -5,32 +5,12 @@ import six
 
 from kiel.exc import ConfigurationError
 from kiel.protocol import errors
+from kiel.testing import apis
 
-# An error of librdkafka's (__TRANSPORT), none of Kafka's: the mock cluster closes the connection instead.
+# Not a Kafka error: the broker closes the connection instead of responding.
 DISCONNECT = -195
 
-APIS = {
-    0: "produce",
-    1: "fetch",
-    2: "offset",
-    3: "metadata",
-    8: "offset_commit",
-    9: "offset_fetch",
-    10: "group_coordinator",
-    11: "join_group",
-    12: "heartbeat",
-    13: "leave_group",
-    14: "sync_group",
-    18: "api_versions",
-    22: "init_producer_id",
-    23: "offset_for_leader_epoch",
-    24: "add_partitions_to_txn",
-    25: "add_offsets_to_txn",
-    26: "end_txn",
-    28: "txn_offset_commit",
-    65: "describe_transactions",
-}
-
+APIS = {key: request.api for key, request in apis.REQUESTS.items()}
 KEYS = dict((name, key) for key, name in APIS.items())
 KEYS.update({"list_offsets": 2, "find_coordinator": 10})  # as Kafka calls them
 NAMES = dict((row.name, row.code) for row in errors.ROWS)

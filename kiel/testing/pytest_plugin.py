@@ -2,6 +2,14 @@
 import pytest
 
 
+def pytest_addoption(parser):
+    parser.getgroup("kiel").addoption(
+        "--kiel-brokers",
+        metavar="HOST:PORT[,...]",
+        help="run kiel_cluster tests against this Kafka cluster, skipping those that inject faults",
+    )
+
+
 def pytest_configure(config):
     config.addinivalue_line(
         "markers",
@@ -11,9 +19,22 @@ def pytest_configure(config):
 
 @pytest.fixture
 def kiel_cluster(request):
-    """A new single-broker EmbeddedCluster. Configure it with ``@pytest.mark.kiel_cluster(brokers=3)``."""
+    """A new single-broker EmbeddedCluster. Configure it with ``@pytest.mark.kiel_cluster(brokers=3)``.
+
+    With ``--kiel-brokers``, it has the same helpers for that cluster.
+    """
     from kiel.testing import EmbeddedCluster
+    from kiel.testing.external import ExternalCluster
 
     marker = request.node.get_closest_marker("kiel_cluster")
-    with EmbeddedCluster(*(marker.args if marker else ()), **(marker.kwargs if marker else {})) as cluster:
+    args, options = (marker.args, marker.kwargs) if marker else ((), {})
+    addresses = request.config.getoption("kiel_brokers")
+    if addresses is None:
+        with EmbeddedCluster(*args, **options) as cluster:
+            yield cluster
+        return
+    with ExternalCluster(addresses, pytest.skip) as cluster:
+        needed = args[0] if args else options.get("brokers", 1)
+        if needed > len(cluster.brokers):
+            pytest.skip("the test needs %d brokers, but the cluster has %d" % (needed, len(cluster.brokers)))
         yield cluster

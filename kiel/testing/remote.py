@@ -23,6 +23,10 @@ COMMANDS = (
     "track_requests",
     "clear_requests",
     "requests",
+    "produce",
+    "produce_many",
+    "values",
+    "wait_until_caught_up",
 )
 
 
@@ -41,7 +45,7 @@ def answer(cluster, line):
 
 
 def main(arguments=None):
-    """Run a mock Kafka cluster until stdin closes. Read commands from stdin, one JSON object per line."""
+    """Run an in-memory Kafka cluster until stdin closes. Read commands from stdin, one JSON object per line."""
     parser = argparse.ArgumentParser(prog="python -m kiel.testing", description=main.__doc__)
     parser.add_argument("--brokers", type=int, default=1, metavar="N", help="number of brokers (default: 1)")
     parser.add_argument(

@@ -3,10 +3,8 @@ import struct
 
 from kiel import clock
 from kiel.protocol import errors
-from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
-from kiel.protocol.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-
-REQUESTS = (SaslAuthenticateRequest, SaslHandshakeRequest)
+from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
+from kiel.protocol.sasl_handshake import SaslHandshakeResponse
 
 REFUSED = errors.named("SASL_AUTHENTICATION_FAILED").code
 UNSUPPORTED = errors.named("UNSUPPORTED_SASL_MECHANISM").code

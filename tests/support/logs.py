@@ -5,7 +5,7 @@ from kiel.protocol import primitives, records
 def columns_of(data):
     """Each Columns of the batches in `data`."""
     for batch in records.batches(primitives.Span(data, 0, len(data))):
-        for columns in batch.columns():
+        for columns in () if batch.is_control else batch.columns():
             if columns is not None:
                 yield columns
 
@@ -21,4 +21,5 @@ def numbers_in(log):
         (batch.producer_id, batch.producer_epoch, batch.base_sequence, batch.count)
         for stored in log.batches
         for batch in records.batches(primitives.Span(stored.data, 0, len(stored.data)))
+        if not batch.is_control
     ]

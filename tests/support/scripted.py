@@ -11,34 +11,43 @@
 
 An answer is a response, one of the classes below, None (what the broker would say unscripted), a function
 of the Call that gives one of these, or a Future of one. A request that no Kafka could read fails the test when
-its broker closes.
+its broker closes. Unscripted behaviour is that of kiel.testing's broker.
 """
 import collections
 import datetime
-import socket
-import struct
+import importlib
+import pkgutil
 
-from tornado import gen, iostream, locks, netutil, tcpserver
+from tornado import gen, iostream
 from tornado.ioloop import IOLoop
 
+from kiel import protocol
 from kiel.protocol import records
 from kiel.protocol.fetch import FetchResponse
 from kiel.protocol.primitives import NO_UUID
-from tests.support import answers, coordination, transacting
-from tests.support.fetch_sessions import FetchSessions
-from tests.support.partition_log import PartitionLog
+from kiel.protocol.schema import Request
+from kiel.testing import apis
+from kiel.testing.apis.produce import CLOSE_CONNECTION
+from kiel.testing.framing import Call, response_frame
+from kiel.testing.server import AcceptedConnection, BrokerServer
+from kiel.testing.state import batches
+from kiel.testing.state.cluster import ClusterState
+from kiel.testing.state.errors import NO_ERROR, InjectedError, codes
+from tests.support import accounts
+from tests.support.scripted_state import ScriptedGroup, ScriptedLog, ScriptedTransactions, StoppedTimers
 
-Call = collections.namedtuple("Call", ("api", "version", "body", "time", "connection", "correlation_id", "client_id"))
+Error = InjectedError
+at_offset = batches.at_offset
+
+HANDLERS = dict(apis.HANDLERS, **accounts.USUAL)
 
 
-class Error(object):
-    """The usual answer, with error `code` in it: for the (topic, partition) pairs or topics of `about`, or for all."""
-
-    def __init__(self, code, about=None):
-        self.code, self.about = code, about
-
-    def covers(self, topic, partition=None):
-        return self.about is None or topic in self.about or (topic, partition) in self.about
+def _request_classes():
+    """All of kiel's requests by API key, so that tests can script APIs that have no handler."""
+    for _, name, _ in pkgutil.iter_modules(protocol.__path__, "kiel.protocol."):
+        if not name.endswith(".compiled"):
+            importlib.import_module(name)
+    return {each.key: each for each in Request.__subclasses__() if each.__module__.startswith("kiel.protocol.")}
 
 
 class HangUp(object):
@@ -72,6 +81,9 @@ class Body(object):
 
     def __init__(self, data):
         self.data = data
+
+    def pieces(self, version):
+        return [self.data]
 
 
 class Frame(object):
@@ -111,12 +123,6 @@ KAFKA_0_10 = {
     "leave_group": (0, 0), "offset_commit": (0, 2), "offset_fetch": (0, 1), "sasl_handshake": (0, 0),
 }
 
-# So many rounds of the loop are enough to handle a request.
-TURNS = 5
-
-# Kafka's socket.request.max.bytes: it hangs up on who announces more, as do those who speak TLS to a plain port.
-MOST_BYTES = 100 * 1024 * 1024
-
 # What a port that speaks TLS answers to a plain request: an alert, "protocol version".
 TLS_ALERT = b"\x15\x03\x03\x00\x02\x02\x46"
 HTTP_ANSWER = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"
@@ -124,24 +130,10 @@ HTTP_ANSWER = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"
 
 def frame_of(answer, call, shift=0):
     """The bytes on the wire of a response or a Body; `shift` makes its correlation id wrong."""
-    if isinstance(answer, Body):
-        data = answer.data
-    else:
-        # A request in a version that the broker doesn't know is refused in version 0.
-        data = answer.encode(call.version if call.body is not None else 0)
-    header = struct.pack(">i", call.correlation_id + shift)
-    response_class = answers.REQUESTS[answers.KEYS[call.api]].response
-    if response_class.flexible_header and response_class.is_flexible(call.version):
-        header += b"\0"
-    return struct.pack(">i", len(header) + len(data)) + header + data
+    return response_frame(answer, call._replace(correlation_id=call.correlation_id + shift))
 
 
-def at_offset(data, offset):
-    """A batch with another base offset, which its checksum doesn't cover."""
-    return struct.pack(">q", offset) + data[8:]
-
-
-class ScriptedCluster(object):
+class ScriptedCluster(ClusterState):
     """`brokers` brokers, with ids from 1 on, that share topics and logs.
 
     ``topics`` is {topic: {partition: id of its leader, or None}}, ``topic_errors`` {topic: error code}; a topic
@@ -149,15 +141,19 @@ class ScriptedCluster(object):
     ``served_bytes`` counts what fetches brought; ``coordinator`` is the id of the broker that coordinates all groups
     and transactions, or None; ``near`` is {rack: id of the broker to which leaders send the consumers there};
     ``features`` is {name: level} of what the cluster has switched on.
+
+    Nothing times out, batches have no size limit, and stopped brokers remain in metadata. ``delete()`` leaves
+    committed offsets behind, as a coordinator that lags does.
     """
 
+    log_class, group_class, transactional_class = ScriptedLog, ScriptedGroup, ScriptedTransactions
+    move, delete = ClusterState.set_leader, ClusterState.remove_partitions
+    near = property(lambda self: self.read_replicas, lambda self, racks: setattr(self, "read_replicas", racks))
+
     def __init__(self, brokers=1, versions=KAFKA_4_4, host="127.0.0.1"):
-        self.topics, self.topic_errors, self.auto_create = {}, {}, 0
-        self.topic_ids, self.epochs, self.logs = {}, {}, {}
-        self.next_producer_id, self.served_bytes = 1000, 0
-        self.coordinator, self._groups, self._transactional = 1, {}, {}
-        self.near, self.features = {}, {}
-        self.changed = locks.Condition()
+        super(ScriptedCluster, self).__init__(StoppedTimers())
+        self.cluster_id, self.coordinator, self.auto_create, self.served_bytes = "scripted", 1, 0, 0
+        self.default_configs["max.message.bytes"] = str(2 ** 31 - 1)
         self.brokers = [ScriptedBroker(number + 1, versions, host, self) for number in range(brokers)]
 
     def __enter__(self):
@@ -175,31 +171,20 @@ class ScriptedCluster(object):
     def addresses(self):
         return [broker.address for broker in self.brokers]
 
-    def name_of(self, topic_id):
-        """The name of the topic that has this id now, or None."""
-        return next((name for name, known in self.topic_ids.items() if known == topic_id), None)
+    def live_brokers(self):
+        return self.brokers
 
-    def log(self, topic, partition=0):
-        return self.logs.setdefault((topic, partition), PartitionLog())
-
-    def group(self, name):
-        return self._groups.setdefault(name, coordination.Group(self.changed))
-
-    def transactional(self, name):
-        """What is known of a transactional id."""
-        if name not in self._transactional:
-            self.next_producer_id += 1
-            self._transactional[name] = transacting.Transactional(self.next_producer_id)
-        return self._transactional[name]
-
-    def broker(self, node_id):
-        return next((broker for broker in self.brokers if broker.node_id == node_id), None)
+    def coordinator_id(self, key_type, key):
+        return self.coordinator
 
     def append(self, topic, partition, data):
-        """Append batches to a log and wake the fetches that wait; gives (error code, base offset)."""
-        outcome = self.log(topic, partition).append(data)
-        self.changed.notify_all()
-        return outcome
+        end = self.log(topic, partition).end
+        offset = super(ScriptedCluster, self).append(topic, partition, data)
+        for transaction in self.transactional_ids.values() if offset == end else ():
+            for batch in batches.parse(data):
+                if batch.producer_id == transaction.producer_id and not batch.is_control:
+                    transaction.values += [value for _, _, _, value, _ in batches.rows(batch)]
+        return offset
 
     def put_messages(self, topic, partition, values):
         """Append values in the message format of Kafka 0.10."""
@@ -208,25 +193,12 @@ class ScriptedCluster(object):
             builder.append(1000, None, value, None)
             self.append(topic, partition, builder.build())
 
-    def move(self, topic, partition, leader):
-        """Elect another leader, in a new epoch."""
-        self.topics[topic][partition] = leader
-        self.epochs[topic, partition] = self.epochs.get((topic, partition), 0) + 1
-        self.log(topic, partition).begin_epoch(self.epochs[topic, partition])
-
-    def delete(self, topic):
-        del self.topics[topic]
-        self.topic_ids.pop(topic, None)
-        for kept in (self.logs, self.epochs):
-            for key in [key for key in kept if key[0] == topic]:
-                del kept[key]
-
     def seen(self, *apis):
         """The requests that came to any broker, in order of time."""
         return sorted((call for broker in self.brokers for call in broker.seen(*apis)), key=lambda call: call.time)
 
 
-class ScriptedBroker(object):
+class ScriptedBroker(BrokerServer):
     """One broker; made alone, it is a cluster of one, with that cluster's topics and logs.
 
     ``versions`` is {api: (lowest, highest)}; ``connections`` the times at which clients connected;
@@ -235,20 +207,17 @@ class ScriptedBroker(object):
     names. ``ssl_context`` has it speak TLS from its next ``up`` on, ``accounts`` (an Accounts) has it want SASL.
     """
 
+    request_classes = _request_classes()
+
     def __init__(self, node_id=1, versions=KAFKA_4_4, host="127.0.0.1", cluster=None):
-        self.node_id, self.host, self.versions = node_id, host, dict(versions)
         if cluster is None:
             cluster = ScriptedCluster(brokers=0)
             cluster.brokers.append(self)
-        self.cluster = cluster
-        self.rack, self.throttle_ms, self.advertised = None, 0, None
-        self.ssl_context = self.accounts = None
-        self.port = None
+        super(ScriptedBroker, self).__init__(cluster, node_id, versions, host)
+        self.throttle_ms, self.accounts = 0, None
         self.connections, self.faults, self._seen = [], [], []
-        self.fetch_sessions = FetchSessions()
         self.most_waiting = collections.Counter()
         self._next, self._always = collections.defaultdict(collections.deque), {}
-        self._server, self._lines = None, []
 
     def __enter__(self):
         self.cluster.__enter__()
@@ -256,10 +225,6 @@ class ScriptedBroker(object):
 
     def __exit__(self, *error):
         self.cluster.__exit__(*error)
-
-    @property
-    def address(self):
-        return "%s:%d" % ("[%s]" % self.host if ":" in self.host else self.host, self.port)
 
     @property
     def topics(self):
@@ -270,32 +235,15 @@ class ScriptedBroker(object):
         self.cluster.topics = topics
 
     @property
-    def is_up(self):
-        return self._server is not None
-
-    @property
     def open_connections(self):
-        return len(self._lines)
+        return len(self.clients)
 
-    def up(self):
-        """Listen; a broker that was down listens at its old port again."""
-        family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
-        sockets = netutil.bind_sockets(self.port or 0, self.host, family)
-        self.port = sockets[0].getsockname()[1]
-        self._server = _Server(self)
-        self._server.add_sockets(sockets)
+    def serve(self, stream):
+        self.connections.append(IOLoop.current().time())
+        return ScriptedConnection(self, stream).run()
 
-    def down(self):
-        """Refuse connections, and close those that are open."""
-        if self._server is not None:
-            self._server.stop()
-            self._server = None
-        self.disconnect()
-
-    def disconnect(self):
-        """Close the open connections, as a broker does with idle ones."""
-        for line in list(self._lines):
-            line.close()
+    def partition_error(self, topic, *args):
+        return self.cluster.topic_errors.get(topic) or super(ScriptedBroker, self).partition_error(topic, *args)
 
     def on(self, api, answer, times=None):
         """From now on, answer requests of `api` so; a list's answers once each, another `times` times, or for good.
@@ -324,7 +272,12 @@ class ScriptedBroker(object):
         if told is not None:
             answer, hangs_up = told
             return Frame(answer if isinstance(answer, bytes) else frame_of(answer, call), hangs_up)
-        return answers.USUAL[call.api](self, call, error)
+        if call.api == "offset_fetch" and error is not None and error.code == codes.UNKNOWN_MEMBER_ID:
+            # The request names no member, so remove the only one.
+            group = self.cluster.group(call.body.group_id or call.body.groups[0].group_id)
+            group.remove(next(iter(group.members), None))
+        response = HANDLERS[call.api](self, call, error or NO_ERROR)
+        return None if response is CLOSE_CONNECTION else response
 
     def scripted(self, api):
         if self._next[api]:
@@ -337,110 +290,36 @@ class ScriptedBroker(object):
         self.most_waiting[call.api] = max(self.most_waiting[call.api], waiting)
 
 
-class _Server(tcpserver.TCPServer):
-    def __init__(self, broker):
-        super(_Server, self).__init__(ssl_options=broker.ssl_context)
-        self.broker = broker
-
-    def handle_stream(self, stream, address):
-        broker = self.broker
-        broker.connections.append(IOLoop.current().time())
-        line = _Line(broker, stream, len(broker.connections))
-        broker._lines.append(line)
-        return line.run()
-
-
-class _Line(object):
-    """One connection: reads requests as they come, and answers them one after the other."""
-
-    def __init__(self, broker, stream, number):
-        self.broker, self.stream, self.number = broker, stream, number
-        self.calls, self.waiting = collections.deque(), collections.Counter()
-        self.arrived, self.closed = locks.Condition(), False
-        stream.set_nodelay(True)
-        stream.set_close_callback(lambda: IOLoop.current().add_callback(self._gone))
-
-    @gen.coroutine
-    def _gone(self):
-        """The client has gone; a broker handles what has come all the same."""
-        for _ in range(TURNS):
-            yield gen.moment
-        self.close()
-
-    def close(self):
-        if not self.closed:
-            self.closed = True
-            self.broker._lines.remove(self)
-            self.stream.close()
-            self.arrived.notify_all()
-            self.broker.cluster.changed.notify_all()
+class ScriptedConnection(AcceptedConnection):
+    def __init__(self, broker, stream):
+        super(ScriptedConnection, self).__init__(broker, stream)
+        self.waiting = collections.Counter()
 
     @gen.coroutine
     def run(self):
         try:
             yield self._give(self.broker.scripted("connect"), None)
-            yield [self._read(), self._answer()]
+            yield super(ScriptedConnection, self).run()
         except iostream.StreamClosedError:
             self.close()
 
-    @gen.coroutine
-    def _read(self):
-        try:
-            while True:
-                size, = struct.unpack(">i", (yield self.stream.read_bytes(4)))
-                if not 0 <= size <= MOST_BYTES:
-                    self.close()
-                    return
-                call = self._parse((yield self.stream.read_bytes(size)))
-                self.waiting[call.api] += 1
-                self.broker.record(call, self.waiting[call.api])
-                self.calls.append(call)
-                self.arrived.notify_all()
-        except iostream.StreamClosedError:
-            yield self._gone()
-        except Exception as error:
-            # Nothing is raised into the loop: the test hears of it as a fault, and the client as any broken one.
-            self.broker.faults.append("%s: %s" % (type(error).__name__, error))
-            self.close()
-
-    def _parse(self, data):
+    def receive(self, data):
         if self.broker.accounts is not None and self.broker.accounts.wants_token(self.number):
-            return Call("token", 0, data, IOLoop.current().time(), self.number, 0, None)
-        key, version, correlation_id = struct.unpack_from(">hhi", data)
-        request_class = answers.REQUESTS[key]
-        at, client_id = 8, None
-        length, = struct.unpack_from(">h", data, at)
-        at += 2
-        if length >= 0:
-            client_id, at = data[at:at + length].decode("utf-8"), at + length
-        if request_class.is_flexible(version):
-            assert data[at:at + 1] == b"\0", "tagged fields in a request's header"
-            at += 1
-        lowest, highest = self.broker.versions[request_class.api]
-        if lowest <= version <= highest:
-            body = request_class.decode(data[at:], version)
+            call = Call("token", 0, data, IOLoop.current().time(), self.number, 0, None)
         else:
-            # Only ApiVersions may be asked in a version that the broker doesn't know.
-            assert request_class.api == "api_versions", "%s version %d" % (request_class.api, version)
-            body = None
-        time = IOLoop.current().time()
-        return Call(request_class.api, version, body, time, self.number, correlation_id, client_id)
+            call = super(ScriptedConnection, self).receive(data)
+        self.waiting[call.api] += 1
+        self.broker.record(call, self.waiting[call.api])
+        return call
 
     @gen.coroutine
-    def _answer(self):
-        try:
-            while not self.closed:
-                while self.calls and not self.closed:
-                    call = self.calls.popleft()
-                    yield self._give(self.broker.scripted(call.api), call)
-                    self.waiting[call.api] -= 1
-                if not self.closed:
-                    yield self.arrived.wait()
-        except iostream.StreamClosedError:
-            self.close()
-        except Exception as error:
-            self.broker.faults.append("%s: %s" % (type(error).__name__, error))
-            self.close()
+    def respond(self, call):
+        yield self._give(self.broker.scripted(call.api), call)
+        self.waiting[call.api] -= 1
+
+    def fail(self, error):
+        self.broker.faults.append("%s: %s" % (type(error).__name__, error))
+        self.close()
 
     @gen.coroutine
     def _give(self, answer, call, shift=0):
@@ -483,7 +362,13 @@ class _Line(object):
                 answer.throttle_time_ms = self.broker.throttle_ms
             if isinstance(answer, FetchResponse):
                 self._identify(answer.responses)
+                self._count_bytes(answer.responses)
             yield self._write(frame_of(answer, call, shift))
+
+    def _count_bytes(self, topics):
+        for data in (part.records for topic in topics for part in topic.partitions):
+            if isinstance(data, bytes):
+                self.broker.cluster.served_bytes += sum(map(len, batches.split(data)))
 
     def _identify(self, topics):
         """Give topics that a test names their ids, by which the newest versions go."""
@@ -505,11 +390,11 @@ class _Line(object):
             # Nothing reads requests yet, and a stream that nobody reads doesn't hear of its end.
             yield self.stream.read_until_close()
         while not self.closed:
-            yield self.arrived.wait()
+            yield self.changed.wait()
 
     @gen.coroutine
     def _pause(self, seconds):
         """Wait, but no longer than the connection is open, so that nothing is left when the broker goes down."""
         until = IOLoop.current().time() + seconds
         while not self.closed and IOLoop.current().time() < until:
-            yield self.arrived.wait(datetime.timedelta(seconds=until - IOLoop.current().time()))
+            yield self.changed.wait(datetime.timedelta(seconds=until - IOLoop.current().time()))

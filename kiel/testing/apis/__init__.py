@@ -1,0 +1,17 @@
+"""The fake broker's request handlers, with one module per API family.
+
+A handler takes the BrokerNode, the Call and an InjectedError. It returns a response, a Future of one, None for no
+response, or ``produce.CLOSE_CONNECTION``. Each module's ``APIS`` lists (request class, highest version, handler). The
+version is explicit so that extending kiel's codec does not advertise behaviour that the handler lacks.
+"""
+from kiel.testing.apis import classic_groups, configs, fetch, groups, metadata, offsets, produce, topics, transactions
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, List  # noqa: F401
+
+_FAMILIES = classic_groups, configs, fetch, groups, metadata, offsets, produce, topics, transactions
+_APIS = [api for family in _FAMILIES for api in family.APIS]  # type: List[Any]
+
+REQUESTS = {request.key: request for request, _, _ in _APIS}
+VERSIONS = {request.api: (request.versions[0], highest) for request, highest, _ in _APIS}
+HANDLERS = {request.api: handler for request, _, handler in _APIS}

@@ -1,0 +1,151 @@
+"""Reading logs: Fetch, ListOffsets and OffsetForLeaderEpoch."""
+import datetime
+import itertools
+
+from tornado import gen
+
+from kiel import clock
+from kiel.protocol import fetch, list_offsets, offset_for_leader_epoch
+from kiel.testing.state.errors import ApiError, codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterator, Tuple  # noqa: F401
+
+    from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
+    from kiel.testing.state.errors import InjectedError  # noqa: F401
+
+# Kafka's fetch.max.bytes
+MAX_FETCH_BYTES = 55 * 1024 * 1024
+# Special timestamps in ListOffsets
+MAX_TIMESTAMP, EARLIEST_LOCAL = -3, -4
+
+
+@gen.coroutine
+def handle_fetch(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    """Respond once there is an error or `min_bytes` of records, or after `max_wait_ms`."""
+    deadline = clock.now() + call.body.max_wait_ms / 1000.0
+    try:
+        session = broker.fetch_sessions.resolve(call.body, call.version)
+    except ApiError as refusal:
+        raise gen.Return(fetch.FetchResponse(error_code=refusal.code))
+    may_wait = call.body.max_wait_ms > 0
+    while True:
+        results = list(_read(broker, call, error, session))
+        is_urgent = any(data.error_code or data.preferred_read_replica >= 0 for _, data in results)
+        has_enough = sum(len(data.records) for _, data in results) >= call.body.min_bytes
+        if is_urgent or has_enough or not may_wait or not broker.is_up:
+            break
+        was_notified = yield broker.cluster.changed.wait(datetime.timedelta(seconds=max(0.001, deadline - clock.now())))
+        may_wait = was_notified and clock.now() < deadline
+    for key, data in results:
+        session.mark_sent(key, data)
+    topics = [
+        fetch.FetchableTopicResponse(topic=name, topic_id=topic_id, partitions=[data for _, data in partitions])
+        for (name, topic_id), partitions in itertools.groupby(results, lambda result: result[0][:2])
+    ]
+    raise gen.Return(fetch.FetchResponse(session_id=session.id, responses=topics))
+
+
+def _read(broker, call, error, session):
+    # type: (BrokerNode, Call, InjectedError, Any) -> Iterator[Tuple[Any, Any]]
+    """Yield (session key, PartitionData) for the partitions that have something new to report."""
+    cluster, request = broker.cluster, call.body
+    names, has_followers = cluster.names_by_id(), bool(cluster.read_replicas)
+    replica = cluster.read_replicas.get(request.rack_id, broker.node_id)
+    max_bytes, size = min(request.max_bytes, MAX_FETCH_BYTES), 0
+    for key, wanted in session.partitions.items():
+        topic, partition, offset = key[0] or names.get(key[1], u""), wanted.partition, wanted.fetch_offset
+        code = error.code_for(topic, partition) if topic else codes.UNKNOWN_TOPIC_ID
+        code = code or broker.partition_error(topic, partition, wanted.current_leader_epoch, has_followers)
+        if code:
+            yield key, fetch.PartitionData(partition_index=partition, error_code=code, high_watermark=-1, records=b"")
+            continue
+        log, fields = cluster.log(topic, partition), {}  # type: Any, Dict[str, Any]
+        if not log.start <= offset <= log.end:
+            fields["error_code"] = codes.OFFSET_OUT_OF_RANGE
+        elif replica != broker.node_id == cluster.topics[topic][partition]:
+            fields["preferred_read_replica"] = replica
+        elif offset < log.end:
+            fields = _read_log(log, call, offset, max(0, min(max_bytes - size, wanted.partition_max_bytes)), not size)
+        if fields or session.reported.get(key) != (log.end, log.last_stable_offset, log.start):
+            size += len(fields.setdefault("records", b""))
+            yield key, fetch.PartitionData(
+                partition_index=partition, high_watermark=log.end, last_stable_offset=log.last_stable_offset,
+                log_start_offset=log.start, **fields
+            )
+
+
+def _read_log(log, call, offset, max_bytes, at_least_one):
+    # type: (Any, Call, int, int, bool) -> Dict[str, Any]
+    read_committed = call.body.isolation_level
+    data, end = log.read(offset, log.visible_end(read_committed), max_bytes, at_least_one, call.version < 3)
+    if not data:
+        return {}
+    aborted = [
+        fetch.AbortedTransaction(producer_id=producer_id, first_offset=first)
+        for producer_id, first in (log.aborted_between(offset, end) if read_committed else ())
+    ]
+    return dict(records=data, aborted_transactions=aborted)
+
+
+def handle_list_offsets(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    def look_up(topic, wanted):
+        # type: (str, Any) -> Any
+        partition = wanted.partition_index
+        code = error.code_for(topic, partition) or broker.partition_error(topic, partition, wanted.current_leader_epoch)
+        fields = {} if code else _find_offset(broker.cluster.log(topic, partition), call, wanted.timestamp)
+        return list_offsets.ListOffsetsPartitionResponse(partition_index=partition, error_code=code, **fields)
+
+    return list_offsets.OffsetResponse(
+        topics=[
+            list_offsets.ListOffsetsTopicResponse(
+                name=topic.name, partitions=[look_up(topic.name, each) for each in topic.partitions]
+            )
+            for topic in call.body.topics
+        ]
+    )
+
+
+def _find_offset(log, call, target):
+    # type: (Any, Call, int) -> Dict[str, Any]
+    end = log.visible_end(call.body.isolation_level)
+    if target >= 0 or target == MAX_TIMESTAMP:
+        timestamp, offset = log.find_timestamp(target if target >= 0 else log.max_timestamp(), end)
+    else:
+        ends = {list_offsets.LATEST: end, list_offsets.EARLIEST: log.start, EARLIEST_LOCAL: log.start}
+        timestamp, offset = -1, ends.get(target, -1)
+    if call.version == 0:
+        return dict(old_style_offsets=[offset])
+    epoch = log.epoch_at(offset) if call.version >= 4 and offset >= 0 else -1
+    return dict(timestamp=timestamp, offset=offset, leader_epoch=epoch)
+
+
+def handle_offset_for_leader_epoch(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    def end_of_epoch(topic, wanted):
+        # type: (str, Any) -> Any
+        partition = wanted.partition
+        code = error.code_for(topic, partition) or broker.partition_error(topic, partition, wanted.current_leader_epoch)
+        epoch, end = (-1, -1) if code else broker.cluster.log(topic, partition).end_of(wanted.leader_epoch)
+        return offset_for_leader_epoch.EpochEndOffset(
+            partition=partition, error_code=code, leader_epoch=epoch, end_offset=end
+        )
+
+    return offset_for_leader_epoch.OffsetForLeaderEpochResponse(
+        topics=[
+            offset_for_leader_epoch.OffsetForLeaderTopicResult(
+                topic=topic.topic, partitions=[end_of_epoch(topic.topic, each) for each in topic.partitions]
+            )
+            for topic in call.body.topics
+        ]
+    )
+
+
+APIS = (
+    (fetch.FetchRequest, 16, handle_fetch),
+    (list_offsets.OffsetRequest, 10, handle_list_offsets),
+    (offset_for_leader_epoch.OffsetForLeaderEpochRequest, 4, handle_offset_for_leader_epoch),
+)

@@ -1,0 +1,155 @@
+"""Committed offsets: OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete."""
+import itertools
+
+from kiel.protocol import offset_commit, offset_delete, offset_fetch, txn_offset_commit
+from kiel.testing.apis.groups import group_error
+from kiel.testing.state.errors import codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterator, List, Tuple  # noqa: F401
+
+    from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
+    from kiel.testing.state.errors import InjectedError  # noqa: F401
+
+# Kafka's offset.metadata.max.bytes
+MAX_METADATA = 4096
+# From this version, TxnOffsetCommit adds the group to the transaction (KIP-890).
+ADDS_GROUP = 5
+# OffsetFetch reports these per partition, and other errors per group.
+PARTITION_ERRORS = codes.UNKNOWN_TOPIC_OR_PARTITION, codes.TOPIC_AUTHORIZATION_FAILED, codes.UNSTABLE_OFFSET_COMMIT
+
+
+def _member_error(broker, request, error, transactional):
+    # type: (BrokerNode, Any, InjectedError, bool) -> int
+    group = broker.cluster.group(request.group_id, create=False)
+    return group_error(broker, request.group_id, error.request_code, request.member_id) or group.commit_error(
+        request.member_id, request.generation_id_or_member_epoch, request.group_instance_id, transactional
+    )
+
+
+def _accept(cluster, topic, partitions, request_code, error, accepted):
+    # type: (ClusterState, str, List[Any], int, InjectedError, Dict[Any, Any]) -> Iterator[Dict[str, int]]
+    """Add a topic's valid commits to `accepted`, and yield each partition's response fields."""
+    for each in partitions:
+        partition, metadata = each.partition_index, each.committed_metadata or u""
+        code = request_code or (error.code_for(topic, partition) if topic else codes.UNKNOWN_TOPIC_ID)
+        code = code or (0 if cluster.has_partition(topic, partition) else codes.UNKNOWN_TOPIC_OR_PARTITION)
+        code = code or (codes.OFFSET_METADATA_TOO_LARGE if len(metadata) > MAX_METADATA else 0)
+        if not code:
+            accepted[topic, partition] = each.committed_offset, metadata, each.committed_leader_epoch
+        yield dict(partition_index=partition, error_code=code)
+
+
+def handle_offset_commit(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    cluster, request = broker.cluster, call.body
+    code, names, topics = _member_error(broker, request, error, False), cluster.names_by_id(), []
+    accepted = {}  # type: Dict[Any, Any]
+    for topic in request.topics:
+        name = topic.name or names.get(topic.topic_id, u"")
+        results = _accept(cluster, name, topic.partitions, code, error, accepted)
+        parts = [offset_commit.OffsetCommitResponsePartition(**fields) for fields in results]
+        topics.append(offset_commit.OffsetCommitResponseTopic(name=name, topic_id=topic.topic_id, partitions=parts))
+    if accepted:
+        cluster.group(request.group_id).commit(accepted)
+    return offset_commit.OffsetCommitResponse(topics=topics)
+
+
+def handle_txn_offset_commit(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    cluster, request, topics = broker.cluster, call.body, []
+    code = group_error(broker, request.group_id, error.request_code, request.member_id)
+    code = code or _transaction_error(cluster, call) or _member_error(broker, request, error, True)
+    accepted = {}  # type: Dict[Any, Any]
+    for topic in request.topics:
+        results = _accept(cluster, topic.name, topic.partitions, code, error, accepted)
+        parts = [txn_offset_commit.TxnOffsetCommitResponsePartition(**fields) for fields in results]
+        topics.append(txn_offset_commit.TxnOffsetCommitResponseTopic(name=topic.name, partitions=parts))
+    if accepted:
+        cluster.group(request.group_id).pending_offsets.setdefault(request.producer_id, {}).update(accepted)
+    return txn_offset_commit.TxnOffsetCommitResponse(topics=topics)
+
+
+def _transaction_error(cluster, call):
+    # type: (ClusterState, Call) -> int
+    request, transaction = call.body, cluster.transactional(call.body.transactional_id)
+    code = transaction.producer_error((request.producer_id, request.producer_epoch))
+    if code:
+        return codes.INVALID_PRODUCER_EPOCH if code == codes.PRODUCER_FENCED else code
+    if call.version >= ADDS_GROUP:
+        transaction.add(groups=[request.group_id])
+    return 0 if request.group_id in transaction.groups else codes.INVALID_TXN_STATE
+
+
+def handle_offset_fetch(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    if call.version >= 8:
+        return offset_fetch.OffsetFetchResponse(groups=[_fetch(broker, call, error, each) for each in call.body.groups])
+    result = _fetch(broker, call, error, call.body)
+    return offset_fetch.OffsetFetchResponse(topics=result.topics, error_code=result.error_code)
+
+
+def _fetch(broker, call, error, wanted):
+    # type: (BrokerNode, Call, InjectedError, Any) -> Any
+    group = broker.cluster.group(wanted.group_id, create=False)
+    group_code = group_error(broker, wanted.group_id, 0 if error.code in PARTITION_ERRORS else error.request_code)
+
+    def committed(topic, partition):
+        # type: (str, int) -> Any
+        tp = topic, partition
+        code = group_code or error.code_for(*tp) or (0 if topic else codes.UNKNOWN_TOPIC_ID)
+        code = code or (codes.UNSTABLE_OFFSET_COMMIT if call.body.require_stable and group.is_pending(tp) else 0)
+        offset, metadata = (-1, u"") if code else group.offsets.get(tp, (-1, u""))
+        return offset_fetch.OffsetFetchResponsePartition(
+            partition_index=partition, committed_offset=offset, committed_leader_epoch=group.epochs.get(tp, -1),
+            metadata=metadata, error_code=code,
+        )
+
+    # Before version 2, only partitions have an error code.
+    selected = [] if group_code and call.version >= 2 else _select(broker.cluster, group, wanted.topics)
+    topics = [
+        offset_fetch.OffsetFetchResponseTopic(
+            name=name, topic_id=topic_id, partitions=[committed(name, partition) for partition in partitions]
+        )
+        for name, topic_id, partitions in selected
+    ]
+    return offset_fetch.OffsetFetchResponseGroup(group_id=wanted.group_id, topics=topics, error_code=group_code)
+
+
+def _select(cluster, group, topics):
+    # type: (ClusterState, Any, Any) -> List[Tuple[str, bytes, List[int]]]
+    """Return the name, id and partitions of the requested topics. None selects all with committed offsets."""
+    if topics is None:
+        by_topic = itertools.groupby(sorted(group.offsets), lambda tp: tp[0])
+        return [(name, cluster.topic_id(name), [partition for _, partition in tps]) for name, tps in by_topic]
+    names = cluster.names_by_id()
+    return [(each.name or names.get(each.topic_id, u""), each.topic_id, each.partition_indexes) for each in topics]
+
+
+def handle_offset_delete(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    cluster, request, topics = broker.cluster, call.body, []
+    code = group_error(broker, request.group_id, error.request_code)
+    if code or request.group_id not in cluster.groups:
+        return offset_delete.OffsetDeleteResponse(error_code=code or codes.GROUP_ID_NOT_FOUND)
+    group = cluster.groups[request.group_id]
+    for topic in request.topics:
+        topic_code, results = codes.GROUP_SUBSCRIBED_TO_TOPIC if group.is_subscribed(topic.name) else 0, []
+        for each in topic.partitions:
+            tp = topic.name, each.partition_index
+            code = topic_code if cluster.has_partition(*tp) else codes.UNKNOWN_TOPIC_OR_PARTITION
+            code = error.code_for(*tp) or code
+            if not code:
+                group.delete_offset(tp)
+            results.append(offset_delete.OffsetDeleteResponsePartition(partition_index=tp[1], error_code=code))
+        topics.append(offset_delete.OffsetDeleteResponseTopic(name=topic.name, partitions=results))
+    return offset_delete.OffsetDeleteResponse(topics=topics)
+
+
+APIS = (
+    (offset_commit.OffsetCommitRequest, 10, handle_offset_commit),
+    (txn_offset_commit.TxnOffsetCommitRequest, 5, handle_txn_offset_commit),
+    (offset_fetch.OffsetFetchRequest, 10, handle_offset_fetch),
+    (offset_delete.OffsetDeleteRequest, 0, handle_offset_delete),
+)

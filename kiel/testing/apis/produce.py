@@ -1,0 +1,107 @@
+"""Produce: validates batches and appends them."""
+from kiel.exc import ProtocolError, UnsupportedCodecError
+from kiel.protocol import produce
+from kiel.testing.state import batches
+from kiel.testing.state.errors import ApiError, attempt, codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict  # noqa: F401
+
+    from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
+    from kiel.testing.state.errors import InjectedError  # noqa: F401
+
+# Produce versions
+RECORD_BATCHES = 3
+ADDS_PARTITIONS = 12  # to the transaction (KIP-890)
+
+# Closing the connection is the only way to report an error to a producer with acks=0.
+CLOSE_CONNECTION = object()
+
+
+def handle_produce(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    topics, failed = [], False
+    for topic in call.body.topic_data:
+        results = []
+        for part in topic.partition_data:
+            code = error.code_for(topic.name, part.index) or broker.partition_error(topic.name, part.index)
+            fields = attempt(code, _produce, broker.cluster, call, topic.name, part)
+            if fields["error_code"]:
+                fields["base_offset"], failed = -1, True
+            results.append(produce.PartitionProduceResponse(index=part.index, **fields))
+        topics.append(produce.TopicProduceResponse(name=topic.name, partition_responses=results))
+    if call.body.acks == 0:
+        return CLOSE_CONNECTION if failed else None
+    return produce.ProduceResponse(responses=topics)
+
+
+def _produce(cluster, call, topic, part):
+    # type: (ClusterState, Call, str, Any) -> Dict[str, int]
+    _check_acks(cluster, call.body.acks, topic, part.index)
+    data = part.records.tobytes() if part.records else b""
+    try:
+        parsed = batches.parse(data)
+        is_one_batch = [batch.magic for batch in parsed] == [2]
+        if not parsed or parsed[0].is_control or (call.version >= RECORD_BATCHES and not is_one_batch):
+            raise ApiError(codes.INVALID_RECORD, "Send exactly one batch of data records per partition.")
+        if is_one_batch and parsed[0].crc != batches.checksum(data):
+            raise ApiError(codes.CORRUPT_MESSAGE, "The batch's checksum is wrong.")
+        if parsed[0].is_transactional:
+            _check_transaction(cluster, call, topic, part.index, parsed[0])
+        return append(cluster, topic, part.index, data)
+    except ProtocolError as error:
+        raise ApiError(codes.CORRUPT_MESSAGE, str(error))
+    except UnsupportedCodecError as error:
+        raise ApiError(codes.UNSUPPORTED_COMPRESSION_TYPE, str(error))
+
+
+def _check_acks(cluster, acks, topic, partition):
+    # type: (ClusterState, int, str, int) -> None
+    if acks not in (-1, 0, 1):
+        raise ApiError(codes.INVALID_REQUIRED_ACKS)
+    required = int(cluster.config(topic, "min.insync.replicas"))
+    if acks == -1 and required > 1:
+        replicas = cluster.replicas(topic, partition)
+        if sum(broker.node_id in replicas for broker in cluster.live_brokers()) < min(required, len(replicas)):
+            raise ApiError(codes.NOT_ENOUGH_REPLICAS)
+
+
+def _check_transaction(cluster, call, topic, partition, batch):
+    # type: (ClusterState, Call, str, int, Any) -> None
+    if call.body.transactional_id is None:
+        raise ApiError(codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    transaction = cluster.transactional(call.body.transactional_id)
+    code = transaction.producer_error((batch.producer_id, batch.producer_epoch))
+    if code:
+        raise ApiError(codes.INVALID_PRODUCER_EPOCH if code == codes.PRODUCER_FENCED else code)
+    if call.version >= ADDS_PARTITIONS:
+        transaction.add(partitions=[(topic, partition)])
+        if batch.base_sequence and batch.producer_id not in cluster.log(topic, partition).producers:
+            raise ApiError(codes.OUT_OF_ORDER_SEQUENCE_NUMBER)
+    if (topic, partition) not in transaction.partitions:
+        raise ApiError(codes.INVALID_TXN_STATE, "The partition was not added to the transaction.")
+
+
+def append(cluster, topic, partition, data):
+    # type: (ClusterState, str, int, bytes) -> Dict[str, int]
+    """Apply the topic's configs and the memory limit, append `data`, and return the partition's response fields."""
+    if max(map(len, batches.split(data))) > int(cluster.config(topic, "max.message.bytes")):
+        raise ApiError(codes.MESSAGE_TOO_LARGE)
+    parsed, now, append_time = batches.parse(data), cluster.timers.timestamp(), -1
+    if "compact" in cluster.config(topic, "cleanup.policy"):
+        if any(key is None for batch in parsed for _, _, key, _, _ in batches.rows(batch)):
+            raise ApiError(codes.INVALID_RECORD, "Records for compacted topic %s need a key." % topic)
+    if parsed[0].magic == 2 and cluster.config(topic, "message.timestamp.type") == "LogAppendTime":
+        data, append_time = batches.with_append_time(data, now), now
+    elif parsed[0].max_timestamp - now > int(cluster.config(topic, "message.timestamp.after.max.ms")):
+        raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.after.max.ms.")
+    cluster.check_capacity(len(data))
+    return dict(
+        base_offset=cluster.append(topic, partition, data),
+        log_append_time_ms=append_time,
+        log_start_offset=cluster.log(topic, partition).start,
+    )
+
+
+APIS = ((produce.ProduceRequest, 12, handle_produce),)

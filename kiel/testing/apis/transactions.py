@@ -1,0 +1,129 @@
+"""The transaction coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and DescribeTransactions."""
+import itertools
+
+from kiel.protocol import add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id
+from kiel.protocol.coordinator import TRANSACTION
+from kiel.testing.state.errors import codes
+from kiel.testing.state.transactions import STATE_NAMES
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any  # noqa: F401
+
+    from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
+    from kiel.testing.state.errors import InjectedError  # noqa: F401
+
+# From this version, EndTxn bumps the producer's epoch (KIP-890).
+BUMPS_EPOCH = 5
+
+
+def _for_version(code, call):
+    # type: (int, Call) -> int
+    """Replace PRODUCER_FENCED in versions that predate it (KIP-588)."""
+    is_old = call.version < (4 if call.api == "init_producer_id" else 2)
+    return codes.INVALID_PRODUCER_EPOCH if is_old and code == codes.PRODUCER_FENCED else code
+
+
+def handle_init_producer_id(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    request, name, code = call.body, call.body.transactional_id, error.code
+    if not code and name is None:
+        return init_producer_id.InitProducerIdResponse(producer_id=broker.cluster.new_producer_id(), producer_epoch=0)
+    code = code or broker.coordinator_error(TRANSACTION, name)
+    if not code:
+        transaction, producer = broker.cluster.transactional(name), (request.producer_id, request.producer_epoch)
+        code = _for_version(transaction.initialize(producer, request.transaction_timeout_ms), call)
+    if code:
+        return init_producer_id.InitProducerIdResponse(error_code=code, producer_id=-1, producer_epoch=-1)
+    return init_producer_id.InitProducerIdResponse(
+        producer_id=transaction.producer_id, producer_epoch=transaction.epoch
+    )
+
+
+def handle_add_partitions_to_txn(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    """Add all of the partitions or none."""
+    cluster, request, name = broker.cluster, call.body, call.body.v3_and_below_transactional_id
+    transaction = cluster.transactional(name)
+    producer = request.v3_and_below_producer_id, request.v3_and_below_producer_epoch
+    tps = [(topic.name, partition) for topic in request.v3_and_below_topics for partition in topic.partitions]
+    refused = {
+        tp: error.code_for(*tp) or (0 if cluster.has_partition(*tp) else codes.UNKNOWN_TOPIC_OR_PARTITION) for tp in tps
+    }
+    code = codes.OPERATION_NOT_ATTEMPTED if any(refused.values()) else broker.coordinator_error(TRANSACTION, name)
+    code = code or _for_version(transaction.producer_error(producer), call)
+    if not code:
+        transaction.add(partitions=tps)
+    return add_partitions_to_txn.AddPartitionsToTxnResponse(
+        results_by_topic_v3_and_below=[
+            add_partitions_to_txn.AddPartitionsToTxnTopicResult(
+                name=topic.name,
+                results_by_partition=[
+                    add_partitions_to_txn.AddPartitionsToTxnPartitionResult(
+                        partition_index=partition, partition_error_code=refused[topic.name, partition] or code
+                    )
+                    for partition in topic.partitions
+                ],
+            )
+            for topic in request.v3_and_below_topics
+        ]
+    )
+
+
+def handle_add_offsets_to_txn(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    request, transaction = call.body, broker.cluster.transactional(call.body.transactional_id)
+    code = error.code or broker.coordinator_error(TRANSACTION, request.transactional_id)
+    code = code or _for_version(transaction.producer_error((request.producer_id, request.producer_epoch)), call)
+    if not code:
+        transaction.add(groups=[request.group_id])
+    return add_offsets_to_txn.AddOffsetsToTxnResponse(error_code=code)
+
+
+def handle_end_txn(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    request, transaction = call.body, broker.cluster.transactional(call.body.transactional_id)
+    producer = request.producer_id, request.producer_epoch
+    code = error.code or broker.coordinator_error(TRANSACTION, request.transactional_id)
+    code = code or _for_version(transaction.end(producer, request.committed, call.version >= BUMPS_EPOCH), call)
+    if code:
+        return end_txn.EndTxnResponse(error_code=code)
+    return end_txn.EndTxnResponse(producer_id=transaction.producer_id, producer_epoch=transaction.epoch)
+
+
+def handle_describe_transactions(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    return describe_transactions.DescribeTransactionsResponse(
+        transaction_states=[_describe(broker, name, error.code_for(name)) for name in call.body.transactional_ids]
+    )
+
+
+def _describe(broker, name, injected):
+    # type: (BrokerNode, str, int) -> Any
+    transaction = broker.cluster.transactional_ids.get(name)
+    code = injected or broker.coordinator_error(TRANSACTION, name)
+    if code or transaction is None:
+        return describe_transactions.DescribeTransactionsState(
+            error_code=code or codes.TRANSACTIONAL_ID_NOT_FOUND, transactional_id=name
+        )
+    return describe_transactions.DescribeTransactionsState(
+        transactional_id=name,
+        transaction_state=STATE_NAMES[transaction.state],
+        transaction_timeout_ms=transaction.timeout_ms,
+        transaction_start_time_ms=transaction.start_time_ms,
+        producer_id=transaction.producer_id,
+        producer_epoch=transaction.epoch,
+        topics=[
+            describe_transactions.DescribeTransactionsTopic(topic=topic, partitions=[partition for _, partition in tps])
+            for topic, tps in itertools.groupby(sorted(transaction.partitions), lambda tp: tp[0])
+        ],
+    )
+
+
+APIS = (
+    (init_producer_id.InitProducerIdRequest, 5, handle_init_producer_id),
+    (add_partitions_to_txn.AddPartitionsToTxnRequest, 3, handle_add_partitions_to_txn),
+    (add_offsets_to_txn.AddOffsetsToTxnRequest, 4, handle_add_offsets_to_txn),
+    (end_txn.EndTxnRequest, 5, handle_end_txn),
+    (describe_transactions.DescribeTransactionsRequest, 0, handle_describe_transactions),
+)

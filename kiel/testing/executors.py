@@ -1,0 +1,92 @@
+"""Runs a test cluster's operations on its event loop: one in a background thread, or the caller's."""
+import concurrent.futures
+import threading
+
+import six
+from tornado import gen
+from tornado.ioloop import IOLoop
+
+from kiel import callbacks, futures, loops
+from kiel.exc import UsageError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Set  # noqa: F401
+
+
+@gen.coroutine
+def _invoke(function, args):
+    # type: (Callable[..., Any], Any) -> Any
+    result = function(*args)
+    is_pending = not isinstance(result, (list, dict)) and callbacks.is_awaitable(result)
+    raise gen.Return((yield result) if is_pending else result)
+
+
+class InlineExecutor(object):
+    """Uses the caller's event loop. Operations must finish without waiting, so that ``result()`` is available."""
+
+    def __init__(self):
+        # type: () -> None
+        if loops.running() is None:
+            raise UsageError("threaded=False needs a running event loop; create the cluster in a coroutine")
+        self._affinity = loops.LoopAffinity()
+
+    def submit(self, function, *args):
+        # type: (Callable[..., Any], *Any) -> Any
+        if not self._affinity.is_running_here():
+            raise UsageError("a cluster with threaded=False can be used only on the event loop that created it")
+        return _invoke(function, args)
+
+    def stop(self):
+        # type: () -> None
+        """The caller's event loop keeps running."""
+
+
+class LoopThread(object):
+    """An event loop in a daemon thread."""
+
+    def __init__(self):
+        # type: () -> None
+        self._pending = set()  # type: Set[Any]
+        self._lock, self._is_stopped = threading.Lock(), False
+        started = concurrent.futures.Future()  # type: Any
+        self._thread = threading.Thread(target=self._run, args=(started,), name="kiel-testing")
+        self._thread.daemon = True
+        self._thread.start()
+        self._loop = started.result()
+
+    def _run(self, started):
+        # type: (Any) -> None
+        try:
+            loop = IOLoop(make_current=six.PY2)
+        except Exception as error:
+            started.set_exception(error)
+            return
+        loop.add_callback(started.set_result, loop)
+        loop.start()
+        loop.close(all_fds=True)
+
+    def submit(self, function, *args):
+        # type: (Callable[..., Any], *Any) -> Any
+        """Call a function or coroutine in the thread, and return a ``concurrent.futures.Future`` of its result."""
+        future = concurrent.futures.Future()  # type: Any
+        future.add_done_callback(self._pending.discard)
+
+        def begin():
+            # type: () -> None
+            _invoke(function, args).add_done_callback(lambda ended: futures.pass_on(ended, future))
+
+        with self._lock:
+            if self._is_stopped:
+                raise UsageError("the test cluster is closed")
+            self._pending.add(future)
+            self._loop.add_callback(begin)
+        return future
+
+    def stop(self):
+        # type: () -> None
+        with self._lock:
+            self._is_stopped = True
+        self._loop.add_callback(self._loop.stop)
+        self._thread.join()
+        for future in list(self._pending):
+            futures.reject(future, UsageError("the test cluster is closed"))

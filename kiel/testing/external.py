@@ -1,0 +1,208 @@
+"""The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``). It needs Admin, and so Python 3."""
+import logging
+
+from tornado import gen
+
+import kiel
+from kiel import clock, settings
+from kiel.exc import BrokerError, DeadlineError, ProduceError, UnknownTopicError, UsageError
+from kiel.testing.embedded import EmbeddedCluster
+from kiel.testing.executors import LoopThread
+from kiel.testing.helpers import POLL_SECONDS, ClusterHelpers
+from kiel.testing.state.cluster import DEFAULT_PARTITIONS
+from kiel.testing.state.errors import ApiError, codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, List, Optional, Set  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+TIMEOUT_SECONDS = 60
+
+
+class ExternalCluster(ClusterHelpers):
+    """EmbeddedCluster's helpers for real brokers. Any other method of EmbeddedCluster calls ``skip(reason)``."""
+
+    DISCONNECT = EmbeddedCluster.DISCONNECT
+
+    def __init__(self, brokers, skip):
+        # type: (Any, Callable[[str], Any]) -> None
+        super(ExternalCluster, self).__init__(LoopThread())
+        self._skip = skip
+        try:
+            self._store = self._call(lambda _: KafkaStore(brokers, self._token))
+            self.brokers = self._call(KafkaStore.connect)
+        except BaseException:
+            self.close()
+            raise
+        self.bootstrap = ",".join(self.brokers)
+
+    def __getattr__(self, name):
+        # type: (str) -> Any
+        if name.startswith("_") or not hasattr(EmbeddedCluster, name):
+            raise AttributeError(name)
+        return lambda *args, **kwargs: self._skip("%s() requires the embedded cluster" % name)
+
+
+class KafkaStore(object):
+    """MemoryStore's operations, through kiel's clients.
+
+    Others may be using the cluster, so ``close()`` deletes only the topics that this object created, and the topics and
+    groups whose names contain `token`.
+    """
+
+    def __init__(self, brokers, token):
+        # type: (Any, str) -> None
+        self._brokers, self._token, self._is_connected = brokers, token, False
+        self._admin = kiel.Admin(brokers)
+        self._producer = None  # type: Any
+        self._created = set()  # type: Set[str]
+
+    @gen.coroutine
+    def connect(self):
+        # type: () -> Any
+        """Return the addresses of all brokers."""
+        yield self._admin.connect()
+        self._is_connected = True
+        brokers = sorted(self._admin.cluster.brokers.items())
+        raise gen.Return([settings.address_text(broker.host, broker.port) for _, broker in brokers])
+
+    @gen.coroutine
+    def close(self):
+        # type: () -> Any
+        try:
+            if self._is_connected:
+                yield self._clean_up()
+        finally:
+            yield self._admin.close()
+
+    @gen.coroutine
+    def _clean_up(self):
+        # type: () -> Any
+        yield self._close_producer()
+        topics, groups = yield [self._admin.list_topics(), self._admin.list_groups()]
+        yield [self.delete_topic(topic) for topic in topics if topic in self._created or self._token in topic]
+        for group in groups:
+            try:
+                if self._token in group:
+                    yield self._admin.delete_groups(group)
+            except (BrokerError, UsageError) as error:
+                # A static or crashed member stays until its session expires.
+                log.info("Consumer group %s was not deleted: %s", group, error)
+
+    @gen.coroutine
+    def _close_producer(self):
+        # type: () -> Any
+        producer, self._producer = self._producer, None
+        if producer is not None:
+            yield producer.close()
+
+    @gen.coroutine
+    def _partitions(self, topic):
+        # type: (str) -> Any
+        try:
+            described = yield self._admin.describe_topics(topic)
+        except UnknownTopicError:
+            raise gen.Return([])
+        raise gen.Return(sorted(described[topic].partitions))
+
+    @gen.coroutine
+    def _await_metadata(self, topic, exists):
+        # type: (str, bool) -> Any
+        deadline = clock.now() + TIMEOUT_SECONDS
+        while bool((yield self._partitions(topic))) != exists:
+            if clock.now() > deadline:
+                raise DeadlineError("Topic %s was not %s in time." % (topic, "created" if exists else "deleted"))
+            yield gen.sleep(POLL_SECONDS)
+
+    @gen.coroutine
+    def create_topic(self, name, partitions, replication, configs):
+        # type: (str, int, Optional[int], Dict[str, str]) -> Any
+        yield _checked(self._admin.create_topics(name, partitions, replication, configs=configs))
+        self._created.add(name)
+        yield self._await_metadata(name, True)
+        yield self._admin.list_offsets(name)  # waits for the leaders
+
+    @gen.coroutine
+    def delete_topic(self, name):
+        # type: (str) -> Any
+        yield self._close_producer()  # Its metadata would be stale if the topic is recreated.
+        yield _checked(self._admin.delete_topics(name))
+        self._created.discard(name)
+        yield self._await_metadata(name, False)
+
+    def delete_records(self, topic, partition, offset):
+        # type: (str, int, int) -> Any
+        return _checked(self._admin.delete_records({topic: {partition: offset}}))
+
+    @gen.coroutine
+    def ensure_topic(self, topic):
+        # type: (str) -> Any
+        partitions = yield self._partitions(topic)
+        while not partitions:
+            try:
+                yield self.create_topic(topic, DEFAULT_PARTITIONS, None, {})
+            except ApiError as error:
+                if error.code != codes.TOPIC_ALREADY_EXISTS:
+                    raise
+                yield self._await_metadata(topic, True)
+            partitions = yield self._partitions(topic)
+        raise gen.Return(partitions)
+
+    @gen.coroutine
+    def append(self, topic, rows_by_partition):
+        # type: (str, Dict[int, List[Any]]) -> Any
+        if self._producer is None:
+            self._producer = kiel.Producer(self._brokers, serializer=bytes)
+            yield self._producer.connect()
+        sent = [
+            self._producer.produce(topic, value, key, partition, timestamp, headers)
+            for partition, rows in rows_by_partition.items()
+            for timestamp, key, value, headers in rows
+        ]
+        try:
+            yield gen.multi(sent, quiet_exceptions=ProduceError)
+        except ProduceError as error:
+            raise error.cause if isinstance(error.cause, BrokerError) else error
+
+    @gen.coroutine
+    def first_unconsumed(self, group, topic):
+        # type: (str, str) -> Any
+        committed = yield _checked(self._admin.committed(group, topic))
+        found = yield self.read(topic, "read_committed", committed.get(topic), first_only=True)
+        raise gen.Return(found[0] if found else None)
+
+    @gen.coroutine
+    def read(self, topic, isolation_level, starts=None, first_only=False):
+        # type: (str, Any, Optional[Dict[int, int]], bool) -> Any
+        """Return the records up to the current end offsets, or up to the last stable offsets."""
+        bounds = (yield _checked(self._admin.list_offsets(topic)))[topic]
+        consumer = kiel.SingleConsumer(
+            self._brokers, deserializer=bytes, isolation_level=isolation_level, max_wait_time=POLL_SECONDS * 1000
+        )  # type: Any
+        found = []  # type: List[Any]
+        yield consumer.connect()
+        try:
+            yield consumer.determine_offsets(topic, consumer.END)
+            ends = {partition: consumer.position(topic, partition) for partition in bounds}
+            for partition, (start, end) in bounds.items():
+                consumer.seek(topic, partition, min(end, max(start, (starts or {}).get(partition, 0))))
+            deadline = clock.now() + TIMEOUT_SECONDS
+            while not (first_only and found) and any(consumer.position(topic, each) < ends[each] for each in ends):
+                if clock.now() > deadline:
+                    raise DeadlineError("Topic %s could not be read in %d s." % (topic, TIMEOUT_SECONDS))
+                found += yield consumer.consume_records(topic)
+        finally:
+            yield consumer.close()
+        raise gen.Return(sorted(found, key=lambda record: record.partition))
+
+
+@gen.coroutine
+def _checked(operation):
+    # type: (Any) -> Any
+    """Report a broker's refusal as the embedded cluster does."""
+    try:
+        result = yield operation
+    except BrokerError as error:
+        raise ApiError(error.code, str(error))
+    raise gen.Return(result)

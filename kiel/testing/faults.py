@@ -1,0 +1,126 @@
+"""EmbeddedCluster's brokers, which add injected errors, latency and request tracking to the handlers."""
+import collections
+import socket
+
+from tornado import gen
+from tornado.concurrent import is_future
+
+from kiel import clock, futures
+from kiel.testing import apis, framing, names
+from kiel.testing.apis.produce import CLOSE_CONNECTION
+from kiel.testing.server import AcceptedConnection, BrokerServer
+from kiel.testing.state.errors import InjectedError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Deque, Dict, List, Optional, Tuple  # noqa: F401
+
+
+class SeenRequest(collections.namedtuple("SeenRequest", "broker_id api_key api timestamp")):
+    """A request received by an EmbeddedCluster broker. `api` is the name of `api_key`.
+
+    `timestamp` is in milliseconds on a monotonic clock, so only differences are meaningful.
+    """
+
+    __slots__ = ()
+
+
+class FaultPlan(object):
+    """``errors`` is {(API key, broker id or None): pending codes}. ``seen`` is None unless requests are tracked."""
+
+    def __init__(self):
+        # type: () -> None
+        self.errors = collections.defaultdict(collections.deque)  # type: Dict[Tuple[int, Optional[int]], Deque[int]]
+        self.seen = None  # type: Optional[List[SeenRequest]]
+
+    def next_error(self, key, broker_id):
+        # type: (int, int) -> int
+        pending = self.errors.get((key, broker_id)) or self.errors.get((key, None))
+        return pending.popleft() if pending else 0
+
+
+class EmbeddedBroker(BrokerServer):
+    def __init__(self, cluster, node_id, faults):
+        # type: (Any, int, FaultPlan) -> None
+        super(EmbeddedBroker, self).__init__(cluster, node_id, apis.VERSIONS)
+        self.faults, self.rtt_ms = faults, 0
+        self._reservation = None  # type: Optional[socket.socket]
+
+    def serve(self, stream):
+        # type: (Any) -> Any
+        return EmbeddedConnection(self, stream).run()
+
+    def set_rtt(self, ms):
+        # type: (int) -> None
+        self.rtt_ms = ms
+        for connection in list(self.clients):
+            connection.flush()
+
+    def suspend(self):
+        # type: () -> None
+        """Go down, but keep the port bound so that no other process gets it."""
+        self.down()
+        self._reservation = socket.socket()
+        self._reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            self._reservation.bind((self.host, self.port))
+        except socket.error:  # A forked child still has the listening socket, which holds the port just as well.
+            self._release_port()
+
+    def up(self):
+        # type: () -> None
+        self._release_port()
+        super(EmbeddedBroker, self).up()
+
+    def down(self):
+        # type: () -> None
+        self._release_port()
+        super(EmbeddedBroker, self).down()
+
+    def _release_port(self):
+        # type: () -> None
+        if self._reservation is not None:
+            self._reservation.close()
+            self._reservation = None
+
+
+class EmbeddedConnection(AcceptedConnection):
+    def __init__(self, broker, stream):
+        # type: (EmbeddedBroker, Any) -> None
+        super(EmbeddedConnection, self).__init__(broker, stream)
+        self._responses = collections.deque()  # type: Deque[Tuple[float, bytes]]  # (time when ready, frame)
+
+    def receive(self, data):
+        # type: (bytes) -> framing.Call
+        call, seen = super(EmbeddedConnection, self).receive(data), self.broker.faults.seen
+        if seen is not None:
+            seen.append(SeenRequest(self.broker.node_id, names.KEYS[call.api], call.api, clock.now() * 1000))
+        return call
+
+    @gen.coroutine
+    def respond(self, call):
+        # type: (framing.Call) -> Any
+        code, response = self.broker.faults.next_error(names.KEYS[call.api], self.broker.node_id), CLOSE_CONNECTION
+        if code != names.DISCONNECT:
+            response = apis.HANDLERS[call.api](self.broker, call, InjectedError(code))
+        if is_future(response):
+            response = yield response
+        if response is CLOSE_CONNECTION:
+            self.close()
+        elif response is not None:
+            self._responses.append((clock.now(), framing.response_frame(response, call)))
+            self.flush()
+
+    def flush(self):
+        # type: () -> None
+        """Write the responses whose delay has passed. The delay does not hold up later requests."""
+        while self._responses and not self.stream.closed():
+            remaining_ms = self.broker.rtt_ms - (clock.now() - self._responses[0][0]) * 1000
+            if self.broker.rtt_ms and remaining_ms > 0:
+                self.broker.cluster.timers.start(self, remaining_ms, self.flush)
+                return
+            futures.keep_quiet(self.stream.write(self._responses.popleft()[1]))
+
+    def close(self):
+        # type: () -> None
+        self.broker.cluster.timers.cancel(self)
+        super(EmbeddedConnection, self).close()

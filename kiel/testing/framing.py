@@ -1,0 +1,57 @@
+"""Request and response headers on the broker's side."""
+import collections
+import struct
+
+from kiel.exc import ProtocolError
+from kiel.protocol.primitives import read_uvarint
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any  # noqa: F401
+
+# A received request. `connection` numbers the broker's connections from 1. `body` is None for an ApiVersions request
+# in an unsupported version.
+Call = collections.namedtuple("Call", ("api", "version", "body", "time", "connection", "correlation_id", "client_id"))
+
+_HEADER = struct.Struct(">hhih")
+
+
+def parse_request(broker, data, time, connection):
+    # type: (Any, bytes, float, int) -> Call
+    """Decode a request without its length prefix. Raise ProtocolError if it is malformed or not advertised."""
+    if len(data) < _HEADER.size:
+        raise ProtocolError("the request header is incomplete")
+    key, version, correlation_id, length = _HEADER.unpack_from(data)
+    request_class = broker.request_classes.get(key)
+    if request_class is None or request_class.api not in broker.versions:
+        raise ProtocolError("API key %d is not supported" % key)
+    start = _HEADER.size + max(0, length)
+    client_id = data[_HEADER.size:start].decode("utf-8", "replace") if length >= 0 else None
+    lowest, highest = broker.versions[request_class.api]
+    if lowest <= version <= highest:
+        start = _skip_tagged_fields(data, start) if request_class.is_flexible(version) else start
+        body = request_class.decode(data, version, start)
+    elif request_class.api == "api_versions":
+        body = None
+    else:
+        raise ProtocolError("the version is not advertised", request_class.api, version)
+    return Call(request_class.api, version, body, time, connection, correlation_id, client_id)
+
+
+def _skip_tagged_fields(data, position):
+    # type: (bytes, int) -> int
+    count, position = read_uvarint(data, position, len(data))
+    while count:
+        _, position = read_uvarint(data, position, len(data))
+        size, position = read_uvarint(data, position, len(data))
+        count, position = count - 1, position + size
+    return position
+
+
+def response_frame(response, call):
+    # type: (Any, Call) -> bytes
+    # An unsupported ApiVersions request is refused in version 0 (KIP-511).
+    pieces = response.pieces(0 if call.body is None else call.version)
+    is_flexible = call.body is not None and call.body.response.flexible_header and call.body.is_flexible(call.version)
+    tags = b"\0" if is_flexible else b""
+    header = struct.pack(">ii", 4 + len(tags) + sum(map(len, pieces)), call.correlation_id)
+    return b"".join([header, tags] + pieces)

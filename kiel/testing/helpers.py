@@ -1,0 +1,256 @@
+"""The test helpers that work on both an embedded and a real cluster."""
+import collections
+import itertools
+import os
+import time
+import uuid
+
+import six
+from tornado import gen
+from tornado.concurrent import Future
+
+from kiel import callbacks, clock, futures, settings
+from kiel.clients.json_values import from_json, to_json
+from kiel.clients.serializing import serialized
+from kiel.clients.times import milliseconds
+from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, UsageError
+from kiel.producing import partitioner
+from kiel.testing.executors import InlineExecutor
+from kiel.testing.state.errors import ApiError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple  # noqa: F401
+
+    Row = Tuple[int, Optional[bytes], Optional[bytes], Any]  # timestamp, key, value, headers
+
+POLL_SECONDS = 0.02
+MAX_INT32 = 2 ** 31 - 1
+
+
+class ClusterHelpers(object):
+    """Validates arguments and serializes values in the caller's thread, and runs the rest on the executor.
+
+    Subclasses set ``_store`` to an ``embedded.MemoryStore`` or ``external.KafkaStore``, which have the same methods.
+    """
+
+    def __init__(self, executor):
+        # type: (Any) -> None
+        self._executor, self._pid, self._is_closed = executor, os.getpid(), False
+        self._store = None  # type: Any
+        self._token, self._numbers = uuid.uuid4().hex[:12], itertools.count(1)
+        self.brokers = []  # type: List[str]
+        self.bootstrap = ""
+
+    def __enter__(self):
+        # type: () -> Any
+        return self
+
+    def __exit__(self, *exception):
+        # type: (*Any) -> None
+        self.close()
+
+    def __repr__(self):
+        # type: () -> str
+        return "<%s %s%s>" % (type(self).__name__, self.bootstrap, " (closed)" if self._is_closed else "")
+
+    def close(self):
+        # type: () -> None
+        """Discard the test's data and release all resources. Safe to call twice."""
+        # A forked child has no thread that could run this.
+        if self._is_closed or self._pid != os.getpid():
+            return
+        closing = self._executor.submit(lambda: self._store and self._store.close())
+        self._is_closed = True
+        try:
+            closing.result()
+        finally:
+            self._executor.stop()
+            self._store = None
+
+    def _check_usable(self):
+        # type: () -> None
+        if self._is_closed:
+            raise UsageError("this %s is closed" % type(self).__name__)
+        if self._pid != os.getpid():
+            raise UsageError("cannot use an %s in a forked child; create one in this process" % type(self).__name__)
+
+    def _submit(self, operation):
+        # type: (Callable[[Any], Any]) -> Any
+        self._check_usable()
+        return self._executor.submit(operation, self._store)
+
+    def _call(self, operation):
+        # type: (Callable[[Any], Any]) -> Any
+        """Run ``operation(store)`` on the executor and wait for its result."""
+        try:
+            return self._submit(operation).result()
+        except ApiError as error:
+            six.raise_from(ConfigurationError(error.args[0]), None)
+
+    # Topics
+
+    def unique_name(self, prefix):
+        # type: (str) -> str
+        """Return a topic name, group id or transactional id that no other test uses."""
+        return "%s-%s-%d" % (settings.text("prefix", prefix), self._token, next(self._numbers))
+
+    def create_topic(self, name, partitions=1, replication=1, configs=None):
+        # type: (str, int, int, Optional[Dict[str, Any]]) -> None
+        """Create a topic with this partition count, replication factor and dict of topic configs."""
+        settings.check_topic(name)
+        settings.whole("partitions", partitions, 1, 10000)
+        settings.whole("replication", replication, 1, len(self.brokers))
+        if not isinstance(configs, (dict, type(None))):
+            raise ConfigurationError("configs must be a dict, not %s" % settings.describe(configs))
+        overrides = {key: six.text_type(value) for key, value in (configs or {}).items()}
+        self._call(lambda store: store.create_topic(name, partitions, replication, overrides))
+
+    def delete_topic(self, name):
+        # type: (str) -> None
+        """Delete a topic, its records and its committed offsets."""
+        settings.check_topic(name)
+        self._call(lambda store: store.delete_topic(name))
+
+    def delete_records(self, topic, partition, before_offset):
+        # type: (str, int, int) -> None
+        """Advance a partition's log start offset to `before_offset`."""
+        settings.check_topic(topic)
+        settings.whole("partition", partition, 0, MAX_INT32)
+        settings.offset("before_offset", before_offset)
+        self._call(lambda store: store.delete_records(topic, partition, before_offset))
+
+    # Records
+
+    def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None, serializer=to_json):
+        # type: (str, Any, Any, Optional[int], Any, Any, Callable[[Any], Any]) -> None
+        """Append a record. The arguments are those of :meth:`kiel.Producer.produce`.
+
+        A missing topic is created with four partitions. A record without a key or partition goes to partition 0.
+        """
+        settings.function("serializer", serializer)
+        self._append(topic, partition, [_encode(message, key, timestamp, headers, serializer)])
+
+    def produce_many(self, topic, messages, key=None, partition=None, serializer=to_json):
+        # type: (str, Iterable[Any], Optional[Callable[[Any], Any]], Optional[int], Callable[[Any], Any]) -> None
+        """Append a record for each message, as ``produce()`` does. ``key(message)`` returns its key."""
+        settings.function("serializer", serializer)
+        if key is not None:
+            settings.function("key", key)
+        if isinstance(messages, (bytes, six.text_type, dict)) or not hasattr(messages, "__iter__"):
+            raise ConfigurationError("messages must be a list or another iterable; use produce() for one message")
+        rows = [_encode(message, key(message) if key else None, None, None, serializer) for message in messages]
+        self._append(topic, partition, rows)
+
+    def _append(self, topic, partition, rows):
+        # type: (str, Optional[int], List[Row]) -> None
+        settings.check_topic(topic)
+        partitions = self._call(lambda store: store.ensure_topic(topic))
+        if partition is not None:
+            partitions = [settings.whole("partition", partition, 0, len(partitions) - 1)]
+        by_partition = collections.defaultdict(list)
+        for row in rows:
+            by_partition[partitions[0] if row[1] is None else partitioner.keyed(row[1], partitions)].append(row)
+        self._call(lambda store: store.append(topic, by_partition))
+
+    def records(self, topic, deserializer=from_json, isolation_level="read_committed"):
+        # type: (str, Callable[[bytes], Any], str) -> List[Any]
+        """Return every :class:`~kiel.Record` of a topic, ordered by partition and offset.
+
+        :param deserializer: decodes each value; JSON by default, and ``bytes`` for raw values
+        :param isolation_level: "read_uncommitted" includes open and aborted transactions
+        :raises ConfigurationError: the topic does not exist
+        """
+        settings.check_topic(topic)
+        settings.function("deserializer", deserializer)
+        settings.one_of("isolation_level", isolation_level, ("read_committed", "read_uncommitted"))
+        found = self._call(lambda store: store.read(topic, isolation_level))
+        return [_decode(record, deserializer) for record in found]
+
+    def values(self, topic, deserializer=from_json, isolation_level="read_committed"):
+        # type: (str, Callable[[bytes], Any], str) -> List[Any]
+        """Return the values of ``records()``."""
+        return [record.value for record in self.records(topic, deserializer, isolation_level)]
+
+    # Consumer groups
+
+    def caught_up(self, group, topics, timeout_ms=30000):
+        # type: (str, Any, float) -> Any
+        """Return a Future that resolves once a consumer group has committed all ``records()`` of some topics.
+
+        :param topics: a name or a list. Topics are checked in order, so list retry topics after their source
+        :raises DeadlineError: the group still lags after `timeout_ms`, or a topic still does not exist
+        """
+        wait, result = CatchUpWait(group, topics, timeout_ms), Future()  # type: CatchUpWait, Any
+
+        @gen.coroutine
+        def poll():
+            # type: () -> Any
+            while not result.done() and not (yield self._submit(wait.is_over)):
+                yield gen.sleep(POLL_SECONDS)
+
+        poll().add_done_callback(lambda ended: futures.pass_on(ended, result))
+        return result
+
+    def wait_until_caught_up(self, group, topics, timeout_ms=30000):
+        # type: (str, Any, float) -> None
+        """Block until ``caught_up()`` would resolve. Use it for consumers in another thread or process."""
+        if isinstance(self._executor, InlineExecutor):
+            raise UsageError("wait_until_caught_up() would block a cluster with threaded=False; await caught_up()")
+        wait = CatchUpWait(group, topics, timeout_ms)
+        while not self._call(wait.is_over):
+            time.sleep(POLL_SECONDS)
+
+
+class CatchUpWait(object):
+    """Looks for unconsumed records. Lag would not do: transaction markers and aborted records count towards it."""
+
+    def __init__(self, group, topics, timeout_ms):
+        # type: (str, Any, float) -> None
+        self._group, self._timeout_ms = settings.text("group", group), settings.number("timeout_ms", timeout_ms)
+        self._topics = list(topics) if isinstance(topics, (list, tuple, set)) and topics else [topics]
+        for topic in self._topics:
+            settings.check_topic(topic)
+        self._deadline = clock.now() + timeout_ms / 1000.0
+
+    @gen.coroutine
+    def is_over(self, store):
+        # type: (Any) -> Any
+        for topic in self._topics:
+            try:
+                record = yield store.first_unconsumed(self._group, topic)
+                if record is None:
+                    continue
+                reason = "It has not committed %s[%d] past offset %d." % (topic, record.partition, record.offset)
+            except ApiError as error:
+                reason = error.args[0]
+            if clock.now() >= self._deadline:
+                raise DeadlineError("Group %s did not catch up in %g ms. %s" % (self._group, self._timeout_ms, reason))
+            raise gen.Return(False)
+        raise gen.Return(True)
+
+
+def _encode(message, key, timestamp, headers, serializer):
+    # type: (Any, Any, Any, Any, Callable[[Any], Any]) -> Row
+    callbacks.refuse_awaitable("key", key)
+    pairs = headers.items() if isinstance(headers, dict) else headers or ()
+    try:
+        return (
+            int(time.time() * 1000) if timestamp is None else milliseconds(timestamp),
+            None if key is None else partitioner.encode_key(key)[0],
+            None if message is None else serialized(message, serializer),
+            [(six.ensure_text(name), partitioner.to_bytes(value, "a header")) for name, value in pairs] or None,
+        )
+    except (TypeError, ValueError) as error:
+        raise ConfigurationError("cannot encode the record: %s" % error)
+
+
+def _decode(record, deserializer):
+    # type: (Any, Callable[[bytes], Any]) -> Any
+    if record.value is None or deserializer is bytes:
+        return record
+    try:
+        value = deserializer(record.value)
+    except Exception as error:
+        raise DeserializationError(record, error)
+    callbacks.refuse_awaitable("deserializer", value)
+    return record._replace(value=value)

@@ -1,0 +1,178 @@
+"""A fake broker's listener, connections and timers, on the current event loop."""
+import collections
+import logging
+import socket
+import struct
+import time
+
+from tornado import gen, iostream, locks, netutil, tcpserver
+from tornado.ioloop import IOLoop
+
+from kiel.exc import ProtocolError
+from kiel.testing import apis, framing
+from kiel.testing.state.cluster import BrokerNode
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Deque, Dict, Hashable, List  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+# Kafka's socket.request.max.bytes
+MAX_REQUEST_BYTES = 100 * 1024 * 1024
+# Event-loop iterations for handling the requests that a client sent just before it disconnected
+DRAIN_ITERATIONS = 5
+
+
+class BrokerTimers(object):
+    """The cluster state's source of time. Each key has at most one timer."""
+
+    def __init__(self):
+        # type: () -> None
+        self._timers = {}  # type: Dict[Hashable, Any]
+
+    def timestamp(self):
+        # type: () -> int
+        return int(time.time() * 1000)
+
+    def start(self, key, delay_ms, callback):
+        # type: (Hashable, int, Callable[[], None]) -> None
+        self.cancel(key)
+        loop = IOLoop.current()
+        self._timers[key] = loop, loop.call_later(delay_ms / 1000.0, callback)
+
+    def cancel(self, key):
+        # type: (Hashable) -> None
+        if key in self._timers:
+            loop, timer = self._timers.pop(key)
+            loop.remove_timeout(timer)
+
+    def cancel_all(self):
+        # type: () -> None
+        for key in list(self._timers):
+            self.cancel(key)
+
+
+class BrokerServer(BrokerNode):
+    """A broker with a listening socket. Subclasses choose the AcceptedConnection that serves each client."""
+
+    request_classes = apis.REQUESTS
+
+    def __init__(self, *args):
+        # type: (*Any) -> None
+        super(BrokerServer, self).__init__(*args)
+        self.ssl_context = None  # type: Any
+        self.clients = []  # type: List[Any]
+        self.accepted = 0
+        self._listener = None  # type: Any
+
+    @property
+    def address(self):
+        # type: () -> str
+        return "%s:%d" % ("[%s]" % self.host if ":" in self.host else self.host, self.port)
+
+    def serve(self, stream):
+        # type: (Any) -> Any
+        raise NotImplementedError
+
+    def up(self):
+        # type: () -> None
+        """Listen, on the previous port if there is one."""
+        if not self.is_up:
+            family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
+            sockets = netutil.bind_sockets(self.port, self.host, family)
+            self.port, self.is_up = sockets[0].getsockname()[1], True
+            self._listener = tcpserver.TCPServer(ssl_options=self.ssl_context)
+            self._listener.handle_stream = lambda stream, address: self.serve(stream)
+            self._listener.add_sockets(sockets)
+
+    def down(self):
+        # type: () -> None
+        if self.is_up:
+            self.is_up = False
+            self._listener.stop()
+        self.disconnect()
+
+    def disconnect(self):
+        # type: () -> None
+        """Close the open connections."""
+        for connection in list(self.clients):
+            connection.close()
+        self.cluster.changed.notify_all()
+
+
+class AcceptedConnection(object):
+    """Reads requests as they arrive. Like Kafka, it handles them one at a time."""
+
+    def __init__(self, broker, stream):
+        # type: (Any, Any) -> None
+        broker.clients.append(self)
+        broker.accepted += 1
+        self.broker, self.stream, self.number = broker, stream, broker.accepted
+        self.changed, self.closed = locks.Condition(), False
+        self._calls = collections.deque()  # type: Deque[framing.Call]
+        stream.set_nodelay(True)
+        stream.set_close_callback(lambda: IOLoop.current().add_callback(self._drain))
+
+    def run(self):
+        # type: () -> Any
+        return gen.multi([self._read(), self._handle()])
+
+    def receive(self, data):
+        # type: (bytes) -> framing.Call
+        return framing.parse_request(self.broker, data, IOLoop.current().time(), self.number)
+
+    def respond(self, call):
+        # type: (framing.Call) -> Any
+        """Handle a request. The next one waits for the returned Future."""
+        raise NotImplementedError
+
+    def fail(self, error):
+        # type: (Exception) -> None
+        """Close the connection after an invalid request, as Kafka does, or after a bug in the broker."""
+        log.warning(
+            "Embedded broker %d closed a connection: %s", self.broker.node_id, error,
+            exc_info=not isinstance(error, ProtocolError),
+        )
+        self.close()
+
+    def close(self):
+        # type: () -> None
+        if not self.closed:
+            self.closed = True
+            self.broker.clients.remove(self)
+            self.stream.close()
+            self.changed.notify_all()
+
+    @gen.coroutine
+    def _drain(self):
+        # type: () -> Any
+        for _ in range(DRAIN_ITERATIONS):
+            yield gen.moment
+        self.close()
+
+    @gen.coroutine
+    def _read(self):
+        # type: () -> Any
+        try:
+            while True:
+                (size,) = struct.unpack(">I", (yield self.stream.read_bytes(4)))
+                if size > MAX_REQUEST_BYTES:  # as when a client attempts TLS
+                    self.close()
+                    return
+                self._calls.append(self.receive((yield self.stream.read_bytes(size))))
+                self.changed.notify_all()
+        except iostream.StreamClosedError:
+            yield self._drain()
+        except Exception as error:
+            self.fail(error)
+
+    @gen.coroutine
+    def _handle(self):
+        # type: () -> Any
+        try:
+            while not self.closed:
+                yield self.respond(self._calls.popleft()) if self._calls else self.changed.wait()
+        except iostream.StreamClosedError:
+            self.close()
+        except Exception as error:
+            self.fail(error)

@@ -1,0 +1,276 @@
+"""The state that all brokers of a fake cluster share."""
+import logging
+import re
+import uuid
+import zlib
+
+from tornado import locks
+
+from kiel.testing.state import configs
+from kiel.testing.state.classic_group import ClassicGroup
+from kiel.testing.state.errors import ApiError, codes
+from kiel.testing.state.fetch_sessions import FetchSessionCache
+from kiel.testing.state.log import BATCH_OVERHEAD_BYTES, PartitionLog
+from kiel.testing.state.transactions import TransactionalId
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, List, Optional, Tuple  # noqa: F401
+
+    TP = Tuple[str, int]
+
+log = logging.getLogger(__name__)
+
+DEFAULT_PARTITIONS = 4
+DEFAULT_REPLICATION = 3
+DEFAULT_MAX_BYTES = 2 ** 30
+MAX_PARTITIONS = 10000
+
+_TOPIC_NAME = re.compile(r"(?!\.\.?\Z)[a-zA-Z0-9._-]{1,249}\Z")
+
+
+class BrokerNode(object):
+    """One broker. ``versions`` is {API name: (lowest, highest)}; ``advertised`` overrides its address in metadata."""
+
+    def __init__(self, cluster, node_id, versions, host="127.0.0.1"):
+        # type: (ClusterState, int, Dict[str, Tuple[int, int]], str) -> None
+        self.cluster, self.node_id, self.versions = cluster, node_id, dict(versions)
+        self.host, self.port, self.is_up = host, 0, False
+        self.rack = None  # type: Optional[str]
+        self.advertised = None  # type: Optional[Tuple[str, int]]
+        self.fetch_sessions = FetchSessionCache()
+
+    def coordinator_error(self, key_type, key):
+        # type: (int, str) -> int
+        return 0 if self.cluster.coordinator_id(key_type, key) == self.node_id else codes.NOT_COORDINATOR
+
+    def partition_error(self, topic, partition, epoch=-1, allows_follower=False):
+        # type: (str, int, int, bool) -> int
+        """Return the error code for a request that needs the partition's leader, or 0."""
+        leaders = self.cluster.topics.get(topic)
+        if leaders is None or partition not in leaders:
+            return codes.UNKNOWN_TOPIC_OR_PARTITION
+        if leaders[partition] != self.node_id and not allows_follower:
+            return codes.NOT_LEADER_OR_FOLLOWER
+        current = self.cluster.epochs.get((topic, partition), 0)
+        if 0 <= epoch < current:
+            return codes.FENCED_LEADER_EPOCH
+        return codes.UNKNOWN_LEADER_EPOCH if epoch > current else 0
+
+
+class ClusterState(object):
+    """Topics, groups and transactions. Each partition has one log, whichever broker leads it.
+
+    `timers` supplies the time; see ``server.BrokerTimers``. Invalid operations raise ApiError.
+    """
+
+    log_class, group_class, transactional_class = PartitionLog, ClassicGroup, TransactionalId
+
+    def __init__(self, timers, rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES):
+        # type: (Any, int, int) -> None
+        self.timers, self.rebalance_delay_ms = timers, rebalance_delay_ms
+        self.max_bytes, self.stored_bytes, self._was_full = max_bytes, 0, False
+        self.cluster_id = u"kiel-" + uuid.uuid4().hex[:17]
+        self.brokers = []  # type: List[Any]
+        self.features = {}  # type: Dict[str, int]
+        self.auto_create = DEFAULT_PARTITIONS  # 0 disables auto-creation
+        self.default_configs = dict(configs.DEFAULTS)
+        self.topics = {}  # type: Dict[str, Dict[int, Optional[int]]]  # {topic: {partition: leader}}
+        self.topic_ids = {}  # type: Dict[str, bytes]
+        self.topic_errors = {}  # type: Dict[str, int]
+        self.topic_configs = {}  # type: Dict[str, Dict[str, str]]
+        self.epochs = {}  # type: Dict[TP, int]
+        self.logs = {}  # type: Dict[TP, PartitionLog]
+        self.read_replicas = {}  # type: Dict[str, int]  # {consumer's rack: broker id} (KIP-392)
+        self.coordinators = {}  # type: Dict[Tuple[int, str], int]  # {(key type, key): broker id}
+        self.groups = {}  # type: Dict[str, Any]
+        self.transactional_ids = {}  # type: Dict[str, TransactionalId]
+        self.next_producer_id = 1000
+        self.changed = locks.Condition()  # wakes long-poll fetches
+        self._replicas = {}  # type: Dict[TP, List[int]]
+
+    # Brokers and coordinators
+
+    def broker(self, node_id):
+        # type: (Optional[int]) -> Any
+        return next((broker for broker in self.brokers if broker.node_id == node_id), None)
+
+    def live_brokers(self):
+        # type: () -> List[Any]
+        return [broker for broker in self.brokers if broker.is_up]
+
+    def coordinator_id(self, key_type, key):
+        # type: (int, str) -> Optional[int]
+        default = self.brokers[(zlib.crc32(key.encode("utf-8")) & 0xFFFFFFFF) % len(self.brokers)]
+        return self.coordinators.get((key_type, key), default.node_id)
+
+    def group(self, name, create=True):
+        # type: (str, bool) -> Any
+        """Return a group. An unknown group is empty, and is stored only with `create`."""
+        group = self.groups.get(name) or self.group_class(self.timers, self.rebalance_delay_ms)
+        if create:
+            self.groups[name] = group
+        return group
+
+    def transactional(self, name):
+        # type: (str) -> TransactionalId
+        if name not in self.transactional_ids:
+            self.transactional_ids[name] = self.transactional_class(self)
+        return self.transactional_ids[name]
+
+    def new_producer_id(self):
+        # type: () -> int
+        self.next_producer_id += 1
+        return self.next_producer_id
+
+    # Topics
+
+    def has_partition(self, topic, partition):
+        # type: (str, int) -> bool
+        return partition in self.topics.get(topic, ())
+
+    def require(self, topic, partition=None):
+        # type: (str, Optional[int]) -> None
+        if topic not in self.topics:
+            raise ApiError(codes.UNKNOWN_TOPIC_OR_PARTITION, "Topic %s does not exist." % topic)
+        if partition is not None and partition not in self.topics[topic]:
+            raise ApiError(codes.UNKNOWN_TOPIC_OR_PARTITION, "Topic %s has no partition %d." % (topic, partition))
+
+    def topic_id(self, topic):
+        # type: (str) -> bytes
+        if topic not in self.topic_ids:
+            self.topic_ids[topic] = uuid.uuid4().bytes
+        return self.topic_ids[topic]
+
+    def names_by_id(self):
+        # type: () -> Dict[bytes, str]
+        return {topic_id: name for name, topic_id in self.topic_ids.items()}
+
+    def config(self, topic, name):
+        # type: (str, str) -> str
+        return self.topic_configs.get(topic, {}).get(name, self.default_configs[name])
+
+    def replicas(self, topic, partition):
+        # type: (str, int) -> List[int]
+        return self._replicas.get((topic, partition)) or [broker.node_id for broker in self.brokers]
+
+    def place_replicas(self, partitions, replication=-1):
+        # type: (int, int) -> List[List[int]]
+        """Return the replicas of new partitions, round-robin. -1 selects a default."""
+        ids = [broker.node_id for broker in self.brokers]
+        partitions = DEFAULT_PARTITIONS if partitions == -1 else partitions
+        replication = min(DEFAULT_REPLICATION, len(ids)) if replication == -1 else replication
+        if not 1 <= partitions <= MAX_PARTITIONS:
+            raise ApiError(codes.INVALID_PARTITIONS, "The partition count must be 1 to %d." % MAX_PARTITIONS)
+        if not 1 <= replication <= len(ids):
+            raise ApiError(
+                codes.INVALID_REPLICATION_FACTOR,
+                "Replication factor %d is invalid with %d broker(s)." % (replication, len(ids)),
+            )
+        leaders = [ids.index(broker.node_id) for broker in self.live_brokers() or self.brokers]
+        firsts = [leaders[(len(self._replicas) + number) % len(leaders)] for number in range(partitions)]
+        return [[ids[(first + step) % len(ids)] for step in range(replication)] for first in firsts]
+
+    def create_topic(self, name, replicas, overrides=None, validate_only=False):
+        # type: (str, List[List[int]], Optional[Dict[str, str]], bool) -> None
+        if not _TOPIC_NAME.match(name):
+            raise ApiError(
+                codes.INVALID_TOPIC_EXCEPTION, "A topic name must have 1 to 249 ASCII letters, digits, '.', '_' or '-'."
+            )
+        if name in self.topics:
+            raise ApiError(codes.TOPIC_ALREADY_EXISTS, "Topic %s already exists." % name)
+        overrides = configs.validate(overrides or {})
+        self.add_partitions(name, replicas, validate_only)
+        if not validate_only:
+            self.topic_configs[name] = overrides
+
+    def ensure_topic(self, name, partitions=-1):
+        # type: (str, int) -> None
+        if name not in self.topics:
+            self.create_topic(name, self.place_replicas(partitions))
+
+    def add_partitions(self, topic, replicas, validate_only=False):
+        # type: (str, List[List[int]], bool) -> None
+        known = {broker.node_id for broker in self.brokers}
+        if not all(ids and len(known.intersection(ids)) == len(ids) == len(replicas[0]) for ids in replicas):
+            raise ApiError(
+                codes.INVALID_REPLICA_ASSIGNMENT, "Each partition needs the same number of distinct, existing brokers."
+            )
+        if not validate_only:
+            leaders = self.topics.setdefault(topic, {})
+            for partition, ids in enumerate(replicas, len(leaders)):
+                leaders[partition], self._replicas[topic, partition] = ids[0], ids
+
+    def set_leader(self, topic, partition, leader):
+        # type: (str, int, Optional[int]) -> None
+        """Begin a leader epoch. A leader that is not a replica replaces the first one."""
+        replicas = self.replicas(topic, partition)
+        if leader is not None and leader not in replicas:
+            self._replicas[topic, partition] = [leader] + replicas[1:]
+        self.topics[topic][partition] = leader
+        self.epochs[topic, partition] = self.epochs.get((topic, partition), 0) + 1
+        self.log(topic, partition).begin_epoch(self.epochs[topic, partition])
+
+    def delete_topic(self, topic):
+        # type: (str) -> None
+        """Delete a topic with its committed offsets, and fail the fetches that wait for it."""
+        self.require(topic)
+        for group in self.groups.values():
+            for partition in self.topics[topic]:
+                group.delete_offset((topic, partition))
+        self.topic_errors.pop(topic, None)
+        self.remove_partitions(topic)
+        self.changed.notify_all()
+
+    def remove_partitions(self, topic):
+        # type: (str) -> None
+        self.topic_ids.pop(topic, None)
+        self.topic_configs.pop(topic, None)
+        for partition in self.topics.pop(topic):
+            self.stored_bytes -= self.log(topic, partition).size
+            del self.logs[topic, partition]
+            self.epochs.pop((topic, partition), None)
+            self._replicas.pop((topic, partition), None)
+
+    # Records
+
+    def log(self, topic, partition=0):
+        # type: (str, int) -> PartitionLog
+        found = self.logs.get((topic, partition))
+        if found is None:
+            found = self.logs[topic, partition] = self.log_class()
+        return found
+
+    def check_capacity(self, size):
+        # type: (int) -> None
+        """Refuse a batch beyond the memory limit, with an error that no client retries."""
+        if self.stored_bytes + size + BATCH_OVERHEAD_BYTES > self.max_bytes:
+            message = "EmbeddedCluster is full (max_bytes=%d). Raise max_bytes, or delete records." % self.max_bytes
+            if not self._was_full:
+                # Producers with acks=0 or an old Produce version never see the message.
+                log.error("%s Further refusals are not logged.", message)
+            self._was_full = True
+            raise ApiError(codes.POLICY_VIOLATION, message)
+
+    def append(self, topic, partition, data):
+        # type: (str, int, bytes) -> int
+        """Append batches, wake waiting fetches and return the base offset."""
+        partition_log = self.log(topic, partition)
+        size = partition_log.size
+        offset = partition_log.append(data)
+        self.stored_bytes += partition_log.size - size
+        self.changed.notify_all()
+        return offset
+
+    def delete_records(self, topic, partition, offset):
+        # type: (str, int, int) -> int
+        """Delete the records before `offset` (-1: all), and return the log start offset."""
+        self.require(topic, partition)
+        if configs.items(self.config(topic, "cleanup.policy")) == ["compact"]:
+            raise ApiError(codes.POLICY_VIOLATION, "Cannot delete records of compacted topic %s." % topic)
+        partition_log = self.log(topic, partition)
+        size, end = partition_log.size, partition_log.end
+        if not -1 <= offset <= end:
+            raise ApiError(codes.OFFSET_OUT_OF_RANGE, "%s[%d] ends at offset %d." % (topic, partition, end))
+        partition_log.truncate(max(partition_log.start, end if offset == -1 else offset))
+        self.stored_bytes += partition_log.size - size
+        return partition_log.start

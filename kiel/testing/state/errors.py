@@ -1,0 +1,61 @@
+"""The error codes that the fake broker returns, and the errors that tests inject."""
+from kiel.protocol import errors
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Container, Dict, Optional  # noqa: F401
+
+
+class _ErrorCodes(object):
+    """Has an attribute for each name in Kafka's error table."""
+
+    def __getattr__(self, name):
+        # type: (str) -> int
+        try:
+            return errors.named(name).code
+        except KeyError:
+            raise AttributeError(name)
+
+
+codes = _ErrorCodes()
+
+
+class ApiError(Exception):
+    """Rejects an operation with an error code and a message for the client."""
+
+    def __init__(self, code, message=None):
+        # type: (int, Optional[str]) -> None
+        super(ApiError, self).__init__(message or errors.lookup(code).text)
+        self.code, self.message = code, message
+
+
+def attempt(code, operation, *args):
+    # type: (int, Callable[..., Any], *Any) -> Dict[str, Any]
+    """Run `operation` unless `code` is already an error. Return its response fields, or those of the error."""
+    if code:
+        return {"error_code": code, "error_message": None}
+    try:
+        return dict(operation(*args) or {}, error_code=0, error_message=None)
+    except ApiError as error:
+        return {"error_code": error.code, "error_message": error.message}
+
+
+class InjectedError(object):
+    """Fails a request with `code`. `about` limits the failure to some topics or (topic, partition) pairs."""
+
+    def __init__(self, code, about=None):
+        # type: (int, Optional[Container[Any]]) -> None
+        self.code, self.about = code, about
+
+    @property
+    def request_code(self):
+        # type: () -> int
+        """The code if the whole request fails, otherwise 0."""
+        return self.code if self.about is None else 0
+
+    def code_for(self, topic, partition=None):
+        # type: (Optional[str], Optional[int]) -> int
+        applies = self.about is None or topic in self.about or (topic, partition) in self.about
+        return self.code if applies else 0
+
+
+NO_ERROR = InjectedError(0)

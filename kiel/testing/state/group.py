@@ -1,0 +1,71 @@
+"""What groups of every protocol share: committed offsets, and the interface that offset and admin APIs use.
+
+A group protocol is a subclass with its own membership state machine, plus a module in ``apis`` for its requests.
+"""
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Optional, Tuple  # noqa: F401
+
+    TP = Tuple[str, int]
+    Offsets = Dict[TP, Tuple[int, str, int]]  # offset, metadata, leader epoch
+
+
+class CoordinatedGroup(object):
+    # As in ListGroups
+    group_type = u""
+    protocol_type = u""
+
+    def __init__(self):
+        # type: () -> None
+        self.members = {}  # type: Dict[str, Any]
+        self.offsets = {}  # type: Dict[TP, Tuple[int, str]]  # offset and metadata
+        self.epochs = {}  # type: Dict[TP, int]  # the leader epoch of each committed offset
+        self.pending_offsets = {}  # type: Dict[int, Offsets]  # of open transactions, by producer id
+
+    @property
+    def state_name(self):
+        # type: () -> str
+        """Kafka's name for the group's state."""
+        raise NotImplementedError
+
+    def commit_error(self, member_id, generation, instance_id, transactional):
+        # type: (str, int, Optional[str], bool) -> int
+        """Return the error code for a commit by this member, or 0."""
+        raise NotImplementedError
+
+    def is_subscribed(self, topic):
+        # type: (str) -> bool
+        raise NotImplementedError
+
+    def remove(self, member_id):
+        # type: (str) -> None
+        """Remove a member, if present, and reassign its partitions."""
+        raise NotImplementedError
+
+    def commit(self, offsets):
+        # type: (Offsets) -> None
+        """Commit outside a transaction. This supersedes earlier commits of transactions that are still open."""
+        for tp in offsets:
+            self.delete_offset(tp)
+        self._store(offsets)
+
+    def end_transaction(self, producer_id, committed):
+        # type: (int, bool) -> None
+        offsets = self.pending_offsets.pop(producer_id, {})
+        if committed:
+            self._store(offsets)
+
+    def _store(self, offsets):
+        # type: (Offsets) -> None
+        for tp, (offset, metadata, epoch) in offsets.items():
+            self.offsets[tp], self.epochs[tp] = (offset, metadata), epoch
+
+    def is_pending(self, tp):
+        # type: (TP) -> bool
+        return any(tp in offsets for offsets in self.pending_offsets.values())
+
+    def delete_offset(self, tp):
+        # type: (TP) -> None
+        self.offsets.pop(tp, None)
+        self.epochs.pop(tp, None)
+        for offsets in self.pending_offsets.values():
+            offsets.pop(tp, None)

@@ -1,0 +1,233 @@
+"""A partition's log: encoded batches, leader epochs, producer sequences and the transaction index."""
+import bisect
+import collections
+import struct
+
+from six.moves import range
+
+from kiel.protocol import records
+from kiel.testing.state import batches
+from kiel.testing.state.errors import ApiError, codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Deque, Dict, Iterator, List, Optional, Tuple  # noqa: F401
+
+# Kafka recognizes a retry of any of a producer's last five batches.
+RETAINED_BATCHES = 5
+SEQUENCE_MODULUS = 2 ** 31
+# The Python objects around a stored batch count towards the memory limit.
+BATCH_OVERHEAD_BYTES = 200
+
+StoredBatch = collections.namedtuple("StoredBatch", ("base_offset", "last_offset", "data"))
+
+
+class ProducerEntry(object):
+    """A producer's epoch on one partition, and the (base sequence, count, base offset) of its latest batches."""
+
+    def __init__(self, epoch):
+        # type: (int) -> None
+        self.epoch, self.next_sequence = epoch, 0
+        self.recent = collections.deque(maxlen=RETAINED_BATCHES)  # type: Deque[Tuple[int, int, int]]
+
+
+class PartitionLog(object):
+    """``start`` is the log start offset, ``end`` the high watermark and ``size`` the memory used, in bytes."""
+
+    def __init__(self):
+        # type: () -> None
+        self.batches = []  # type: List[StoredBatch]
+        self.start = self.end = self.size = 0
+        self.epochs = [(0, 0)]  # (leader epoch, its first offset)
+        self.producers = {}  # type: Dict[int, ProducerEntry]
+        self._open = {}  # type: Dict[int, int]  # {producer id: first offset of its open transaction}
+        self._aborted = []  # type: List[Tuple[int, int, int]]  # (marker offset, producer id, first offset)
+
+    @property
+    def last_stable_offset(self):
+        # type: () -> int
+        return max(self.start, min(self._open.values())) if self._open else self.end
+
+    def visible_end(self, read_committed):
+        # type: (bool) -> int
+        return self.last_stable_offset if read_committed else self.end
+
+    # Writing
+
+    def append(self, data):
+        # type: (bytes) -> int
+        """Assign offsets to the batches and return the first. A duplicate gets its original offset."""
+        offsets = [self._append_entry(entry) for entry in batches.split(data)]
+        return offsets[0] if offsets else self.end
+
+    def _append_entry(self, data):
+        # type: (bytes) -> int
+        (batch,), base = batches.parse(data), self.end
+        if batch.magic < 2:
+            self._append_message(batch, data)
+            return base
+        if batch.is_control:
+            self._end_transaction(batch)
+        elif batch.producer_id >= 0 and batch.base_sequence >= 0:
+            duplicate = self._check_sequence(batch)
+            if duplicate is not None:
+                return duplicate
+            producer = self._producer(batch)
+            producer.recent.append((batch.base_sequence, batch.count, base))
+            producer.next_sequence = (batch.base_sequence + batch.count) % SEQUENCE_MODULUS
+            if batch.is_transactional:
+                self._open.setdefault(batch.producer_id, base)
+        header = struct.pack(">q4si", base, data[8:12], self.epochs[-1][0])
+        self.put(header + data[len(header):], base, base + batch.last_offset - batch.base_offset)
+        return base
+
+    def _append_message(self, message, data):
+        # type: (Any, bytes) -> None
+        if message.codec and message.magic == 0:
+            # The offsets inside such a wrapper are absolute, so its messages are stored separately.
+            builder = records.builder(0)
+            for row in batches.rows(message):
+                builder.append(0, *row[2:])
+            self.append(builder.build())
+        else:
+            last = self.end + (len(list(batches.rows(message))) - 1 if message.codec else 0)
+            self.put(batches.at_offset(data, last), self.end, last)
+
+    def _check_sequence(self, batch):
+        # type: (Any) -> Optional[int]
+        """Return the original offset of a duplicate, or None for the next batch. Raise ApiError for any other."""
+        producer, expected = self.producers.get(batch.producer_id), 0
+        if producer is None:
+            # Its earlier batches may have been deleted, so Kafka accepts any sequence (KIP-360).
+            return None
+        if batch.producer_epoch < producer.epoch:
+            raise ApiError(codes.INVALID_PRODUCER_EPOCH)
+        if batch.producer_epoch == producer.epoch:
+            for sequence, count, offset in producer.recent:
+                if (sequence, count) == (batch.base_sequence, batch.count):
+                    return offset
+            expected = producer.next_sequence
+        if batch.base_sequence != expected:
+            raise ApiError(codes.OUT_OF_ORDER_SEQUENCE_NUMBER)
+        return None
+
+    def _producer(self, batch):
+        # type: (Any) -> ProducerEntry
+        producer = self.producers.get(batch.producer_id)
+        if producer is None or producer.epoch < batch.producer_epoch:
+            producer = self.producers[batch.producer_id] = ProducerEntry(batch.producer_epoch)
+        return producer
+
+    def _end_transaction(self, marker):
+        # type: (Any) -> None
+        self._producer(marker)
+        first = self._open.pop(marker.producer_id, None)
+        if first is not None and marker.control_type() == "abort":
+            self._aborted.append((self.end, marker.producer_id, first))
+
+    def put(self, data, base_offset=None, last_offset=None):
+        # type: (bytes, Optional[int], Optional[int]) -> None
+        """Store these exact bytes for a range of offsets, by default the next offset."""
+        base = self.end if base_offset is None else base_offset
+        last = base if last_offset is None else last_offset
+        self.batches.append(StoredBatch(base, last, data))
+        self.end = max(self.end, last + 1)
+        self.size += len(data) + BATCH_OVERHEAD_BYTES
+
+    def truncate(self, start):
+        # type: (int) -> None
+        """Advance the log start offset and free the batches before it."""
+        index = self._index(start)
+        self.size -= sum(len(batch.data) + BATCH_OVERHEAD_BYTES for batch in self.batches[:index])
+        del self.batches[:index]
+        del self._aborted[:bisect.bisect_left(self._aborted, (start,))]
+        self.start, self.end = start, max(self.end, start)
+
+    # Leader epochs
+
+    def begin_epoch(self, epoch):
+        # type: (int) -> None
+        self.epochs.append((epoch, self.end))
+
+    def epoch_at(self, offset):
+        # type: (int) -> int
+        return max(epoch for epoch, first in self.epochs if first <= offset)
+
+    def end_of(self, epoch):
+        # type: (int) -> Tuple[int, int]
+        """Return the log's latest epoch up to `epoch`, and its end offset (KIP-279)."""
+        if epoch < 0:
+            return -1, -1
+        known = max(each for each, _ in self.epochs if each <= epoch)
+        return known, next((first for each, first in self.epochs if each > epoch), self.end)
+
+    # Reading
+
+    def _index(self, offset):
+        # type: (int) -> int
+        """Return the index of the first batch that ends at or after `offset`."""
+        index = bisect.bisect_left(self.batches, (offset,))
+        while index and self.batches[index - 1].last_offset >= offset:
+            index -= 1
+        return index
+
+    def _between(self, start, end):
+        # type: (int, int) -> Iterator[StoredBatch]
+        for index in range(self._index(start), len(self.batches)):
+            if self.batches[index].base_offset >= end:
+                return
+            yield self.batches[index]
+
+    def read(self, offset, end, max_bytes, at_least_one, cuts_first):
+        # type: (int, int, int, bool, bool) -> Tuple[bytes, int]
+        """Return the batches from `offset` to `end`, cut at `max_bytes`, and the offset after them.
+
+        An oversized first batch is returned whole with `at_least_one`, and otherwise omitted (KIP-74). `cuts_first`
+        selects the older behaviour.
+        """
+        pieces = []  # type: List[bytes]
+        for batch in self._between(offset, end):
+            if not pieces and len(batch.data) > max_bytes and not cuts_first:
+                return (batch.data, batch.last_offset + 1) if at_least_one else (b"", offset)
+            pieces.append(batch.data[:max_bytes])
+            max_bytes, offset = max_bytes - len(batch.data), batch.last_offset + 1
+            if max_bytes <= 0:
+                break
+        return b"".join(pieces), offset
+
+    def aborted_between(self, start, end):
+        # type: (int, int) -> List[Tuple[int, int]]
+        """Return the (producer id, first offset) of each aborted transaction that overlaps these offsets."""
+        later = self._aborted[bisect.bisect_left(self._aborted, (start,)):]
+        return [(producer_id, first) for _, producer_id, first in later if first < end]
+
+    def max_timestamp(self):
+        # type: () -> int
+        return max([0] + [batch.max_timestamp for stored in self.batches for batch in batches.parse(stored.data)])
+
+    def find_timestamp(self, timestamp, end):
+        # type: (int, int) -> Tuple[int, int]
+        """Return the (timestamp, offset) of the first record at or after `timestamp`, or (-1, -1)."""
+        for stored in self._between(self.start, end):
+            for batch in batches.parse(stored.data):
+                for row in batches.rows(batch) if batch.max_timestamp >= timestamp else ():
+                    if row[0] >= self.start and row[1] >= timestamp:
+                        return row[1], row[0]
+        return -1, -1
+
+    def records(self, topic, partition, start, read_committed):
+        # type: (str, int, int, bool) -> Iterator[Any]
+        """Yield each Record that a consumer would receive from offset `start`."""
+        start, end = max(start, self.start), self.visible_end(read_committed)
+        upcoming = self.aborted_between(start, end) if read_committed else []
+        upcoming.sort(key=lambda transaction: -transaction[1])
+        aborted = set()
+        for stored in self._between(start, end):
+            while upcoming and upcoming[-1][1] <= stored.base_offset:
+                aborted.add(upcoming.pop()[0])
+            (batch,) = batches.parse(stored.data)
+            if batch.is_control:
+                aborted.discard(batch.producer_id)
+            elif batch.producer_id not in aborted:
+                for row in batches.rows(batch):
+                    if row[0] >= start:
+                        yield records.Record(topic, partition, row[0], row[1], batch.timestamp_type, *row[2:])

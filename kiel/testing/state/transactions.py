@@ -1,0 +1,100 @@
+"""The transaction coordinator's state for one transactional id (KIP-98, KIP-360, KIP-890)."""
+from kiel.testing.state import batches
+from kiel.testing.state.errors import codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Iterable, Set, Tuple  # noqa: F401
+
+    Producer = Tuple[int, int]  # id and epoch
+
+EMPTY, ONGOING, COMMITTED, ABORTED = "empty", "ongoing", "committed", "aborted"
+STATE_NAMES = {EMPTY: u"Empty", ONGOING: u"Ongoing", COMMITTED: u"CompleteCommit", ABORTED: u"CompleteAbort"}
+
+# Kafka's transaction.max.timeout.ms
+MAX_TIMEOUT_MS = 900000
+# The last 16-bit epoch is reserved for markers.
+MAX_EPOCH = 2 ** 15 - 2
+NO_PRODUCER = (-1, -1)
+
+
+class TransactionalId(object):
+    """Methods that take a producer's (id, epoch) return an error code, or 0."""
+
+    def __init__(self, cluster):
+        # type: (Any) -> None
+        self.cluster = cluster
+        self.producer_id, self.epoch = cluster.new_producer_id(), -1
+        self.state, self.timeout_ms, self.start_time_ms = EMPTY, 0, -1
+        self.partitions = set()  # type: Set[Tuple[str, int]]
+        self.groups = set()  # type: Set[str]
+        # The producer before the last epoch bump, which may retry or recover, unless it was fenced
+        self._previous = NO_PRODUCER
+
+    def producer_error(self, producer):
+        # type: (Producer) -> int
+        if producer[0] != self.producer_id:
+            return codes.INVALID_PRODUCER_ID_MAPPING
+        return 0 if producer[1] == self.epoch else codes.PRODUCER_FENCED
+
+    def initialize(self, producer, timeout_ms):
+        # type: (Producer, int) -> int
+        """Bump the epoch. An open transaction is aborted first, and the producer has to retry."""
+        if not 0 < timeout_ms <= MAX_TIMEOUT_MS:
+            return codes.INVALID_TRANSACTION_TIMEOUT
+        if self.epoch >= 0 and producer not in (NO_PRODUCER, self._previous, (self.producer_id, self.epoch)):
+            return codes.PRODUCER_FENCED
+        if self.state == ONGOING:
+            self.complete(ABORTED, bumps_epoch=True)
+            self._previous = producer
+            return codes.CONCURRENT_TRANSACTIONS
+        if producer == NO_PRODUCER or producer != self._previous:
+            self._bump_epoch()
+        self.state, self.timeout_ms, self._previous = EMPTY, timeout_ms, producer
+        return 0
+
+    def add(self, partitions=(), groups=()):
+        # type: (Iterable[Tuple[str, int]], Iterable[str]) -> None
+        """Add partitions or consumer groups to the transaction, and begin it if necessary."""
+        if self.state != ONGOING:
+            self.state, self.start_time_ms = ONGOING, self.cluster.timers.timestamp()
+            self.cluster.timers.start(self, self.timeout_ms, lambda: self.complete(ABORTED, bumps_epoch=True))
+        self.partitions.update(partitions)
+        self.groups.update(groups)
+
+    def end(self, producer, committed, bumps_epoch):
+        # type: (Producer, bool, bool) -> int
+        """Handle EndTxn or its retry. With `bumps_epoch` (KIP-890), an abort needs no open transaction."""
+        outcome = COMMITTED if committed else ABORTED
+        is_retry = bumps_epoch and producer == self._previous and self.state in (COMMITTED, ABORTED)
+        if not is_retry:
+            code = self.producer_error(producer)
+            if code:
+                return code
+            if self.state == ONGOING or (bumps_epoch and not committed):
+                self.complete(outcome, bumps_epoch)
+            elif bumps_epoch:
+                return codes.INVALID_TXN_STATE
+        return 0 if self.state == outcome else codes.INVALID_TXN_STATE
+
+    def complete(self, outcome, bumps_epoch):
+        # type: (str, bool) -> None
+        """Write the markers, and apply or discard the transaction's offsets."""
+        cluster, committed = self.cluster, outcome == COMMITTED
+        cluster.timers.cancel(self)
+        marker = batches.marker(self.producer_id, self.epoch + bumps_epoch, committed, cluster.timers.timestamp())
+        for topic, partition in self.partitions:
+            if cluster.has_partition(topic, partition):
+                cluster.append(topic, partition, marker)
+        for name in self.groups:
+            cluster.group(name, create=False).end_transaction(self.producer_id, committed)
+        self.state, self.partitions, self.groups = outcome, set(), set()
+        if bumps_epoch:
+            self._bump_epoch()
+
+    def _bump_epoch(self):
+        # type: () -> None
+        self._previous = self.producer_id, self.epoch
+        if self.epoch < MAX_EPOCH:
+            self.epoch += 1
+        else:
+            self.producer_id, self.epoch = self.cluster.new_producer_id(), 0
