@@ -1,15 +1,18 @@
-import os
+import contextlib
+import re
 import socket
+import struct
 import threading
 import time
 
 import pytest
 
 from kiel.exc import ConfigurationError, UsageError
-from kiel.protocol import errors
-from kiel.protocol.fetch import FetchRequest
+from kiel.protocol import errors, records
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
+from kiel.protocol.primitives import Array, String
 from kiel.protocol.produce import ProduceRequest
+from kiel.testing import apis, names
 from tests.support.embedded import embedded_cluster
 from tests.testing.wire import Hangup, Wire, batch_of, values_of
 
@@ -45,7 +48,7 @@ def test_what_is_produced_can_be_fetched(cluster):
     with Wire(cluster.brokers[0]) as wire:
         assert wire.produce("events", batch_of(b"a", b"b"), 1).base_offset == 0
         assert wire.produce("events", batch_of(b"c", codec=1), 1).base_offset == 2
-        assert values_of(wire.fetch("events", 0, 1)) == [b"a", b"b"]
+        assert values_of(wire.fetch("events", 0, 1)) == [b"a", b"b", b"c"]
         assert values_of(wire.fetch("events", 2, 1)) == [b"c"]
         assert values_of(wire.fetch("events", 3, 1)) == []
         assert values_of(wire.fetch("events", 0, 0)) == []
@@ -170,13 +173,7 @@ def test_set_leader(three):
 
 def test_without_a_leader_the_cluster_stays_alive(cluster):
     cluster.create_topic("events")
-    with Wire(cluster.brokers[0]) as agreed_before:
-        agreed_before.produce("events", batch_of(b"a"), version=10)
-        cluster.set_leader("events", 0, None)
-        with pytest.raises(DOWN):
-            agreed_before.produce("events", batch_of(b"a"), version=10)
-    versions = cluster.api_versions()
-    assert versions[0][1] == 9 and versions[1][1] == 11
+    cluster.set_leader("events", 0, None)
     with Wire(cluster.brokers[0]) as wire:
         assert wire.metadata("events").topics[0].partitions[0].leader_id == -1
         assert wire.produce("events", batch_of(b"a")).error_code == NOT_LEADER
@@ -187,16 +184,15 @@ def test_without_a_leader_the_cluster_stays_alive(cluster):
 
 def test_rtt(three):
     with Wire(three.brokers[0]) as slow, Wire(three.brokers[1]) as quick:
-        three.set_rtt(1, 300)
+        three.set_rtt(1, 100)
         began = time.time()
-        quick.metadata()
-        assert time.time() - began < 0.3
         slow.metadata()
-        assert time.time() - began >= 0.25
+        assert time.time() - began >= 0.09
+        three.set_rtt(1, 3600000)
+        slow.send(MetadataRequest(topics=[]), 8)
+        assert quick.metadata().brokers
         three.set_rtt(None, 0)
-        began = time.time()
-        slow.metadata()
-        assert time.time() - began < 0.3
+        assert slow.receive().brokers
 
 
 def test_requests_seen(three):
@@ -223,7 +219,7 @@ def test_requests_seen(three):
         assert len(three.requests()) == 1
 
 
-def test_api_versions(cluster):
+def test_api_versions(cluster, logbook):
     assert cluster.api_versions()[0][1] >= 9
     cluster.set_api_versions("produce", 3, 7)
     assert cluster.api_versions()[0] == (3, 7)
@@ -232,6 +228,7 @@ def test_api_versions(cluster):
         assert wire.produce("events", batch_of(b"a"), version=7).error_code == 0
         with pytest.raises(DOWN):
             wire.produce("events", batch_of(b"a"), version=8)
+    logbook.expect("not advertised")
     cluster.set_api_versions("init_producer_id", None, None)
     assert 22 not in cluster.api_versions()
     with pytest.raises(ConfigurationError, match="highest"):
@@ -240,29 +237,49 @@ def test_api_versions(cluster):
         cluster.set_api_versions("produce", 5, 4)
 
 
-@pytest.mark.parametrize("partition", [0, 1])
-def test_answers_can_be_read_in_all_versions_that_both_sides_would_agree_on(three, partition):
-    three.create_topic("events", 2, replication=3)
-    three.set_leader("events", 0, 1)
-    three.set_leader("events", 1, 2)
-    led = partition == 0
-    offered = three.api_versions()
+def sample(kind, version):
+    """A value in which every array has one element and every string is "events"."""
+    if isinstance(kind, Array):
+        return [sample(kind.of, version)]
+    if hasattr(kind, "parts"):
+        return kind(**{field.name: sample(field.kind, version) for field in kind.parts if field.in_body(version)})
+    return u"events" if kind is String else kind.default
 
-    def common(request):
-        # (Without topic ids, of which no Metadata that can be read tells, kiel fetches by names.)
-        ranges = (offered[request.key], (request.versions[0], request().last_version()))
-        return range(max(low for low, high in ranges), min(high for low, high in ranges) + 1)
 
-    with Wire(three.brokers[0]) as wire:
-        for version in common(MetadataRequest):
-            asked = MetadataRequest(topics=[MetadataRequestTopic(name="events")])
-            assert len(wire.ask(asked, version).topics[0].partitions) == 2
-        for version in common(ProduceRequest):
-            if version != 5:  # it lacks the log's start there, as docs/testing.rst says
-                produced = wire.produce("events", batch_of(b"a"), partition, version)
-                assert produced.error_code == (0 if led else NOT_LEADER)
-        for version in common(FetchRequest):
-            assert values_of(wire.fetch("events", 0, partition, version)) == ([b"a"] if led else [])
+@pytest.mark.parametrize("api", sorted(apis.VERSIONS))
+def test_every_advertised_version_responds_and_reports_injected_errors(cluster, api):
+    key = names.api_key(api)
+    lowest, highest = cluster.api_versions()[key]
+    cluster.create_topic("events")
+    with Wire(cluster.brokers[0]) as wire:
+        for version in range(lowest, highest + 1):
+            request = sample(apis.REQUESTS[key], version)
+            request.acks = 1
+            wire.ask(request, version)
+            cluster.push_errors(api, ["REQUEST_TIMED_OUT"])
+            assert re.search(r"error_code=(7|100)\b", repr(wire.ask(request, version)))
+
+
+@pytest.mark.parametrize("magic, version", [(0, 1), (1, 2)])
+@pytest.mark.parametrize("codec", [0, 1])
+def test_old_message_formats_get_consecutive_offsets(cluster, magic, version, codec):
+    cluster.create_topic("events")
+    builder = records.builder(magic, codec)
+    for value in b"1", b"2":
+        builder.append(1000, None, value, None)
+    with Wire(cluster.brokers[0]) as wire:
+        assert [wire.produce("events", builder.build(), version=version).base_offset for _ in range(2)] == [0, 2]
+    assert [(each.offset, each.value) for each in cluster.records("events")] == [(0, 1), (1, 2), (2, 1), (3, 2)]
+
+
+@pytest.mark.parametrize("body", [b"", struct.pack(">hhih", 4, 0, 0, -1), struct.pack(">hhih", 3, 9, 0, 500)])
+def test_malformed_request_closes_only_its_connection(cluster, body, logbook):
+    with contextlib.closing(socket.create_connection(tuple(cluster.bootstrap.split(":")), 60)) as peer:
+        peer.sendall(struct.pack(">i", len(body)) + body)
+        assert peer.recv(1) == b""
+    logbook.expect("closed a connection")
+    with Wire(cluster.brokers[0]) as wire:
+        assert wire.metadata().brokers
 
 
 @pytest.mark.parametrize(
@@ -284,6 +301,13 @@ def test_answers_can_be_read_in_all_versions_that_both_sides_would_agree_on(thre
         lambda cluster: cluster.push_errors("produce", [True]),
         lambda cluster: cluster.push_errors("produce", [1], broker_id=2),
         lambda cluster: cluster.set_api_versions("api_77", 0, 1),
+        lambda cluster: cluster.create_topic("no spaces"),
+        lambda cluster: cluster.create_topic("events", configs={"retention": 1}),
+        lambda cluster: cluster.produce("events", object()),
+        lambda cluster: cluster.produce("events", 1, partition=4),
+        lambda cluster: cluster.produce_many("events", "abc"),
+        lambda cluster: cluster.values("missing"),
+        lambda cluster: cluster.wait_until_caught_up("readers", []),
     ],
 )
 def test_bad_arguments(cluster, call):
@@ -293,26 +317,31 @@ def test_bad_arguments(cluster, call):
         assert wire.metadata().brokers
 
 
-def test_old_batches_are_dropped_past_5_mib_a_partition(cluster):
-    cluster.create_topic("events")
-    batch = batch_of(os.urandom(2 ** 20))
-    with Wire(cluster.brokers[0]) as wire:
-        for _ in range(4):
-            wire.produce("events", batch)
-        assert wire.offset("events", -2) == 0
-        for _ in range(4):
-            wire.produce("events", batch)
-        assert wire.offset("events", -2) == 4
-        assert wire.fetch("events", 3).error_code == 1
+def test_memory_limit_refuses_until_records_are_deleted(logbook):
+    with embedded_cluster(max_bytes=2000) as cluster, Wire(cluster.brokers[0]) as wire:
+        for free in lambda: cluster.delete_records("events", 0, 1), lambda: cluster.delete_topic("events"):
+            cluster.produce("events", "a" * 1000)
+            refused = wire.produce("events", batch_of(b"b" * 1000))
+            assert not errors.lookup(refused.error_code).retriable and "max_bytes=2000" in refused.error_message
+            assert cluster.values("events") == ["a" * 1000]
+            free()
+        cluster.produce("events", "a" * 1000)
+    assert len(logbook.expect("EmbeddedCluster is full")) == 1
 
 
-def test_limits_that_the_documentation_tells_of(cluster):
-    cluster.create_topic("events")
+def test_auto_created_topics_have_four_partitions(cluster):
     with Wire(cluster.brokers[0]) as wire:
-        wire.produce("events", batch_of(b"a"))
-        wire.produce("events", batch_of(b"b"))
-        assert values_of(wire.fetch("events", 0)) == [b"a"]
-        assert wire.offset("events", 1000) == -1
+        (topic,) = wire.ask(MetadataRequest(topics=[MetadataRequestTopic(name="new")]), 12).topics
+    assert len(topic.partitions) == 4
+
+
+def test_stopped_brokers_stay_leaders_but_leave_the_isr(three):
+    three.create_topic("events", 2, 3, {"min.insync.replicas": 3})
+    three.broker_down(2)
+    with Wire(three.brokers[0]) as wire:
+        partitions = wire.metadata("events").topics[0].partitions
+        assert [(each.leader_id, sorted(each.isr_nodes)) for each in partitions] == [(1, [1, 3]), (2, [1, 3])]
+        assert errors.lookup(wire.produce("events", batch_of(b"a")).error_code).name == "NOT_ENOUGH_REPLICAS"
 
 
 def test_a_cluster_is_closed_once_and_for_all():

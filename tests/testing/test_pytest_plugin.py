@@ -1,10 +1,10 @@
 import pytest
+import six
 
+from kiel.testing import EmbeddedCluster
 from tests.support.embedded import ROOT
 
 pytest_plugins = "pytester"
-
-pytest.importorskip("confluent_kafka")
 
 pytestmark = pytest.mark.embedded
 
@@ -52,22 +52,27 @@ def test_the_fixture_and_its_marker_are_listed(testdir):
     testdir.runpytest_subprocess("--markers").stdout.fnmatch_lines(["@pytest.mark.kiel_cluster(brokers=1*"])
 
 
-def test_the_plugin_loads_no_confluent_kafka_at_start_up(testdir):
+@pytest.mark.skipif(six.PY2, reason="--kiel-brokers needs Admin")
+def test_kiel_brokers_skips_faults_and_deletes_only_its_own_topics(testdir):
     testdir.makepyfile(
         """
-        import sys
+        import pytest
 
-        def test_modules():
-            assert "kiel.testing.pytest_plugin" in sys.modules
-            assert "confluent_kafka" not in sys.modules
+        @pytest.mark.parametrize("attempt", [1, 2])
+        def test_helpers(kiel_cluster, attempt):
+            kiel_cluster.create_topic("events")
+            kiel_cluster.produce("existing", attempt)
+
+        def test_fault(kiel_cluster):
+            kiel_cluster.broker_down(1)
+
+        @pytest.mark.kiel_cluster(brokers=3)
+        def test_three_brokers(kiel_cluster):
+            assert len(kiel_cluster.brokers) == 3
         """
     )
-    testdir.runpytest_subprocess().assert_outcomes(passed=1)
-
-
-def test_without_the_wheel_tests_that_ask_for_it_fail_and_others_run(testdir):
-    testdir.makeconftest("import sys; sys.modules['confluent_kafka'] = None")
-    testdir.makepyfile("def test_cluster(kiel_cluster): pass\ndef test_other(): pass")
-    result = testdir.runpytest_subprocess()
-    result.assert_outcomes(passed=1, **{"errors" if pytest.__version__ >= "6" else "error": 1})
-    result.stdout.fnmatch_lines(["*MissingDependencyError*pip install 'confluent-kafka>=2.6'*"])
+    with EmbeddedCluster() as target:
+        target.create_topic("existing")
+        testdir.runpytest_subprocess("--kiel-brokers", target.bootstrap).assert_outcomes(passed=2, skipped=2)
+        assert target.values("existing") == [1, 2]
+        target.create_topic("events")

@@ -1,22 +1,14 @@
 import json
-import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 
-from tests.support.embedded import ROOT, ClusterProcess
+from tests.support.embedded import ROOT
 from tests.testing.wire import Wire
 
 pytestmark = pytest.mark.embedded
-
-if sys.version_info < (3,):
-    PYTHON = os.environ.get("KIEL_SERVER_PYTHON", "python3")
-else:
-    pytest.importorskip("confluent_kafka")
-    PYTHON = sys.executable
 
 
 @pytest.fixture
@@ -26,7 +18,7 @@ def start():
 
     def start(*options):
         process = subprocess.Popen(
-            [PYTHON, "-m", "kiel.testing"] + list(options),
+            [sys.executable, "-m", "kiel.testing"] + list(options),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -107,40 +99,3 @@ def test_ctrl_c_ends_it_quietly(start):
     process.send_signal(signal.SIGINT)
     assert process.wait() == 130
     assert process.stderr.read() == ""
-
-
-def test_no_orphan_is_left_when_its_parent_is_killed(start):
-    code = "import time; from tests.support.embedded import ClusterProcess as C; c = C(); %s; time.sleep(60)"
-    parent = subprocess.Popen(
-        [sys.executable, "-c", code % "print(c._process.pid, flush=True)"]
-        if sys.version_info > (3,)
-        else [sys.executable, "-u", "-c", code % "print(c._process.pid)"],
-        stdout=subprocess.PIPE,
-        cwd=ROOT,
-        env=dict(os.environ, KIEL_SERVER_PYTHON=PYTHON),
-        close_fds=True,
-    )
-    pid = int(parent.stdout.readline())
-    parent.stdout.close()
-    parent.kill()
-    parent.wait()
-    deadline = time.time() + 10
-    while time.time() < deadline:
-        try:
-            os.kill(pid, 0)
-        except OSError:
-            return
-        time.sleep(0.05)
-    pytest.fail("the cluster's process %d is still there" % pid)
-
-
-def test_the_proxy_gives_what_a_cluster_gives(monkeypatch):
-    monkeypatch.setenv("KIEL_SERVER_PYTHON", PYTHON)
-    with ClusterProcess(brokers=2) as cluster:
-        cluster.create_topic("events", partitions=2)
-        cluster.track_requests()
-        with Wire(cluster.brokers[0]) as wire:
-            wire.metadata("events")
-        (seen,) = cluster.requests("metadata")
-        assert (seen.broker_id, seen.api_key, seen.api) == (1, 3, "metadata")
-        assert cluster.api_versions()[18][0] == 0

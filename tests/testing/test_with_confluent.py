@@ -44,8 +44,7 @@ def test_a_group_consumes_what_was_produced_while_errors_are_injected(three):
     three.push_errors("produce", ["NOT_LEADER_OR_FOLLOWER", "REQUEST_TIMED_OUT", three.DISCONNECT])
     values = [b"%d" % i for i in range(100)]
     produce(three, "events", values, **{"linger.ms": 5, "retry.backoff.ms": 10})
-    # The mock cluster's second and later rebalances of a group take the session's time-out less a second.
-    options = {"group.id": "readers", "auto.offset.reset": "earliest", "session.timeout.ms": 1500}
+    options = {"group.id": "readers", "auto.offset.reset": "earliest"}
     consumer = confluent_kafka.Consumer(config(three, **options))
     consumer.subscribe(["events"])
     try:

@@ -16,7 +16,7 @@ class Hangup(Exception):
 class Wire(object):
     def __init__(self, address):
         host, port = address.split(":")
-        self._socket = socket.create_connection((host, int(port)), timeout=10)
+        self._socket = socket.create_connection((host, int(port)), timeout=60)
         self._conversation = Conversation("wire")
 
     def __enter__(self):
@@ -27,7 +27,13 @@ class Wire(object):
 
     def ask(self, request, version):
         """The response to one request."""
+        self.send(request, version)
+        return self.receive()
+
+    def send(self, request, version):
         self._socket.sendall(self._conversation.send(request, version)[1])
+
+    def receive(self):
         while True:
             data = self._socket.recv(self._conversation.wanted)
             if not data:

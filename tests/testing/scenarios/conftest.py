@@ -1,0 +1,31 @@
+import pytest
+import six
+
+from kiel.testing import EmbeddedCluster
+from kiel.testing.external import ExternalCluster
+
+BACKENDS = [pytest.param("embedded", marks=pytest.mark.embedded)]
+if six.PY3:
+    BACKENDS.append(pytest.param("kafka", marks=pytest.mark.kafka))
+
+
+@pytest.fixture(params=BACKENDS)
+def cluster(request):
+    if request.param == "embedded":
+        started = EmbeddedCluster()
+    else:
+        started = ExternalCluster(request.getfixturevalue("kafka").bootstrap, pytest.fail)
+    with started:
+        yield started
+
+
+@pytest.fixture
+def topic(cluster):
+    name = cluster.unique_name("events")
+    cluster.create_topic(name, 2)
+    return name
+
+
+@pytest.fixture
+def group(cluster):
+    return cluster.unique_name("readers")

@@ -1,0 +1,112 @@
+"""A small service and its ordinary tests. The clients keep their default timeouts."""
+import asyncio
+import contextlib
+import operator
+
+import kiel
+from tests.testing.scenarios.support_py3 import asynchronous, eventually
+
+
+class OrderService:
+    """Turns each order into one invoice. Declined cards are retried later, and invalid orders are dead-lettered."""
+
+    def __init__(self, cluster):
+        self.brokers = cluster.brokers
+        self.orders, self.invoices, self.group = map(cluster.unique_name, ("orders", "invoices", "billing"))
+        self.retries, self.dead_letters = f"retry.{self.group}.{self.orders}.100ms", f"dlq.{self.group}.{self.orders}"
+        self.declined = set()
+
+    async def install(self):
+        topics = [self.orders, self.invoices]
+        async with kiel.Admin(self.brokers) as admin:
+            await admin.create_topics(topics, partitions=2, configs={"retention.ms": 3600000})
+            await eventually(lambda: admin.list_offsets(topics))
+
+    async def place(self, orders):
+        """Place all of the orders or none."""
+        async with kiel.Producer(self.brokers, transactional_id=self.orders) as producer:
+            async with producer.transaction() as transaction:
+                for order in orders:
+                    await transaction.produce(self.orders, order, key=order["id"])
+
+    def bill(self, record):
+        order = record.value
+        if order["total"] < 0:
+            raise kiel.Reject("negative total")
+        if order["id"] in self.declined:
+            self.declined.remove(order["id"])
+            raise ConnectionError("card declined")
+        return kiel.Message(self.invoices, order["id"])
+
+    @contextlib.asynccontextmanager
+    async def worker(self, name="a"):
+        consumer = kiel.ManagedConsumer(self.brokers, self.group, [self.orders], auto_offset_reset="earliest")
+        processing = consumer.process(self.bill, max_attempts=1, retry_later_ms=100, transactional_id=self.group + name)
+        try:
+            yield consumer
+        finally:
+            await consumer.close()
+            await processing
+
+    async def lag(self):
+        async with kiel.Admin(self.brokers) as admin:
+            return sum(each.lag for each in (await admin.lag(self.group))[self.orders].values())
+
+
+def orders(ids, **fields):
+    return [{"id": number, "total": 10, **fields} for number in ids]
+
+
+async def read(cluster, topic, count):
+    """Kafka writes a transaction's markers one partition at a time, so its records can appear after its offsets."""
+    while len(cluster.records(topic)) < count:
+        await asyncio.sleep(0.02)
+    return cluster.records(topic)
+
+
+async def assert_invoiced(cluster, service, ids):
+    await cluster.caught_up(service.group, [service.orders, service.retries], timeout_ms=90000)
+    assert sorted(record.value for record in await read(cluster, service.invoices, len(ids))) == list(ids)
+
+
+@asynchronous
+async def test_aborted_declined_and_invalid_orders(cluster, logbook):
+    service = OrderService(cluster)
+    await service.install()
+    service.declined.add(2)
+    with contextlib.suppress(KeyError):
+        await service.place(orders([0]) + [{}])
+    await service.place(orders([1, 2]) + orders([3], total=-1))
+    async with service.worker():
+        await assert_invoiced(cluster, service, [1, 2])
+        (dead,) = await read(cluster, service.dead_letters, 1)
+    assert dead.value["id"] == 3 and b"negative total" in dict(dead.headers)["__dlq.errors.message"]
+    assert cluster.values(service.retries) == orders([2])
+    logbook.expect("card declined")
+    logbook.expect("negative total")
+
+
+@asynchronous
+async def test_restart_works_off_the_lag_exactly_once(cluster):
+    service = OrderService(cluster)
+    await service.install()
+    cluster.produce_many(service.orders, orders(range(10)), key=operator.itemgetter("id"))
+    async with service.worker():
+        await assert_invoiced(cluster, service, range(10))
+    assert await service.lag() == 0
+    cluster.produce_many(service.orders, orders(range(10, 30), note="x" * 300000))
+    assert await service.lag() == 20
+    async with service.worker():
+        await assert_invoiced(cluster, service, range(30))
+    assert await service.lag() == 0
+
+
+@asynchronous
+async def test_two_workers_share_the_orders(cluster):
+    service = OrderService(cluster)
+    await service.install()
+    async with service.worker("a") as first, service.worker("b") as second:
+        while [len(each.allocation.get(service.orders, ())) for each in (first, second)] != [1, 1]:
+            await asyncio.sleep(0.02)
+        await service.place(orders(range(10)))
+        await assert_invoiced(cluster, service, range(10))

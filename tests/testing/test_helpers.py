@@ -1,0 +1,78 @@
+import threading
+
+import pytest
+import six
+from tornado import gen
+
+import kiel
+from kiel.testing import EmbeddedCluster
+from tests.support.loop import on_loop
+from tests.support.waiting import failure
+
+pytestmark = pytest.mark.embedded
+
+
+@pytest.mark.parametrize("threaded", [True, False])
+@on_loop()
+def test_group_catches_up_despite_trailing_markers(threaded):
+    threads = set(threading.enumerate())
+    with EmbeddedCluster(threaded=threaded) as cluster:
+        assert len(set(threading.enumerate()) - threads) == threaded
+        producer = kiel.Producer(cluster.brokers, transactional_id="writer")
+        yield producer.connect()
+        cluster.produce("events", 1, key="a")
+        transaction = producer.transaction()
+        yield transaction.begin()
+        written = yield producer.produce("events", 2, key="a")
+        assert [record.partition for record in cluster.records("events")] == [written.partition]
+
+        waiting = cluster.caught_up("readers", "events")
+        consumer = kiel.ManagedConsumer(
+            cluster.brokers, "readers", ["events"], auto_offset_reset="earliest", isolation_level="read_committed"
+        )
+        yield consumer.connect()
+        while not (yield consumer.consume("events")):
+            pass
+        assert not waiting.done()
+        yield consumer.close(acknowledge=True)
+        yield transaction.abort()
+        yield [waiting, cluster.caught_up("readers", "events"), producer.close()]
+
+
+def test_helpers_bypass_injected_faults():
+    with EmbeddedCluster() as cluster:
+        cluster.broker_down()
+        cluster.create_topic("events", configs={"max.message.bytes": 200})
+        cluster.produce_many("events", list(range(100)) + [None])
+        assert cluster.values("events") == list(range(100)) + [None]
+
+
+def test_undecodable_value_is_reported():
+    with EmbeddedCluster() as cluster:
+        cluster.produce("events", b"\xff", serializer=bytes)
+        assert cluster.values("events", bytes) == [b"\xff"]
+        with pytest.raises(kiel.DeserializationError, match=r"events\[0\] at offset 0"):
+            cluster.values("events")
+
+
+def test_blocking_wait_reports_what_is_missing():
+    with EmbeddedCluster() as cluster:
+        with pytest.raises(kiel.DeadlineError, match="events does not exist"):
+            cluster.wait_until_caught_up("readers", "events", 30)
+        cluster.create_topic("events")
+        cluster.wait_until_caught_up("readers", "events")
+        cluster.produce("events", 1)
+        with pytest.raises(kiel.DeadlineError, match=r"events\[0\] past offset 0"):
+            cluster.wait_until_caught_up("readers", "events", 30)
+
+
+@on_loop()
+def test_close_ends_waits_and_cancelled_waits_log_nothing():
+    with EmbeddedCluster() as cluster:
+        for iterations in range(5 if six.PY3 else 0):
+            cancelled = cluster.caught_up("readers", "events")
+            for _ in range(iterations):
+                yield gen.moment
+            assert cancelled.cancel()
+        waiting = cluster.caught_up("readers", "events")
+    assert isinstance((yield failure(waiting)), kiel.UsageError)
