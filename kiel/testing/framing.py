@@ -3,16 +3,18 @@ import collections
 import struct
 
 from kiel.exc import ProtocolError
+from kiel.protocol.codec_selection import compile_plan
 from kiel.protocol.primitives import read_uvarint
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
+    from typing import Any, Dict  # noqa: F401
 
 # A received request. `connection` numbers the broker's connections from 1. `body` is None for an ApiVersions request
 # in an unsupported version.
 Call = collections.namedtuple("Call", ("api", "version", "body", "time", "connection", "correlation_id", "client_id"))
 
 _HEADER = struct.Struct(">hhih")
+_plans = {}  # type: Dict[Any, Any]
 
 
 def parse_request(broker, data, time, connection):
@@ -29,12 +31,20 @@ def parse_request(broker, data, time, connection):
     lowest, highest = broker.versions[request_class.api]
     if lowest <= version <= highest:
         start = _skip_tagged_fields(data, start) if request_class.is_flexible(version) else start
-        body = request_class.decode(data, version, start)
+        body = broker.decode(request_class, data, version, start)
     elif request_class.api == "api_versions":
         body = None
     else:
         raise ProtocolError("the version is not advertised", request_class.api, version)
     return Call(request_class.api, version, body, time, connection, correlation_id, client_id)
+
+
+def decode_body(request_class, data, version, start):
+    # type: (Any, bytes, int, int) -> Any
+    """Ignore trailing bytes, as Kafka does. librdkafka sends some when it requests metadata for all topics."""
+    if (request_class, version) not in _plans:
+        _plans[request_class, version] = compile_plan(request_class, version, request_class.is_flexible(version))
+    return _plans[request_class, version].read(data, start, len(data))[0]
 
 
 def _skip_tagged_fields(data, position):

@@ -56,6 +56,7 @@ class BrokerServer(BrokerNode):
     """A broker with a listening socket. Subclasses choose the AcceptedConnection that serves each client."""
 
     request_classes = apis.REQUESTS
+    decode = staticmethod(framing.decode_body)
 
     def __init__(self, *args):
         # type: (*Any) -> None

@@ -171,6 +171,15 @@ class ScriptedCluster(ClusterState):
     def addresses(self):
         return [broker.address for broker in self.brokers]
 
+    def name_of(self, topic_id):
+        return self.names_by_id().get(topic_id)
+
+    def create_topic(self, name, replicas, overrides=None, validate_only=False):
+        """The controller leads every partition of a new topic, and null configs are ignored."""
+        replicas = [[broker.node_id for broker in self.brokers]] * len(replicas)
+        overrides = {key: value for key, value in (overrides or {}).items() if value is not None}
+        super(ScriptedCluster, self).create_topic(name, replicas, overrides, validate_only)
+
     def live_brokers(self):
         return self.brokers
 
@@ -241,6 +250,10 @@ class ScriptedBroker(BrokerServer):
     def serve(self, stream):
         self.connections.append(IOLoop.current().time())
         return ScriptedConnection(self, stream).run()
+
+    def decode(self, request_class, data, version, start):
+        """Reject trailing bytes, which would reveal a bug in kiel's encoder."""
+        return request_class.decode(data, version, start)
 
     def partition_error(self, topic, *args):
         return self.cluster.topic_errors.get(topic) or super(ScriptedBroker, self).partition_error(topic, *args)

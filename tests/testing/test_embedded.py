@@ -254,7 +254,7 @@ def test_every_advertised_version_responds_and_reports_injected_errors(cluster, 
     with Wire(cluster.brokers[0]) as wire:
         for version in range(lowest, highest + 1):
             request = sample(apis.REQUESTS[key], version)
-            request.acks = 1
+            request.acks, request.forgotten_topics_data = 1, []
             wire.ask(request, version)
             cluster.push_errors(api, ["REQUEST_TIMED_OUT"])
             assert re.search(r"error_code=(7|100)\b", repr(wire.ask(request, version)))

@@ -228,6 +228,7 @@ class PartitionLog(object):
             if batch.is_control:
                 aborted.discard(batch.producer_id)
             elif batch.producer_id not in aborted:
+                timestamp_type = "append" if batch.timestamp_type else "create"
                 for row in batches.rows(batch):
                     if row[0] >= start:
-                        yield records.Record(topic, partition, row[0], row[1], batch.timestamp_type, *row[2:])
+                        yield records.Record(topic, partition, row[0], row[1], timestamp_type, *row[2:])

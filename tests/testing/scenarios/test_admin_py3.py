@@ -35,7 +35,7 @@ def test_configs_apply_to_records(cluster, topic, logbook):
     cluster.create_topic(table, configs={"cleanup.policy": "compact", "message.timestamp.type": "LogAppendTime"})
     cluster.produce(table, 1, key="a", timestamp=1000, headers={"trace": "1"})
     (record,) = cluster.records(table)
-    assert record.timestamp > 1000 and tuple(record)[4:] == (1, b"a", 1, [("trace", b"1")])
+    assert record.timestamp > 1000 and tuple(record)[4:] == ("append", b"a", 1, [("trace", b"1")])
     with pytest.raises(kiel.BrokerError, match="INVALID_RECORD"):
         cluster.produce(table, 2)
     with pytest.raises(kiel.BrokerError, match="INVALID_TIMESTAMP"):
@@ -84,7 +84,7 @@ async def test_group_lifecycle_and_lag(cluster, topic, group):
             await cluster.caught_up(group, topic)
             described = (await admin.describe_groups(group))[group]
             assert described[:6] == (group, "Stable", "classic", "consumer", "range", 1)
-            assert [member[1:5] for member in described.members] == [("billing", "127.0.0.1", None, {topic: [0, 1]})]
+            assert [member[1:5] for member in described.members] == [("billing", "/127.0.0.1", None, {topic: [0, 1]})]
             with pytest.raises(kiel.KielError, match="member|NON_EMPTY_GROUP"):
                 await admin.delete_groups(group)
             assert await error_name(admin.delete_offsets(group, {topic: [0]})) == "GROUP_SUBSCRIBED_TO_TOPIC"

@@ -74,8 +74,11 @@ async def test_new_producer_fences_the_old_one(cluster, topic, driver, logbook):
 @asynchronous
 async def test_members_split_and_take_over_partitions(cluster, topic, group, driver):
     async def rebalanced(members, expected):
-        while sorted(member.assignment() for member in members) != expected:
-            await asyncio.gather(*(member.poll() for member in members))
+        async def poll(member):
+            while sorted(each.assignment() for each in members) != expected:
+                await member.poll()
+
+        await asyncio.gather(*map(poll, members))
 
     async with driver(cluster, topic) as first, kiel.Admin(cluster.brokers) as admin:
         await first.subscribe(group)
