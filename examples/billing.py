@@ -150,8 +150,6 @@ def main():
         logging.getLogger("kiel.processing").setLevel(logging.ERROR)
         with EmbeddedCluster() as cluster:
             cluster.create_topic(options.topic, partitions=3)
-            # (In a Kafka process() makes this one itself.)
-            cluster.create_topic("dlq.%s.%s" % (GROUP, options.topic))
             return asyncio.run(run(demo, cluster.brokers, options.topic))
     except kiel.KielError as error:
         sys.exit(str(error))

@@ -30,17 +30,11 @@ MEMBERS = ("member 1", "member 2")
 # So many flights are produced in one go.
 CHUNK = 2000
 
-# The producer gets no further ahead than this. A real Kafka keeps for days what isn't read yet, the embedded cluster
-# only 5 MiB a partition: that is more than 10,000 flights, even if all of them are in one.
+# The producer gets no further ahead than this, so that records keep arriving while the group rebalances.
 LEAD = 10000
 
-# Where a real Kafka answers as soon as there is something to read, the embedded cluster looks again only after half of
-# this (in milliseconds).
+# How long consume() waits for records, in milliseconds
 MAX_WAIT = 100
-
-# After so many milliseconds without a word a member is taken for dead. On the embedded cluster every change in a group
-# takes almost as long; a real Kafka is quicker about it, but accepts no less than 6000.
-EMBEDDED_SESSION = 3000
 
 # So often is looked whether there is more, after the last flight.
 LOOKS = 5
@@ -298,8 +292,7 @@ def main():
             return run(options.brokers, options.topic, options.flights, **session(options.session_timeout_ms))
         with EmbeddedCluster(brokers=3) as cluster:
             cluster.create_topic(options.topic, options.partitions)
-            short = session(options.session_timeout_ms or EMBEDDED_SESSION)
-            return run(cluster.brokers, options.topic, options.flights, **short)
+            return run(cluster.brokers, options.topic, options.flights, **session(options.session_timeout_ms))
     except (flight_data.NoData, kiel.KielError) as error:
         print(error, file=sys.stderr)
         return 1

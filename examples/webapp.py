@@ -1,6 +1,6 @@
 """A Tornado application that produces votes and counts them in a consumer group.
 
-    python -m kiel.testing --topic votes:4              starts a mock cluster and prints its address
+    python -m kiel.testing --topic votes:4              starts an embedded cluster and prints its address
     python examples/webapp.py --brokers HOST:PORT --session-timeout-ms 3000 --port 8888
     python examples/webapp.py --brokers HOST:PORT --session-timeout-ms 3000 --port 8889
 
@@ -8,8 +8,8 @@
     curl localhost:8888                 shows this process's counts
     curl localhost:8888/health          shows its consumer's health
 
-Start any number of processes on different ports. Each counts the votes in its assigned partitions. A rebalance on the
-mock cluster takes almost the whole session timeout (2 s here); on Kafka, keep the default timeout.
+Start any number of processes on different ports. Each counts the votes in its assigned partitions. The short session
+timeout replaces a killed process quickly; on Kafka, keep the default timeout.
 
 SIGTERM or Ctrl-C shuts a process down gracefully: it finishes the current batch, commits and leaves the group. The
 other members take over its partitions.
