@@ -17,7 +17,6 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import sasl
-from kiel.testing import EmbeddedCluster
 from tests.docs import blocks
 from tests.docs.application import Application, Enough
 from tests.docs.web_application import WebApplication
@@ -33,6 +32,7 @@ PLAYED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.
 PLAYED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
 PLAYED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing_py3.py
 PLAYED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
+PLAYED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 
 # Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
 PLAYED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
@@ -386,31 +386,6 @@ def test_a_web_application_ends_with_its_worker(kiel_cluster, code):
         assert application.log().splitlines()[-1].startswith("kiel.exc.AuthorizationError: ")
     finally:
         application.close()
-
-
-@plays("docs/testing.rst", "def test_totals", "def test_losing_a_broker", "def kafka():")
-def test_tests_of_applications(code, tmp_path):
-    head = "import pytest\nfrom kiel.testing import EmbeddedCluster\n"
-    tail = "def test_the_session(kafka):\n    assert len(kafka.brokers) == 3\n"
-    (tmp_path / "test_application.py").write_text("\n\n".join([head] + code + [tail]))
-    done = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)
-    assert "3 passed" in done.stdout, done.stdout + done.stderr
-
-
-@plays("docs/testing.rst", "with EmbeddedCluster(brokers=3) as cluster:\n    cluster", "cluster.set_rtt")
-def test_a_cluster_by_itself(application, code):
-    async def scene():
-        await application.play(code[0])
-        with EmbeddedCluster(brokers=3) as cluster:
-            cluster.create_topic("events", replication=3)
-
-            async def use():
-                async with kiel.SingleConsumer(cluster.brokers) as consumer:
-                    await consumer.consume("events")
-
-            await application.play(code[1].replace("...", "await use()"), cluster=cluster, use=use)
-
-    asyncio.run(scene())
 
 
 @plays("docs/admin.rst", "async with kiel.Admin", "except kiel.AdminError", "reset_offsets")

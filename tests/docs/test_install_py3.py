@@ -81,7 +81,7 @@ def test_each_way_to_install_it(clone, version, tmp_path):
         assert sorted(call(python, program).splitlines()) == ["{'number': %d}" % number for number in range(3)]
         assert call(python, "-c", WHICH).strip() == expected
 
-    install("git+file://%s" % clone, "compiled", "confluent-kafka")
+    install("git+file://%s" % clone, "compiled")
     install(sdist, "pure", "--force-reinstall", "--no-deps", CC="false")
     install(wheel, "compiled", "--force-reinstall", "--no-deps")
     install(pure, "pure", "--force-reinstall", "--no-deps")

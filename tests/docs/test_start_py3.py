@@ -1,6 +1,5 @@
 """What a stranger reads first: the first programs, as they are pasted, and the figures of the README."""
 import asyncio
-import os
 import re
 import subprocess
 import sys
@@ -11,14 +10,12 @@ from kiel import Admin
 from tests.docs import blocks
 from tests.support.embedded import embedded_cluster
 
-# With confluent-kafka, of which the cluster in the README's program is made.
-PYTHON = os.environ.get("KIEL_SERVER_PYTHON", sys.executable)
 ORDERS = ["{'number': 0}", "{'number': 1}", "{'number': 2}"]
 
 
 def run(program, code):
     program.write(code)
-    output = subprocess.check_output([PYTHON, str(program)], stderr=subprocess.STDOUT, timeout=60)
+    output = subprocess.check_output([sys.executable, str(program)], stderr=subprocess.STDOUT, timeout=60)
     return sorted(output.decode().splitlines())
 
 
