@@ -1,5 +1,6 @@
 """Requests to one broker over a blocking socket, for tests that look at a cluster and not at a client."""
 import socket
+import time
 
 from kiel.protocol import records
 from kiel.protocol.conversation import Conversation
@@ -70,7 +71,7 @@ def batch_of(*values, **options):
     """A batch of records with these values."""
     builder = records.BatchBuilder(**options)
     for value in values:
-        builder.append(1000, None, value, None)
+        builder.append(int(time.time() * 1000), None, value, None)
     return builder.build()
 
 
