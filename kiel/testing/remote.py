@@ -1,10 +1,15 @@
 """An EmbeddedCluster for other processes: ``python -m kiel.testing`` takes JSON lines on stdin."""
 import argparse
+import contextlib
 import json
+import subprocess
 import sys
 
 from kiel.exc import ConfigurationError, KielError
 from kiel.testing.embedded import EmbeddedCluster
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, Iterator, List  # noqa: F401
 
 COMMANDS = (
     "create_topic",
@@ -64,6 +69,24 @@ def main(arguments=None):
         return 130
     except (KielError, ValueError) as error:
         parser.exit(1, "%s: %s\n" % (parser.prog, error))
+
+
+@contextlib.contextmanager
+def spawn(topics):
+    # type: (Dict[str, int]) -> Iterator[List[str]]
+    """Run a cluster with {topic: partitions} in a child process, and yield its brokers.
+
+    Benchmarks use this so that the brokers do not compete for the client's interpreter.
+    """
+    command = [sys.executable, "-m", "kiel.testing"] + ["--topic=%s:%d" % topic for topic in topics.items()]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, universal_newlines=True)
+    try:
+        line = process.stdout.readline()
+        if not line:
+            raise KielError("the standalone cluster did not start; see its error output")
+        yield json.loads(line)["brokers"]
+    finally:
+        process.communicate()
 
 
 def _say(what):

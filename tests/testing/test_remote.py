@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from kiel.testing.remote import spawn
 from tests.support.embedded import ROOT
 from tests.testing.wire import Wire
 
@@ -99,3 +100,8 @@ def test_ctrl_c_ends_it_quietly(start):
     process.send_signal(signal.SIGINT)
     assert process.wait() == 130
     assert process.stderr.read() == ""
+
+
+def test_spawn_creates_the_topics():
+    with spawn({"events": 2}) as brokers, Wire(brokers[0]) as wire:
+        assert len(wire.metadata("events").topics[0].partitions) == 2

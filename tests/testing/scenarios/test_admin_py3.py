@@ -87,7 +87,8 @@ async def test_group_lifecycle_and_lag(cluster, topic, group):
             assert [member[1:5] for member in described.members] == [("billing", "/127.0.0.1", None, {topic: [0, 1]})]
             with pytest.raises(kiel.KielError, match="member|NON_EMPTY_GROUP"):
                 await admin.delete_groups(group)
-            assert await error_name(admin.delete_offsets(group, {topic: [0]})) == "GROUP_SUBSCRIBED_TO_TOPIC"
+            with pytest.raises(kiel.KielError, match="GROUP_SUBSCRIBED_TO_TOPIC"):
+                await admin.delete_offsets(group, {topic: [0]})
         await processing
         assert (await admin.list_groups())[group].state == "Empty"
         await admin.delete_offsets(group, {topic: [1]})
