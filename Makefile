@@ -8,7 +8,6 @@ INSTALL := PYTHONWARNINGS=ignore $(VENV)/bin/python -m pip install --quiet
 # A change of these means to install anew.
 SOURCES := setup.py pyproject.toml kiel/protocol/compiled.pyx $(wildcard $(addprefix kiel/protocol/records/*.,pyx pxi h))
 export KIEL_CACHE ?= $(CURDIR)/.cache
-export KIEL_SERVER_PYTHON ?= $(CURDIR)/$(VENV)/bin/python
 # Tests start hundreds of processes, and each would compile all sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -79,7 +78,7 @@ $(VENV)/demo.stamp: $(SOURCES) examples/requirements.txt | $(VENV)/stamp
 	touch $@
 
 $(VENV)/test.stamp: $(SOURCES) tests/requirements.txt examples/requirements.txt | $(VENV)/stamp
-	$(INSTALL) --editable ".[testing]" -r tests/requirements.txt
+	$(INSTALL) --editable . -r tests/requirements.txt
 	$(INSTALL) --no-deps -r examples/requirements.txt
 	if command -v krb5-config >/dev/null; then $(INSTALL) --editable ".[gssapi]"; fi
 	touch $@
@@ -90,6 +89,7 @@ $(VENV)/docs.stamp: $(SOURCES) | $(VENV)/stamp
 
 $(VENV)/bench.stamp: $(SOURCES) benchmarks/requirements.txt | $(VENV)/stamp
 	$(INSTALL) --editable . -r benchmarks/requirements.txt
+	$(INSTALL) --no-deps -r examples/requirements.txt
 	touch $@
 
 $(VENV)/dist.stamp: .ci/dist.txt | $(VENV)/stamp

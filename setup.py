@@ -42,7 +42,6 @@ def extensions():
 PYTHON3 = ["kiel.clients.admin", "kiel.clients.processing", "kiel.cli.commands", "kiel.cli.commands.*"]
 PYTHON3 += ["kiel.processing", "kiel.web", "kiel.web.*"]
 
-TESTING = ["confluent-kafka>=2.6; python_version >= '3'"]
 PROMETHEUS = ["prometheus-client>=0.17; python_version >= '3'"]
 
 setup(
@@ -83,9 +82,10 @@ setup(
         # For what kiel.web.MetricsHandler gives, and for applications that measure and trace by OpenTelemetry.
         "prometheus": PROMETHEUS,
         "opentelemetry": ["opentelemetry-api>=1.30; python_version >= '3'"],
-        "testing": TESTING,
+        # kiel.testing needs nothing more. Existing requirements files name this extra.
+        "testing": [],
         # The flights themselves come with examples/requirements.txt.
-        "demo": TESTING + PROMETHEUS + ["tqdm"],
+        "demo": PROMETHEUS + ["tqdm"],
         "docs": ["furo; python_version >= '3'", "sphinx>=7; python_version >= '3'"],
     },
     # The wheel without compiled records is good for all of them.
