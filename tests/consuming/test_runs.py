@@ -1,4 +1,5 @@
 """The compiled decoder reads runs of batches exactly as the Python decoder reads them one by one."""
+import random
 import struct
 
 import pytest
@@ -74,8 +75,9 @@ def observe(data, start, aborted, limit):
 
 
 @settings(max_examples=300, deadline=None)
-@given(st.randoms(use_true_random=True))
-def test_runs_match_the_python_decoder(chance):
+@given(st.integers(0, 2**32))
+def test_runs_match_the_python_decoder(seed):
+    chance = random.Random(seed)
     data, end = random_log(chance)
     aborted = [(chance.randint(1, 2), chance.randint(0, end)) for _ in range(chance.randint(0, 4))]
     fetch = data, chance.choice([0, chance.randint(0, end)]), aborted, chance.choice([500, 10**6, 10**6])
