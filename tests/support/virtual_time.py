@@ -17,7 +17,6 @@ from _pytest.monkeypatch import MonkeyPatch  # pytest 4.6 does not export it.
 from tornado import ioloop
 
 from kiel import clock
-from kiel.testing import EmbeddedCluster
 
 # At most this much CPU time counts between two readings, which hides imports and garbage collections.
 MAX_STEP_SECONDS = 0.003
@@ -112,7 +111,6 @@ def installed():
     patches.setattr(time, "sleep", virtual.sleep)
     wrap(threading.Thread, "start", start_thread)
     wrap(subprocess.Popen, "__init__", start_process)
-    wrap(EmbeddedCluster, "__init__", start_process)
     wrap(os, "fork", start_process)
     if six.PY2:
         wrap(ioloop.PollIOLoop, "initialize", initialize_loop)
