@@ -187,7 +187,7 @@ class ScriptedCluster(ClusterState):
         return self.coordinator
 
     def append(self, topic, partition, data):
-        end = self.log(topic, partition).end
+        data, end = data if isinstance(data, bytes) else data.tobytes(), self.log(topic, partition).end
         offset = super(ScriptedCluster, self).append(topic, partition, data)
         for transaction in self.transactional_ids.values() if offset == end else ():
             for batch in batches.parse(data):
