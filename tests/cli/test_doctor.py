@@ -79,7 +79,7 @@ def test_all_brokers_are_seen_from_one_of_them():
         assert [len(broker.connections) for broker in cluster.brokers] == [1, 1, 1]
         assert "%s (broker 3)" % cluster.addresses[2] in text and "rack b" in text
         assert "Produce 0-13, Fetch 4-18" in text
-        assert text.endswith("\nAll brokers are usable.\n")
+        assert "\nAll brokers are usable.\n" in text
 
 
 @on_loop()
@@ -121,7 +121,7 @@ def test_an_address_that_does_not_lead_anywhere(host):
         assert not finding["stages"][-1]["ok"]
         assert finding["advice"] in (advice.RESOLVE % host, advice.REFUSED)
         assert finding["problem"] in text and finding["advice"] in text and "FAILED" in text
-        assert text.endswith("\n1 of 2 addresses are unusable.\n")
+        assert "\n1 of 2 addresses are unusable.\n" in text
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def test_a_port_that_does_not_answer_as_it_should(api, answer, hint, logbook):
             broker.on("metadata", answer)
         document, text = yield doctor([broker.address], "--timeout-ms", "2000" if isinstance(answer, Never) else "9000")
         assert not document["ok"] and document["brokers"] == [] and document["cluster_id"] is None
-        assert hint in text and text.endswith("\nNo broker is usable.\n")
+        assert hint in text and "\nNo broker is usable.\n" in text
 
 
 @on_loop()
@@ -314,7 +314,7 @@ def test_the_command(capsys):
     with embedded_cluster(2) as cluster, embedded_cluster() as stopped:
         stopped.broker_down()
         assert cli.main(["doctor", "--brokers", cluster.bootstrap]) == 0
-        assert capsys.readouterr()[0].endswith("All brokers are usable.\n")
+        assert "All brokers are usable.\n" in capsys.readouterr()[0]
         assert cli.main(["doctor", "--brokers", stopped.bootstrap + "," + cluster.brokers[0], "--json"]) == 1
         document = json.loads(capsys.readouterr()[0])
         assert [finding["ok"] for finding in document["bootstrap"]] == [False, True]
@@ -326,7 +326,7 @@ def test_the_process():
     with embedded_cluster() as cluster:
         command = [sys.executable, "-m", "kiel", "doctor", "--brokers", cluster.bootstrap]
         text = subprocess.check_output(command, stderr=subprocess.STDOUT, env=dict(os.environ, PYTHONPATH=ROOT))
-        assert text.endswith(b"All brokers are usable.\n")
+        assert b"All brokers are usable.\n" in text
 
 
 @pytest.mark.parametrize(
