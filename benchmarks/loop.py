@@ -19,7 +19,7 @@ import tornado
 from tornado import gen, ioloop
 
 import kiel
-from kiel.testing import EmbeddedCluster
+from kiel.testing.remote import spawn
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), os.pardir, "examples"))
 
@@ -28,7 +28,6 @@ from ticker import Ticker  # noqa: E402
 
 IDLE_SECONDS = 2
 
-# A cluster inside the process keeps 5 MiB a partition: in so many, all flights have room.
 PARTITIONS = 48
 
 
@@ -89,9 +88,8 @@ def main():
     if options.brokers:
         delay = loop.run_sync(lambda: run(options.brokers, options.topic, options.flights))
     else:
-        with EmbeddedCluster() as cluster:
-            cluster.create_topic(options.topic, PARTITIONS)
-            delay = loop.run_sync(lambda: run(cluster.brokers, options.topic, options.flights))
+        with spawn({options.topic: PARTITIONS}) as brokers:
+            delay = loop.run_sync(lambda: run(brokers, options.topic, options.flights))
     loop.close()
     if options.limit_ms is not None and delay > options.limit_ms:
         print("event-loop lag exceeded %g ms" % options.limit_ms)

@@ -22,9 +22,8 @@ import tornado
 from tornado import gen, ioloop
 
 import kiel
-from kiel.testing import EmbeddedCluster
+from kiel.testing.remote import spawn
 
-# So many partitions share a topic: a cluster inside the process keeps them in a list, which it looks through.
 PARTITIONS_A_TOPIC = 1000
 RECORDS = 1000
 TICK_SECONDS = 0.001
@@ -104,10 +103,8 @@ def measure(total: int) -> float:
     counts = [min(PARTITIONS_A_TOPIC, total - start) for start in range(0, total, PARTITIONS_A_TOPIC)]
     topics = {"partitions-%d" % number: count for number, count in enumerate(counts)}
     loop = ioloop.IOLoop(make_current=False)
-    with EmbeddedCluster() as cluster:
-        for topic in topics:
-            cluster.create_topic(topic, topics[topic])
-        rows = loop.run_sync(lambda: run(cluster.brokers, topics))
+    with spawn(topics) as brokers:
+        rows = loop.run_sync(lambda: run(brokers, topics))
     loop.close()
     for what, (seconds, worked, gap, by_clock) in zip(("ready", "reading"), rows):
         row = "{:>10,} {:<8}{:>9.2f}{:>11.2f}{:>13.1f}{:>13.1f}"

@@ -96,8 +96,9 @@ def test_max_records(cluster, writer):
 
 
 @on_loop()
-def test_records(cluster, writer):
-    writer.write("events", [{"a": 1}, None])
+def test_records(cluster):
+    for value in {"a": 1}, None:
+        cluster.produce("events", value, timestamp=1000)
     consumer = yield consumer_of(cluster)
     records = yield gathered(consumer, "events", 2, records=True)
     assert records == [

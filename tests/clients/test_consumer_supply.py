@@ -52,16 +52,14 @@ def test_fetching_goes_on_while_the_application_is_busy_and_is_bounded(cluster, 
     consumer = yield consumer_of(cluster, max_bytes=200000, prefetch_bytes=300000, max_wait_time=100)
     cluster.track_requests()
     assert (yield consumer.consume("events", start=BEGINNING, max_records=1)) == [0]
+    yield until(lambda: len(cluster.requests("fetch")) >= 2)
     yield gen.sleep(0.3)
-    # The embedded cluster gives one batch a fetch: 200,000 bytes are ten of them.
-    assert 9 <= len(cluster.requests("fetch")) <= 12
-    cluster.clear_requests()
-    yield gen.sleep(0.3)
-    assert cluster.requests("fetch") == []
+    # A fetch returns at most nine whole batches, so two fill the buffer.
+    assert len(cluster.requests("fetch")) == 2
     # What is there is handed out without any broker.
     cluster.broker_down()
-    values = yield gathered(consumer, "events", 9)
-    assert values == list(range(1, 1 + len(values))) and len(values) <= 12
+    values = yield gathered(consumer, "events", 1)
+    assert values == list(range(1, 1 + len(values))) and len(values) <= 15
     cluster.broker_up()
     values += yield gathered(consumer, "events", 39 - len(values))
     assert values == list(range(1, 40))
@@ -135,7 +133,7 @@ def test_what_nobody_asks_for_starves_nothing(cluster, writer, paused):
     assert sorted((yield gathered(consumer, "parts", 10))) == list(range(10))
     if paused:
         consumer.resume("events")
-    assert (yield gathered(consumer, "events", 9)) == list(range(1, 10))
+    assert (yield gathered(consumer, "events", 10)) == list(range(10))
     yield consumer.close()
 
 
@@ -491,10 +489,10 @@ def test_a_topic_is_deleted_while_another_is_consumed(cluster, writer):
     for _ in range(3):
         assert (yield consumer.consume("events")) == []
     assert consumer.allocation == {"parts": [0, 1]}
-    # The embedded cluster tells no topic ids: what comes back counts as the same one, and goes on.
+    # The recreated topic has a new id, so it is read from the beginning.
     cluster.create_topic("events")
     writer.write("events", list(range(10)))
-    assert (yield gathered(consumer, "events", 9)) == list(range(1, 10))
+    assert (yield gathered(consumer, "events", 10)) == list(range(10))
     yield consumer.close()
 
 
