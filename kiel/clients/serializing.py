@@ -30,7 +30,7 @@ def serialized(message, serializer):
         text = "cannot serialize a %s as JSON (%s); pass a serializer= that returns a string or bytes"
         raise TypeError(text % (type(message).__name__, error))
     try:
-        return to_bytes(value, "the serializer's result")
+        return value if type(value) is bytes else to_bytes(value, "the serializer's result")
     except TypeError:
         callbacks.refuse_awaitable("serializer", value)
         raise

@@ -57,7 +57,7 @@ class Accumulator(object):
         self._limits = {}
         # The queues whose next batch need not wait for a response; the longest waiting first.
         self._sendable = collections.OrderedDict()
-        self._in_flight = collections.Counter()
+        self._in_flight = collections.defaultdict(int)
         self._next_due = self._next_deadline = NEVER
 
     # -- records come in
@@ -158,7 +158,8 @@ class Accumulator(object):
             # Nothing may join it any more, or it would overtake what is in the new one.
             queue.waiting[-1].is_full = True
         queue.waiting.append(batch)
-        self._next_deadline = min(self._next_deadline, batch.deadline)
+        if batch.deadline < self._next_deadline:
+            self._next_deadline = batch.deadline
 
     def _update(self, queue):
         """Track whether the queue is sendable, so that `ready` does not scan those that wait for a response."""
@@ -198,7 +199,7 @@ class Accumulator(object):
         self.numbering.begin_round()
         for tp, queue in list(self._sendable.items()):
             batch = queue.waiting[0]
-            due = self._due(queue, batch)
+            due = self._due(queue, batch) if self._linger or batch.attempts else 0
             if due > now and not batch.attempts:
                 self._next_due = min(self._next_due, due)
                 continue

@@ -60,6 +60,8 @@ class Availability(object):
     def silent(self):
         # type: () -> List[int]
         """Return the ids of brokers whose last request failed and that have none in flight."""
+        if len(self._since) == len(self._in_flight):
+            return []
         return [broker_id for broker_id in self._since if broker_id not in self._in_flight]
 
     def forgive(self, broker_id):

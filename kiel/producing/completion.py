@@ -54,8 +54,15 @@ _KINDS = {
     "UNKNOWN_CODE": FAILED,
 }
 
-# How one attempt to send a batch ended
-Result = collections.namedtuple("Result", ("kind", "error", "detail"))
+
+class Result(object):
+    """How one attempt to send a batch ended."""
+
+    __slots__ = ("kind", "error", "detail")
+
+    def __init__(self, kind, error, detail):
+        # type: (str, Any, Any) -> None
+        self.kind, self.error, self.detail = kind, error, detail
 
 
 class Outcome(
@@ -202,7 +209,7 @@ class BatchCompletion(object):
     def _recover(self, queue, batch, result, now):
         # type: (Queue, Batch, Result, float) -> List[Outcome]
         """Act on the partition's first failure. Nothing is in flight, and `batch` is not in the queue."""
-        kind, error, detail = result
+        kind, error, detail = result.kind, result.error, result.detail
         if not batch.waiters or kind in (FAILED, REJECTED):
             return self._fail(queue, batch, result)
         if kind in (UNCONFIRMED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:

@@ -3,7 +3,6 @@
 ``_pump`` does whatever can be done. It runs once an iteration of the loop after anything has changed, or at the time
 when the next thing is due; nothing else starts a request.
 """
-import collections
 import functools
 import logging
 import random
@@ -207,6 +206,8 @@ class Sender(object):
         """See to the batches if there was no response (with acks=0 there is none)."""
         failure = sending.exception()
         if failure is None:
+            if id(request) not in self._requests:
+                return
             (failure,) = sending.result().values()
         elif not isinstance(failure, KielError):
             # It is no answer that anybody could use, but shows in the log.
@@ -279,7 +280,7 @@ class Sender(object):
         Records that can't be written for this broker fail; the others of their batch go with a later request, and so do
         the parts of one that would be too large.
         """
-        topics = collections.OrderedDict()
+        topics = {}
         request.magic, request.codec = magic, batches[0].builder.codec
         for batch in list(batches):
             yield
@@ -295,7 +296,10 @@ class Sender(object):
                 data = PartitionProduceData(index=batch.partition, records=batch.build(is_transactional))
                 number = self._accumulator.parts(batch)
                 if number == 1:
-                    topics.setdefault(batch.topic, []).append(data)
+                    if batch.topic not in topics:
+                        topics[batch.topic] = TopicProduceData(name=batch.topic, partition_data=[])
+                        request.topic_data.append(topics[batch.topic])
+                    topics[batch.topic].partition_data.append(data)
                     continue
                 groups = parted(batch.builder.count, number)
                 for builders in batch.regroup(groups):
@@ -308,7 +312,6 @@ class Sender(object):
             else:
                 # Its time was over before it was written.
                 self._complete(batch, completion.FAILED, _NO_ANSWER, None)
-        request.topic_data = [TopicProduceData(name=name, partition_data=data) for name, data in topics.items()]
 
     def take_produce_response(self, response):
         """Give each batch its answer: it is acknowledged, has failed, or is to be sent again."""
