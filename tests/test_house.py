@@ -18,6 +18,7 @@ PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_c
 )
 if six.PY3:
     names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata", "schedule"
+    names += "overflow", "record_buffer"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
 # From top to bottom: what is imported stands further down, or in the same room.
 FLOORS = ["cli", "web", "properties", "clients", "processing", "coordination", "consuming", "producing", "cluster"]
@@ -106,7 +107,8 @@ def test_the_tests_cluster_is_a_house_of_its_own():
         for name in names:
             if name.endswith(".py"):
                 with open(os.path.join(folder, name), "rb") as source:
-                    assert set(rooms_imported(source.read())) <= GROUND | {"protocol", "testing"}
+                    packages = set(rooms_imported(source.read()))
+                assert packages <= GROUND | {"clients", "producing", "protocol", "testing"}
 
 
 def test_every_error_can_be_had_from_kiel():

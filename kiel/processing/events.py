@@ -192,7 +192,7 @@ def partitions(tracker: OffsetTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
             "committed": partition.committed.offset if partition.committed else None,
             "undone": len(partition.tasks),
         }
-        oldest = next(iter(partition.tasks.values()), None)
+        oldest = partition.tasks[min(partition.tasks)] if partition.tasks else None
         if oldest is not None:
             status["oldest"] = {
                 "offset": oldest.offset,

@@ -43,16 +43,12 @@ class KeyQueues(Generic[T]):
         # {delay: {key: offset of the key's last record in that retry topic}}
         self._retry_offsets: Dict[int, Dict[Hashable, int]] = {}
 
-    def enter(self, task: T) -> bool:
-        """Add a record and return whether it is the head of its key's queue, and so may start."""
-        key = task.key
-        if key is None:
-            return True
-        if key not in self._first:
-            self._first[key] = task
-            return True
-        self._wait(task, True)
-        return False
+    def enter(self, task: T) -> T:
+        """Add a record and return the head of its key's queue. The record may start if it is the head."""
+        head = task if task.key is None else self._first.setdefault(task.key, task)
+        if head is not task:
+            self._wait(task, True)
+        return head
 
     def _wait(self, task: T, is_new: bool) -> None:
         """Queue the record behind older ones. A requeued record precedes all others from its own topic."""
@@ -79,9 +75,9 @@ class KeyQueues(Generic[T]):
         del self._first[key]
         return None
 
-    def holder(self, task: T) -> T:
-        """Return the head of the queue for the task's key."""
-        return self._first[task.key]
+    def head(self, key: Optional[Hashable]) -> Optional[T]:
+        """Return the record that holds the key, or None."""
+        return self._first.get(key)
 
     def behind(self, task: T) -> Iterator[T]:
         """Yield the records that wait for the head of the task's key, newest first."""

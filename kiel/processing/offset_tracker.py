@@ -6,7 +6,7 @@ This is a deterministic state machine without I/O or a clock: callers pass `now`
 - Records with the same key and partition run one at a time, in order. A record keeps its key during retry backoff.
 - An outcome that arrives after its partition was dropped is ignored, even if the same offset is read again.
 - A new owner commits a start count before its first handler runs. This detects poison pills that crash the process.
-- A failed record and those behind it are parked: they take little buffer space, so that other keys are still read.
+- The backlog of a failing key does not keep other keys from being read; see RecordBuffer.
 """
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ from kiel.processing.partition import (
     PartitionHold,
     Task,
 )
+from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.schedule import Schedule
 
 
@@ -40,17 +41,18 @@ class OffsetTracker:
     :param max_characters: maximum length of the commit metadata
     :param is_exact: whether the metadata must list every finished record. A record then starts only if its completion
         is certain to fit
-    :param parked_weight: replaces the 1 that each record adds to its weight, once the record is parked
+    :param buffer: limits the memory of unfinished records
     """
 
     def __init__(
         self, concurrency: int, max_attempts: int, schedule: Schedule,
-        max_characters: int = commit_metadata.MAX_CHARACTERS, is_exact: bool = False, parked_weight: float = 1.0,
+        max_characters: int = commit_metadata.MAX_CHARACTERS, is_exact: bool = False,
+        buffer: Optional[RecordBuffer] = None,
     ) -> None:  # fmt: skip
         self._concurrency, self._max_attempts, self._is_exact = concurrency, max_attempts, is_exact
         self.max_characters, self._room = max_characters, commit_metadata.room(max_characters)
-        self._schedule, self.breaker, self._parking_relief = schedule, schedule.breaker, 1 - parked_weight
-        self.running, self.load = 0, 0.0
+        self._schedule, self.breaker, self.buffer = schedule, schedule.breaker, buffer or RecordBuffer()
+        self.running = 0
         self._partitions: Dict[TP, Partition] = {}
         self._queues: Dict[TP, KeyQueues[Task]] = {}
         # Partitions with ready records, in round-robin order
@@ -99,7 +101,8 @@ class OffsetTracker:
         for partition in dropped:
             partition.is_over = True
             self.running -= partition.running
-            self.load -= partition.load
+            self.buffer.load -= partition.load
+            self.buffer.parked -= partition.parked
             self._turns.pop(partition, None)
             self._dirty.pop(partition, None)
         for partition in dropped:
@@ -136,55 +139,49 @@ class OffsetTracker:
         return self._partitions[tp]
 
     def position(self, tp: TP) -> int:
-        """Return the offset after the last received record."""
-        return self._partitions[tp].position
+        """Return the offset at which the consumer continues."""
+        partition = self._partitions[tp]
+        return partition.position if partition.overflow is None else partition.overflow.cursor
 
     def add(
         self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: float = 1, now: float = 0.0,
         before: int = 0, error: Optional[str] = None,
     ) -> bool:  # fmt: skip
-        """Add a partition's next record, in offset order. Return False if a previous owner finished it.
+        """Add a partition's next record, in offset order. Return False if it is finished or already buffered.
 
         Records with the same `key` run sequentially, and those with None concurrently. `weight` counts towards
         ``is_full``. `before` and `error` describe the attempts that failed before the record entered this topic.
         """
-        partition = self._partitions[tp]
+        partition, buffer = self._partitions[tp], self.buffer
+        is_reread = offset < partition.position
         attempts = partition.received(offset)
         if partition.delay != NONE:
             partition.queues.received(key, partition.delay, offset)
         if attempts is None:
             self._dirty[partition] = None
             return False
+        if (buffer.parked or partition.overflow is not None) and buffer.defer(partition, key, offset):
+            return True
         task = partition.tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before, error)
+        if is_reread:
+            task.number, partition.is_unsorted = -1, True
         if partition.not_before:
             task.not_before = partition.not_before.pop(offset, 0.0)
         partition.load += weight
-        self.load += weight
-        if partition.queues.enter(task):
-            self._make_ready(task)
+        buffer.load += weight
+        holder = partition.queues.enter(task)
+        if holder is task:
+            partition.ready.append(task)
+            if partition not in self._turns:
+                self._give_turn(partition)
             return True
-        holder = partition.queues.holder(task)
-        if holder.has_failed or holder.not_before:
-            self._park(task)
+        if holder.is_parked and holder.is_failing:
+            buffer.park(task)
         # This record goes first if a newer one holds its key and has no metadata budget to start.
         if partition.delay != NONE and holder.state == WAITING and holder.partition is not partition:
             holder.partition.may_block_older = True
             self._give_turn(holder.partition)
         return True
-
-    def _park(self, task: Task) -> None:
-        if not (task.is_parked or task.partition.is_over):
-            task.is_parked = True
-            task.weight -= self._parking_relief
-            task.partition.load -= self._parking_relief
-            self.load -= self._parking_relief
-
-    def _park_key(self, head: Task) -> None:
-        self._park(head)
-        for task in head.partition.queues.behind(head):
-            if task.is_parked:
-                break
-            self._park(task)
 
     def passed(self, tp: TP, position: int, is_done: bool = False) -> None:
         """Advance to `position`, past transaction markers or compacted offsets.
@@ -192,6 +189,9 @@ class OffsetTracker:
         With `is_done`, it skips a record that is finished although it was never added.
         """
         partition = self._partitions[tp]
+        if partition.overflow is not None and position > partition.overflow.cursor:
+            partition.overflow.advance(position)
+            self._dirty[partition] = None
         if position > partition.position:
             partition.position = position
             if is_done:
@@ -222,23 +222,11 @@ class OffsetTracker:
 
     def _give_turn(self, partition: Partition) -> None:
         if partition.ready and not (partition.is_closing or partition.is_held):
-            self._turns.setdefault(partition)
+            self._turns[partition] = None
 
     def is_full(self, tp: TP, most: int) -> bool:
-        """Whether the partition has used its part of a buffer with a total weight of `most`.
-
-        It may use half of what the others leave free, and a minimum part even if they leave nothing.
-        """
-        partition = self._partitions[tp]
-        left, fair = most - (self.load - partition.load), most / len(self._partitions)
-        return bool(partition.tasks) and partition.load >= max(left / 2, fair / 4)
-
-    def room(self, most: int) -> int:
-        """Return how many records to request for a buffer of `most`. Never 0, so that new partitions can start."""
-        if self.load >= 2 * most:
-            # Large records: ten of every partition would exceed the memory limit many times over.
-            return 1
-        return max(10, min(most // 4, int(most - self.load)))
+        """Whether the partition has used its part of a buffer with a total weight of `most`."""
+        return self.buffer.is_full(self._partitions[tp], most, len(self._partitions))
 
     # -- handlers
 
@@ -284,7 +272,7 @@ class OffsetTracker:
                 task.state = TO_FOLLOW
                 return task
         if task.not_before and self._schedule.inherit(task, now):
-            self._park_key(partition.ready.popleft())
+            self.buffer.park_key(partition.ready.popleft())
             self._give_turn(partition)
             return None
         if task.attempts >= self._max_attempts and not task.is_counted:
@@ -344,14 +332,18 @@ class OffsetTracker:
         self._free(task)
         task.state, task.record = DONE, None
         del partition.tasks[task.offset]
-        partition.load -= task.weight
-        self.load -= task.weight
+        if task.is_parked:
+            self.buffer.charge(partition, -task.weight)
+        else:
+            partition.load -= task.weight
+            self.buffer.load -= task.weight
         if partition.isolating:
             partition.isolating = partition.isolating - 1 if partition.tasks else 0
         following = partition.queues.leave(task)
         if following is not None:
             self._make_ready(following)
-        self._give_turn(partition)
+        if partition not in self._turns:
+            self._give_turn(partition)
 
     def failed(self, task: Task, now: float, after: float = 0.0, is_final: bool = False) -> bool:
         """Record a handler failure and return whether the record's retries are exhausted.
@@ -372,7 +364,7 @@ class OffsetTracker:
             task.state = GIVEN_UP
         else:
             self._schedule.back_off(task, now, after)
-            self._park_key(task)
+            self.buffer.park_key(task)
         self._give_turn(partition)
         return task.state == GIVEN_UP
 

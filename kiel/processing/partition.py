@@ -2,11 +2,13 @@
 from __future__ import annotations
 
 import collections
+import heapq
 import itertools
 from typing import Any, Callable, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
 
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
 from kiel.processing.key_queues import KeyQueues
+from kiel.processing.overflow import Overflow
 
 TP = Tuple[str, int]
 
@@ -17,6 +19,9 @@ MAX_STARTS = 3
 # Task states: WAITING for a slot or its key, RUNNING, RESTING in retry backoff, GIVEN_UP once retries are exhausted,
 # TO_FOLLOW older records of its key to a retry topic, and DONE
 WAITING, RUNNING, RESTING, GIVEN_UP, TO_FOLLOW, DONE = "waiting", "running", "resting", "given up", "to follow", "done"
+
+# With deferred records, a commit lists at most this many finished ranges. More would rarely fit.
+MAX_RANGES = 2000
 
 # Greater than any offset
 NO_LIMIT = 2**63
@@ -29,13 +34,13 @@ class Task:
     """An unfinished record.
 
     - ``since``: when it was received
-    - ``number``: its sequence number among the partition's received records
+    - ``number``: its sequence number among the partition's received records, or -1 if it was reread
     - ``attempts`` and ``before``: its failed attempts in this topic and in earlier topics
     - ``error``: a summary of the last failure
     - ``is_counted``: ``attempts`` already includes the current attempt
     - ``is_alone``: it must not be batched
     - ``is_following``: it is in a batch behind the previous record of its key
-    - ``is_parked``: its ``weight`` was reduced because its key has failed
+    - ``is_parked``: its ``weight`` counts as parked in the RecordBuffer
     - ``has_failed``: it has failed since this member received it
     - ``open_period``: the circuit breaker's open period in which it last failed or was suspended, or 0
     - ``not_before``: the retry time to commit, in seconds since the epoch, or 0
@@ -60,6 +65,11 @@ class Task:
     def all_attempts(self) -> int:
         """The number of failed attempts across the source topic and all retry topics."""
         return self.before + self.attempts
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether it has failed on this member, or is in a backoff that another member began."""
+        return self.has_failed or bool(self.not_before)
 
     @property
     def tp(self) -> TP:
@@ -89,8 +99,10 @@ class Commit(NamedTuple):
 class Partition:
     """One ownership period of a source or retry partition.
 
-    ``tasks`` is {offset: Task} of the unfinished records in order, ``load`` their total weight, and ``ready`` those
-    that may start. ``position`` is the offset after the last received record. ``queues`` holds records that wait for
+    ``tasks`` is {offset: Task} of the buffered unfinished records, and ``overflow`` has the deferred ones. ``load`` and
+    ``parked`` are their weights. ``ready`` are the records that may start.
+
+    ``position`` is the offset after the last received record. ``queues`` holds records that wait for
     their key. The ``source`` partition shares it with its retry partitions, whose ``delay`` is in ms.
 
     When the metadata must list every finished record, ``plan_budget`` decides which records may start: those below the
@@ -105,7 +117,9 @@ class Partition:
         self.tp, self.position, self.queues, self.source, self.delay = tp, earlier.offset, queues, source, delay
         self.tasks: collections.OrderedDict[int, Task] = collections.OrderedDict()
         self.ready: Deque[Task] = collections.deque()
-        self.running, self.received_count, self.load = 0, 0, 0.0
+        self.running, self.received_count, self.load, self.parked = 0, 0, 0.0, 0.0
+        self.overflow: Optional[Overflow] = None
+        self.is_unsorted = False  # whether reread records were appended to `tasks`; `offset` sorts them
         self.is_closing = self.is_over = self.may_block_older = False
         self.limit, self.seen, self.chances, self.few, self.reach = NO_LIMIT, 0, 0, NO_LIMIT, 0
         self.harmless: Set[int] = set()
@@ -141,6 +155,10 @@ class Partition:
 
     def received(self, offset: int) -> Optional[int]:
         """Register the next record. Return its earlier failed attempts, or None if it is already finished."""
+        if self.overflow is not None:
+            was_deferred = self.overflow.read(offset)
+            if offset < self.position:
+                return 0 if was_deferred else None
         self.position = offset + 1
         self.received_count += 1
         while self._done and self._done[0][1] <= offset:
@@ -154,6 +172,10 @@ class Partition:
     @property
     def offset(self) -> int:
         """The offset of the first unfinished record."""
+        if self.is_unsorted:
+            self.tasks, self.is_unsorted = collections.OrderedDict(sorted(self.tasks.items())), False
+        if self.overflow:
+            return min(next(self.overflow.ranges())[0], next(iter(self.tasks), NO_LIMIT))
         if self.tasks:
             return next(iter(self.tasks))
         # A previous owner may have finished the next records.
@@ -165,19 +187,29 @@ class Partition:
         unread = max(at, self.position)
         not_before = {offset: due for offset, due in self.not_before.items() if offset >= unread}
         for offset, task in self.tasks.items():
-            if number < task.number:
+            if number != task.number and at < offset:
                 done.append((at, offset))
             if task.attempts:
                 attempts[offset] = task.attempts
             if task.not_before:
                 not_before[offset] = task.not_before
             at, number = offset + 1, task.number + 1
-        if self.tasks and number <= self.received_count:
+        if self.overflow:
+            done = list(itertools.islice(self._gaps(self.overflow), MAX_RANGES))
+        elif self.tasks and number <= self.received_count and at < self.position:
             done.append((at, self.position))
-        if self._done:
+        if self._done and not (self.overflow and len(done) == MAX_RANGES):
             done = _joined(done + [(max(first, unread), behind) for first, behind in self._done])
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
         return CommitMetadata(self.offset, self.begun, done, attempts, not_before)
+
+    def _gaps(self, overflow: Overflow) -> Iterator[Tuple[int, int]]:
+        """Yield the ranges of received offsets that are neither buffered nor deferred."""
+        at, buffered = self.offset, ((offset, offset + 1) for offset in self.tasks)
+        for first, behind in heapq.merge(buffered, overflow.ranges(), [(self.position, self.position)]):
+            if at < first:
+                yield at, first
+            at = behind
 
     def reset_budget(self) -> None:
         """Invalidate the result of ``plan_budget``."""

@@ -2,7 +2,9 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
+import operator
 from typing import Any, Callable, Collection, Dict, List, Optional, Set
 
 from kiel import clock
@@ -17,7 +19,7 @@ from kiel.exc import (
     UsageError,
 )
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import TP
+from kiel.processing.partition import NO_LIMIT, TP
 
 log = logging.getLogger(__name__)
 
@@ -26,6 +28,8 @@ FINAL = (AuthenticationError, AuthorizationError, ConfigurationError, InvalidTop
 
 # The backoff after a retriable consumer error
 RETRY_SECONDS = 1.0
+
+_TP_OF = operator.attrgetter("topic", "partition")
 
 
 async def taken(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
@@ -66,19 +70,19 @@ class RecordFeeder:
     :param capacity: the buffer size in records. A large record counts as several, which limits the buffer to about
         `prefetch_bytes`
     :param key_of: returns a record's ordering key, or None
-    :param is_done: returns whether a record can be skipped
+    :param forwarded: returns {offset: timestamp} of a partition's records that are already in a retry topic
     :param on_rewind: called with a partition whose offsets went backwards, which invalidates its running records
     :param start: called when more records may be able to start
     """
 
     def __init__(
         self, consumer: Any, group: Any, take: Callable[[int], Any], tracker: OffsetTracker, capacity: int,
-        key_of: Callable[[Any], Any], is_done: Callable[[Any], bool], on_rewind: Callable[[TP], Any],
+        key_of: Callable[[Any], Any], forwarded: Callable[[TP], Any], on_rewind: Callable[[TP], Any],
         start: Callable[[], Any],
     ) -> None:  # fmt: skip
         self._consumer, self._group, self._take = consumer, group, take
         self._tracker, self._capacity = tracker, capacity
-        self._key_of, self._is_done, self._on_rewind, self._start = key_of, is_done, on_rewind, start
+        self._key_of, self._forwarded, self._on_rewind, self._start = key_of, forwarded, on_rewind, start
         self.known: Dict[TP, Any] = {}
         self.begun: Set[TP] = set()
         self.unready: Set[TP] = set()
@@ -87,7 +91,7 @@ class RecordFeeder:
     async def run(self) -> None:
         """Feed records until the consumer closes."""
         while True:
-            records = await taken(self._group, lambda: self._take(self._tracker.room(self._capacity)))
+            records = await taken(self._group, lambda: self._take(self._tracker.buffer.room(self._capacity)))
             if records is None:
                 # Start no more records. The revocation waits for running handlers.
                 self._tracker.close(self._tracker.of(self.begun))
@@ -101,31 +105,39 @@ class RecordFeeder:
 
     def _put(self, records: List[Any]) -> None:
         skipped, now = set(), clock.now()
-        for record in records:
-            tp = record.topic, record.partition
-            if tp in skipped:
-                continue
-            if tp in self.begun and record.offset < self._tracker.position(tp):
-                # The topic was recreated, or a new leader truncated the log.
-                first = self._tracker.offsets()[tp]
-                self._on_rewind(tp)
-                if first < record.offset:
-                    # Earlier unfinished records must be redelivered too.
-                    self._send_back(tp, first)
+        add, key_of, weight = self._tracker.add, self._key_of, self.weight
+        for tp, run in itertools.groupby(records, _TP_OF):
+            forwarded, expected = self._forwarded(tp), NO_LIMIT
+            for record in run:
+                offset = record.offset
+                # Only the first record of a run and one that goes backwards need checking.
+                if offset < expected and (tp in skipped or not self._accept(tp, offset)):
                     skipped.add(tp)
-                    continue
-            if tp not in self.begun:
-                if tp in self.unready:
-                    self._send_back(tp, record.offset)
-                    self._throttle(tp)
-                if tp in self.unready or not self._is_owned(tp):
-                    skipped.add(tp)
-                    continue
-                self.begin(tp, record.offset)
-            if self._is_done(record):
-                self._tracker.passed(tp, record.offset + 1, is_done=True)
-            else:
-                self._tracker.add(tp, record.offset, self._key_of(record), record, self.weight(record), now)
+                    break
+                expected = offset + 1
+                if forwarded and forwarded.pop(offset, None) == record.timestamp:
+                    self._tracker.passed(tp, expected, is_done=True)
+                else:
+                    add(tp, offset, key_of(record), record, weight(record), now)
+
+    def _accept(self, tp: TP, offset: int) -> bool:
+        """Prepare the tracker for the partition's records from `offset` on. Return False if it must not get them."""
+        if tp in self.begun and offset < self._tracker.position(tp):
+            # The topic was recreated, or a new leader truncated the log.
+            first = self._tracker.partition(tp).offset
+            self._on_rewind(tp)
+            if first < offset:
+                # Earlier unfinished records must be redelivered too.
+                self._send_back(tp, first)
+                return False
+        if tp not in self.begun:
+            if tp in self.unready:
+                self._send_back(tp, offset)
+                self._throttle(tp)
+            if tp in self.unready or not self._is_owned(tp):
+                return False
+            self.begin(tp, offset)
+        return True
 
     def _send_back(self, tp: TP, offset: int) -> None:
         if not self._consumer.closing:
@@ -164,13 +176,16 @@ class RecordFeeder:
         """
         for tp in list(self.begun) + list(self.known):
             reader = self._group.assignment.reader(tp)
-            if reader is None or reader.position is None or reader.high_watermark is None:
+            if self._consumer.closing or reader is None or reader.position is None or reader.high_watermark is None:
                 continue
             if tp not in self.begun:
                 if not self._is_owned(tp):
                     continue
                 self.begin(tp, reader.position)
             self._tracker.passed(tp, reader.position)
+            offset = self._tracker.buffer.next_seek(self._tracker.partition(tp))
+            if offset is not None:
+                self._send_back(tp, offset)
             if BACKPRESSURE not in reader.paused_by and self._tracker.is_full(tp, self._capacity):
                 self._throttle(tp)
 

@@ -255,15 +255,15 @@ class RetryConsumer:
             del self._sources[tp]
             self._scans.pop(tp, None)
         for tp in tps:
-            self._forwarded.pop(tp, None)
+            # The feeder may be reading it.
+            self._forwarded.pop(tp, {}).clear()
         futures.resolve(self._scanned, None)
 
     # -- records
 
-    def has(self, record: Any) -> bool:
-        """Whether the record is already in a retry topic although its offset was not committed."""
-        forwarded = self._forwarded.get((record.topic, record.partition)) if self._forwarded else None
-        return forwarded is not None and forwarded.pop(record.offset, None) == record.timestamp
+    def forwarded(self, tp: TP) -> Optional[Dict[int, Optional[int]]]:
+        """Return {offset: timestamp} of the partition's uncommitted records that are already in a retry topic."""
+        return self._forwarded.get(tp)
 
     async def _read(self, name: str) -> None:
         def read() -> Any:

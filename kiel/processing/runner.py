@@ -5,6 +5,7 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import operator
 import time
 from typing import Any, Callable, Dict, List, Optional
 
@@ -26,6 +27,7 @@ from kiel.processing.options import Options
 from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import RUNNING, TO_FOLLOW, TP, Task
 from kiel.processing.rebalancer import Rebalancer
+from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_feeder import RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
@@ -42,6 +44,11 @@ MIN_BUFFERED_RECORDS = 1000
 
 # Parked records are limited by `prefetch_bytes` instead. Each takes about this much memory besides its contents.
 PARKED_RECORD_BYTES = 512
+
+# A record's ordering key, by `ordering`
+_KEY_FUNCTIONS: Dict[str, Callable[[Any], Any]] = {
+    "key": operator.attrgetter("key"), "partition": lambda _: True, "unordered": lambda _: None,
+}  # fmt: skip
 
 
 class Runner:
@@ -66,10 +73,13 @@ class Runner:
         limit = max(MIN_BUFFERED_RECORDS, 2 * active)
         breaker = CircuitBreaker(options.backoff, options.breaker_threshold, options.breaker_max_open)
         schedule = Schedule(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
+        # Transactions must commit every finished record, and a partition that is one key has no others to let pass.
+        can_defer = transactions is None and options.ordering == "key"
+        buffer = RecordBuffer(limit, min(1.0, PARKED_RECORD_BYTES * limit / consumer.prefetch_bytes), can_defer)
         self._tracker = tracker = OffsetTracker(
-            active, options.max_attempts, schedule, is_exact=transactions is not None,
-            parked_weight=min(1.0, PARKED_RECORD_BYTES * limit / consumer.prefetch_bytes),
+            active, options.max_attempts, schedule, is_exact=transactions is not None, buffer=buffer
         )  # fmt: skip
+        self._key_of = _KEY_FUNCTIONS[options.ordering]
         self._breaker_log = events.BreakerLog(group.name, breaker)
         self._batches = None
         if options.batch_size is not None:
@@ -96,7 +106,7 @@ class Runner:
             lambda tps: self.rebalancer.abandon(tps),
         )  # fmt: skip
         self.feeder = RecordFeeder(
-            consumer, group, take, tracker, limit, self._key_of, self._retry_consumer.has,
+            consumer, group, take, tracker, limit, self._key_of, self._retry_consumer.forwarded,
             lambda tp: self.rebalancer.abandon([tp]), self._start_soon,
         )  # fmt: skip
         self.rebalancer: Rebalancer = Rebalancer(
@@ -169,11 +179,6 @@ class Runner:
             # A Future cannot hold a StopIteration.
             is_taken = not isinstance(error, StopIteration)
             self._stopped.set_exception(error if is_taken else RuntimeError("the handler raised %r" % error))
-
-    def _key_of(self, record: Any) -> Any:
-        if self._options.ordering == "key":
-            return record.key
-        return True if self._options.ordering == "partition" else None
 
     # -- handlers
 

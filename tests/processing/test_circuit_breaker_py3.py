@@ -14,16 +14,17 @@ from kiel import backoff
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import RUNNING
+from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.schedule import Schedule
 
-TP, BUFFER, PARKED_WEIGHT = ("orders", 0), 200, 1 / 32
+TP, BUFFER = ("orders", 0), 200
 seeds = pytest.mark.parametrize("seed", range(6))
 
 
 class Simulation:
     """One partition. `fails` is (offset, time) -> whether a handler call fails."""
 
-    def __init__(self, seed, keys, fails, rate=None, **breaker):
+    def __init__(self, seed, keys, fails, rate=None, parked_weight=1 / 32, **breaker):
         chance = self.chance = random.Random(seed)
 
         def delay(attempts):
@@ -31,7 +32,8 @@ class Simulation:
 
         self.breaker = CircuitBreaker(delay, **breaker)
         schedule = Schedule(delay, self.breaker, rate)
-        self.tracker = OffsetTracker([1, 10, 100][seed % 3], 5, schedule, parked_weight=PARKED_WEIGHT)
+        buffer = RecordBuffer(BUFFER, parked_weight, can_defer=True)
+        self.tracker = OffsetTracker([1, 10, 100][seed % 3], 5, schedule, buffer=buffer)
         self.tracker.begin(TP, 0, "", 0)
         self.tracker.confirm(TP, self.tracker.commits()[TP])
         self.keys, self.fails, self.now = list(keys), fails, 0.0
@@ -41,6 +43,7 @@ class Simulation:
     def run(self, seconds):
         tracker, end = self.tracker, self.now + seconds
         while self.now < end:
+            tracker.buffer.next_seek(tracker.partition(TP))
             while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER):
                 tracker.add(TP, tracker.position(TP), self.keys[tracker.position(TP)], "record")
             for task in tracker.take(self.now):
@@ -106,9 +109,33 @@ def test_outage_exhausts_no_record(seed, is_flapping):
     assert len(world.run(6).succeeded) == 400 and not world.exhausted
 
 
-def test_read_ahead_is_bounded():
-    world = Simulation(0, ["hot"] * 10000, lambda *_: True).run(1)
-    assert world.tracker.position(TP) == BUFFER / 2 / PARKED_WEIGHT
+def test_buffer_is_bounded_during_an_outage():
+    assert Simulation(1, range(10000), lambda *_: True, parked_weight=1).run(10).tracker.position(TP) <= 1.5 * BUFFER
+
+
+@seeds
+def test_deferred_backlog_is_reread_in_order_and_never_committed_early(seed):
+    chance = random.Random(seed)
+    keys = [chance.choice(["a", "a", "b", "c", chance.randrange(20)]) for _ in range(1500)]
+    recovery = {"a": chance.uniform(5, 12), "b": chance.uniform(5, 12), "c": chance.uniform(0, 12)}
+    world = Simulation(seed, keys, lambda offset, now: now < recovery.get(keys[offset], 0), parked_weight=0.5)
+    partition = world.run(4).tracker.partition(TP)
+    assert partition.overflow and world.succeeded >= {offset for offset, key in enumerate(keys) if key not in recovery}
+    while partition.offset < len(keys):
+        assert world.run(0.1 if world.running else 0.5).now < 100 and len(partition.tasks) < 3 * BUFFER
+        metadata = partition.metadata()
+        committed = set(range(metadata.offset)).union(*[range(*each) for each in metadata.done])
+        assert committed == world.succeeded | world.exhausted
+    assert world.run(1).tracker.buffer.parked == pytest.approx(0) and partition.overflow is None
+
+
+def test_deferred_records_that_were_compacted_away_are_not_awaited():
+    tracker = Simulation(0, ["hot"] * 1000, lambda *_: True).run(0.1).tracker
+    partition = tracker.partition(TP)
+    while partition.tasks:
+        tracker.done(*tracker.take(10))
+    assert tracker.buffer.next_seek(partition) == partition.offset < 999
+    assert tracker.add(TP, 999, "hot", "record") and partition.offset == 999
 
 
 @pytest.mark.parametrize("setting", [{}, {"max_open": 60}, {"threshold": None}, {"threshold": 51}], ids=str)

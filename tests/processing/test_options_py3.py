@@ -11,7 +11,7 @@ from kiel import clock
 from kiel.coordination.subscription import Subscription
 from kiel.processing.attempts import current_attempt
 from kiel.processing.topic_names import TopicNames
-from tests.support.handling import SOON, member, sent, until
+from tests.support.handling import SOON, committed, member, sent, until
 
 
 def process(brokers, handler, records, done, keys=None, **options):
@@ -104,19 +104,29 @@ def test_breaker_logs_the_remedy_and_expires(orders, logbook):
         logbook.expect(text)
 
 
-def test_records_behind_a_full_buffer_of_one_failing_key_are_handled(orders, logbook):
+def test_other_keys_pass_a_failing_backlog_larger_than_the_buffer(orders, logbook):
+    handled = collections.defaultdict(list)
+
     def handle(record):
-        if record.key == b"broken":
-            raise kiel.Retry(after_ms=600000)
+        if record.key == b"hot" and len(handled[b"other"]) < 30:
+            raise OSError("tenant down")
+        handled[record.key].append(record.offset)
 
-    async def fill():
+    async def scene():
         async with kiel.Producer(orders) as producer:
-            for key in ["broken"] * 1500 + ["good"]:
+            for key in (["hot"] * 99 + ["other"]) * 30:
                 producer.produce("orders", 0, key=key, partition=0)
+        consumer = member(orders, max_bytes=50000, prefetch_bytes=200000)
+        processing = consumer.process(handle, max_attempts=10**6, **SOON)
+        await until(lambda: len(handled[b"hot"]) >= 2970, 60)
+        await consumer.close()
+        await processing
+        assert await committed(orders) == 3000
 
-    asyncio.run(fill())
-    process(orders, handle, 0, 1)
-    logbook.expect("retrying")
+    asyncio.run(scene())
+    assert handled[b"other"] == list(range(99, 3000, 100))
+    assert handled[b"hot"] == [offset for offset in range(3000) if offset % 100 != 99]
+    logbook.expect("tenant down")
 
 
 @pytest.mark.parametrize("options", [{}, {"batch_size": 5, "batch_wait_ms": 0, "ordering": "partition"}], ids=str)

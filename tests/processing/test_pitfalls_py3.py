@@ -43,7 +43,7 @@ def test_partitions_that_come_and_go_leave_no_place_taken():
             tracker.add(TP, offset, offset % 3, b"")
         assert len(tracker.take(0)) == 3
         tracker.drop([TP])
-    assert (tracker.running, tracker.load, tracker.take(0), tracker.next_due()) == (0, 0, [], None)
+    assert (tracker.running, tracker.buffer.load, tracker.take(0), tracker.next_due()) == (0, 0, [], None)
 
 
 def test_records_that_always_fail_hold_up_no_other_partition(brokers, logbook):

@@ -1,0 +1,99 @@
+"""Accounts for the memory of unfinished records, and decides when a partition must not be read."""
+from __future__ import annotations
+
+import math
+from typing import Hashable, Optional
+
+from kiel.processing.overflow import Overflow
+from kiel.processing.partition import NONE, Partition, Task
+
+# A key with fewer waiting records is deferred only when memory is short, because rereading is expensive.
+HOT_KEY_RECORDS = 100
+
+# This many deferred offset ranges take the memory of one parked record.
+RANGES_PER_RECORD = 32
+
+
+class RecordBuffer:
+    """``load`` is the total weight of the records that can make progress.
+
+    A failed record and those that wait for it are parked. They have a separate budget, so that they do not keep other
+    keys from being read. As that fills, further records of their keys are deferred to the partition's Overflow.
+
+    :param max_parked: the budget for parked records, as a weight
+    :param parked_weight: replaces the 1 that each record adds to its weight, once the record is parked
+    :param can_defer: whether records may be deferred
+    """
+
+    def __init__(self, max_parked: float = math.inf, parked_weight: float = 1.0, can_defer: bool = False) -> None:
+        self._max_parked, self._parked_weight, self._can_defer = max_parked, parked_weight, can_defer
+        self.load = self.parked = 0.0
+
+    def is_full(self, partition: Partition, most: int, partitions: int) -> bool:
+        """Whether one of this many `partitions` has used its part of a total weight of `most`.
+
+        It may use half of what the others leave free, and a minimum part even if they leave nothing.
+        """
+        if not partition.tasks:
+            return False
+        if self.parked >= self._max_parked and partition.parked * partitions >= self._max_parked:
+            return True
+        return partition.load >= max((most - self.load + partition.load) / 2, most / partitions / 4)
+
+    def room(self, most: int) -> int:
+        """Return how many records to request for a buffer of `most`. Never 0, so that new partitions can start."""
+        if self.load >= 2 * most:
+            # Large records: ten of every partition would exceed the memory limit many times over.
+            return 1
+        return max(10, min(most // 4, int(most - self.load)))
+
+    def park(self, task: Task) -> None:
+        """Move a record to the budget for parked records."""
+        if not (task.is_parked or task.partition.is_over):
+            task.partition.load -= task.weight
+            self.load -= task.weight
+            task.is_parked, task.weight = True, task.weight - 1 + self._parked_weight
+            self.charge(task.partition, task.weight)
+
+    def park_key(self, head: Task) -> None:
+        """Park a failed record and those that wait for it."""
+        self.park(head)
+        for task in head.partition.queues.behind(head):
+            if task.is_parked:
+                break
+            self.park(task)
+
+    def charge(self, partition: Partition, weight: float) -> None:
+        """Add to the partition's parked weight."""
+        partition.parked += weight
+        self.parked += weight
+
+    def defer(self, partition: Partition, key: Optional[Hashable], offset: int) -> bool:
+        """Defer a new record if its key's backlog must not grow. Return whether it was deferred."""
+        if partition.overflow is None or key not in partition.overflow.keys:
+            head = partition.queues.head(key)
+            if head is None or not (head.is_failing and self._can_defer and partition.delay == NONE):
+                return False
+            if self.parked < self._max_parked / (16 if partition.queues.count(head) >= HOT_KEY_RECORDS else 2):
+                return False
+        if partition.overflow is None:
+            partition.overflow = Overflow(partition.position)
+        partition.overflow.defer(key, offset)
+        return True
+
+    def next_seek(self, partition: Partition) -> Optional[int]:
+        """Return the offset to which the consumer must seek, to begin or end a reread, or None."""
+        overflow = partition.overflow
+        if overflow is None:
+            return None
+        weight = len(overflow) * self._parked_weight / RANGES_PER_RECORD
+        self.charge(partition, weight - overflow.weight)
+        overflow.weight = weight
+        if not len(overflow):
+            partition.overflow = None
+            return partition.position if overflow.cursor < partition.position else None
+        drained = [first for key, first in overflow.keys.items() if partition.queues.head(key) is None]
+        if not drained:
+            return None
+        overflow.rewind(min(drained))
+        return overflow.cursor
