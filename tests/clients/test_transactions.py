@@ -358,6 +358,7 @@ def test_offsets_wait_until_their_consumer_is_certain_of_its_partitions(protocol
         return CommittingMember(-1, u"", None)
 
     with scripted(protocol) as cluster:
+        cluster.topics["in"] = {0: 1}
         producer, asked = (yield connected(cluster)), []
         transaction = yield begun(producer)
         yield producer._transactor.commit_offsets(u"g", committer, {("in", 0): Committed(5, -1, u"")})
