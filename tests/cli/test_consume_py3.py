@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from kiel import ManagedConsumer
+from kiel import Admin, ManagedConsumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 
@@ -38,11 +38,11 @@ def consumed(cluster, kiel_cli, *arguments):
 
 
 def committed(cluster, group, topic):
-    """{partition: offset that the group has committed, or None}"""
+    """Return {partition: committed offset} without joining, since a member commits its own starting offsets."""
 
     async def main():
-        async with ManagedConsumer(cluster.bootstrap, group, [topic]) as member:
-            return await member.committed(topic)
+        async with Admin(cluster.bootstrap) as admin:
+            return (await admin.committed(group, topic)).get(topic, {})
 
     return asyncio.run(main())
 
@@ -147,7 +147,7 @@ def test_stalled_pipe_does_not_block_shutdown(cluster, tmpdir):
     process.stdout.close()
     process.stderr.close()
     # (The first piece wasn't written to its end.)
-    assert committed(cluster, "slow", "much") == dict.fromkeys(range(8))
+    assert committed(cluster, "slow", "much") == {}
 
 
 # -- what can't be right
