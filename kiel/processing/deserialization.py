@@ -43,10 +43,13 @@ class Deserialization:
                 self._tracker.cancelled(self._remove_rest(tasks, len(records)))
                 continue
             values, obstacle = deserialize(self._deserializer, [raw.value], float, 0.0)  # one value needs no clock
-            value, cause = (values[0], None) if obstacle is None else await self._outcome(obstacle)
-            if cause is not None:
-                self._failed(tasks, len(records), cause, reject)
-                continue
+            if obstacle is None:
+                value = values[0]
+            else:
+                value, cause = await self._outcome(obstacle)
+                if cause is not None:
+                    self._failed(tasks, len(records), cause, reject)
+                    continue
             if hold is not None:
                 self._release(task)
             # _replace() takes ten times as long.

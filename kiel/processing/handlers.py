@@ -91,7 +91,7 @@ class Handlers:
     async def _handle(self, job: Job) -> None:
         job.has_begun, error = True, None
         try:
-            if self._slices.is_active or clock.now() - job.since > SLICE_SECONDS:
+            if self._slices.is_congested or clock.now() - job.since > SLICE_SECONDS:
                 await self._slices.wait()
                 job.since = clock.now()
             records = await self._deserialization.records(job.tasks, self._reject)

@@ -56,7 +56,7 @@ class OffsetTracker:
         self._partitions: Dict[TP, Partition] = {}
         self._queues: Dict[TP, KeyQueues[Task]] = {}
         # Partitions with ready records, in round-robin order
-        self._turns: Dict[Partition, None] = collections.OrderedDict()
+        self._turns: collections.OrderedDict[Partition, None] = collections.OrderedDict()
         # Partitions that may have changed since their last commit
         self._dirty: Dict[Partition, None] = collections.OrderedDict()
 
@@ -240,8 +240,7 @@ class OffsetTracker:
         for due in schedule.take(now, self._concurrency - self.running):
             self._make_ready_again(due)
         while self._turns and self.running < self._concurrency and now >= schedule.next_start:
-            partition = next(iter(self._turns))
-            del self._turns[partition]
+            partition, _ = self._turns.popitem(False)
             task = self._next(partition, now)
             if task is not None:
                 started.append(task)

@@ -150,7 +150,7 @@ class RecordFeeder:
 
     def weight(self, record: Any) -> float:
         """Return the buffer space that a record takes: 1, plus its share of `prefetch_bytes`."""
-        return 1 + size_of(record) * self._capacity / int(self._consumer.prefetch_bytes)
+        return 1.0 + size_of(record) * self._capacity / int(self._consumer.prefetch_bytes)
 
     def started(self, tp: TP, offset: int, _: Optional[int]) -> None:
         """Commit the offset that `auto_offset_reset` chose, because "latest" would later resolve differently."""

@@ -16,14 +16,14 @@ PAUSE_RATIO, MAX_PAUSE_SECONDS = 0.05, 0.01
 
 
 class TimeSlices:
-    """Queues the calls that missed their slice. While ``is_active``, new calls must queue behind them."""
+    """Queues the calls that missed their slice. While ``is_congested``, new calls must queue behind them."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._waiting: Deque[asyncio.Future[None]] = collections.deque()
         self._missed: Deque[asyncio.Future[None]] = collections.deque()
         self._began, self._admitted = 0.0, 0
-        self.is_active = False
+        self.is_congested = self._is_scheduled = False
 
     async def wait(self) -> None:
         """Return in a later event-loop iteration whose slice has time left."""
@@ -43,14 +43,14 @@ class TimeSlices:
 
     def pause(self, blocked: float) -> None:
         """Let the event loop catch up after it was blocked for this many seconds."""
-        if not self.is_active:
-            self.is_active = True
+        if not self._is_scheduled:
+            self.is_congested = self._is_scheduled = True
             seconds = min(MAX_PAUSE_SECONDS, blocked * PAUSE_RATIO) if blocked > SLICE_SECONDS else 0
             self._loop.call_later(seconds, self._begin_slice)
 
     def _begin_slice(self) -> None:
         if not self._waiting:
-            self.is_active = False
+            self.is_congested = self._is_scheduled = False
             return
         # Waking every call for every slice would take quadratic time.
         count, self._admitted = 4 * self._admitted + 32, 0
@@ -63,7 +63,8 @@ class TimeSlices:
     def _end_slice(self) -> None:
         self._waiting.extendleft(reversed(self._missed))
         self._missed.clear()
-        self.is_active = False
+        self._is_scheduled = False
         blocked = clock.now() - self._began if self._admitted else 0.0
         if self._waiting or blocked > SLICE_SECONDS:
             self.pause(blocked)
+        self.is_congested = blocked > SLICE_SECONDS

@@ -17,7 +17,7 @@ def test_refused_compression_fails_no_record(logbook, code, transactional_id):
     refused, kinds = [], []
 
     def refuse(call):
-        batches = [bytes(each.records) for topic in call.body.topic_data for each in topic.partition_data]
+        batches = [each.records.tobytes() for topic in call.body.topic_data for each in topic.partition_data]
         if any(batch[ATTRIBUTES] & CODEC_MASK for batch in batches):
             refused.append(call)
             return Error(code)
