@@ -1,15 +1,8 @@
 """Packages that not everybody needs, imported when they are."""
 
 import contextlib
-import importlib
 
 from kiel import exc
-
-
-def load(module, package):
-    """The module of that name; MissingDependencyError, naming the package to install, if it can't be imported."""
-    with required(package):
-        return importlib.import_module(module)
 
 
 @contextlib.contextmanager
