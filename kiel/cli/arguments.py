@@ -19,6 +19,18 @@ _OPTION = re.compile(r"(--[a-z][a-z.-]*|-[a-zA-Z])(=|\Z)")
 # The options without a value that may precede a subcommand.
 _SWITCHES = ("--tls", "--json", "--yes")
 
+# Scripts may abbreviate options. These newer ones yield an ambiguous abbreviation to the older option that had it.
+_NEWER_OPTIONS = (
+    "--address-map",
+    "--api-timeout-ms",
+    "--command-config",
+    "--partitioner",
+    "--replication-factor",
+    "--to-command-config",
+    "--unavailable-partitions",
+    "--under-replicated-partitions",
+)
+
 
 class ShortUsage(argparse.HelpFormatter):
     """Omits options from the usage line, since the help text lists them."""
@@ -70,6 +82,11 @@ class Parser(argparse.ArgumentParser):
             hint = "; set KIEL_PASSWORD instead of --password" if "--password" in names else ""
             self.error("unrecognized arguments: %s%s" % (" ".join(names), hint))
         return parsed
+
+    def _get_option_tuples(self, option_string):
+        # type: (str) -> Any
+        matches = super(Parser, self)._get_option_tuples(option_string)
+        return [match for match in matches if match[1] not in _NEWER_OPTIONS] or matches
 
     def error(self, message):
         # type: (str) -> NoReturn
