@@ -27,7 +27,7 @@ COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/tes
 # Many tests wait for sockets or servers, so there are more workers than cores.
 test: $(VENV)/test.stamp
 	$(VENV)/bin/pytest -n 4 --dist worksteal -m "not slow and not soak and not kafka"
-	$(VENV)/bin/pytest -n 3 --dist loadfile -m "not slow and not soak and kafka"
+	$(VENV)/bin/pytest -n 4 --dist loadfile -m "not slow and not soak and kafka"
 
 test-all: lint docs test-slow test-pythons
 

@@ -1,10 +1,8 @@
 """What tests of consumers need: records that no client of kiel's wrote, and a consumer that reacts quickly."""
-import gc
 import json
-import os
 import time
 
-from tornado import gen, ioloop
+from tornado import gen
 
 from kiel import SingleConsumer
 from tests.testing.wire import Wire, batch_of
@@ -71,32 +69,3 @@ class Writer(object):
 # What this process has worked for, in seconds: other than the time of day it isn't made longer by what else
 # the machine is busy with.
 worked = getattr(time, "process_time", None) or time.clock
-
-
-class FineTicker(object):
-    """Ticks every millisecond until stopped; ``gaps`` are the seconds that were worked between ticks.
-
-    The garbage collector rests meanwhile: with all that a whole suite keeps alive it takes longer than what is
-    measured.
-    """
-
-    def __init__(self):
-        gc.disable()
-        self.gaps, self._loop = [], ioloop.IOLoop.current()
-        self._last = worked()
-        self._timer = self._loop.call_later(0.001, self._tick)
-
-    def _tick(self):
-        now = worked()
-        self.gaps.append(now - self._last)
-        self._last = now
-        self._timer = self._loop.call_later(0.001, self._tick)
-
-    def stop(self):
-        self._loop.remove_timeout(self._timer)
-        gc.enable()
-
-
-def open_files():
-    """How many files and sockets this process has open."""
-    return len(os.listdir("/dev/fd"))
