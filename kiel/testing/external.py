@@ -5,7 +5,7 @@ from tornado import gen
 
 import kiel
 from kiel import clock, settings
-from kiel.exc import BrokerError, DeadlineError, ProduceError, UnknownTopicError, UsageError
+from kiel.exc import BrokerError, DeadlineError, ProduceError, UsageError
 from kiel.testing.embedded import EmbeddedCluster
 from kiel.testing.executors import LoopThread
 from kiel.testing.helpers import POLL_SECONDS, ClusterHelpers
@@ -98,19 +98,10 @@ class KafkaStore(object):
             yield producer.close()
 
     @gen.coroutine
-    def _partitions(self, topic):
-        # type: (str) -> Any
-        try:
-            described = yield self._admin.describe_topics(topic)
-        except UnknownTopicError:
-            raise gen.Return([])
-        raise gen.Return(sorted(described[topic].partitions))
-
-    @gen.coroutine
     def _await_metadata(self, topic, exists):
         # type: (str, bool) -> Any
         deadline = clock.now() + TIMEOUT_SECONDS
-        while bool((yield self._partitions(topic))) != exists:
+        while (topic in (yield self._admin.list_topics())) != exists:
             if clock.now() > deadline:
                 raise DeadlineError("Topic %s was not %s in time." % (topic, "created" if exists else "deleted"))
             yield gen.sleep(POLL_SECONDS)
@@ -138,16 +129,15 @@ class KafkaStore(object):
     @gen.coroutine
     def ensure_topic(self, topic):
         # type: (str) -> Any
-        partitions = yield self._partitions(topic)
-        while not partitions:
+        if topic not in (yield self._admin.list_topics()):
             try:
                 yield self.create_topic(topic, DEFAULT_PARTITIONS, None, {})
             except ApiError as error:
                 if error.code != codes.TOPIC_ALREADY_EXISTS:
                     raise
                 yield self._await_metadata(topic, True)
-            partitions = yield self._partitions(topic)
-        raise gen.Return(partitions)
+        described = yield self._admin.describe_topics(topic)
+        raise gen.Return(sorted(described[topic].partitions))
 
     @gen.coroutine
     def append(self, topic, rows_by_partition):
