@@ -1,5 +1,6 @@
 """What tests of consumers need: records that no client of kiel's wrote, and a consumer that reacts quickly."""
 import json
+import os
 import time
 
 from tornado import gen
@@ -69,3 +70,8 @@ class Writer(object):
 # What this process has worked for, in seconds: other than the time of day it isn't made longer by what else
 # the machine is busy with.
 worked = getattr(time, "process_time", None) or time.clock
+
+
+def open_files():
+    """How many files and sockets this process has open."""
+    return len(os.listdir("/dev/fd"))
