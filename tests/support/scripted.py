@@ -32,7 +32,7 @@ from kiel.testing.framing import Call, response_frame
 from kiel.testing.server import AcceptedConnection, BrokerServer
 from kiel.testing.state import batches
 from kiel.testing.state.cluster import ClusterState
-from kiel.testing.state.errors import NO_ERROR, InjectedError, codes
+from kiel.testing.state.errors import NO_ERROR, ApiError, InjectedError, codes
 from tests.support import accounts
 from tests.support.scripted_state import ScriptedGroup, ScriptedLog, ScriptedTransactions, StoppedTimers
 
@@ -187,8 +187,15 @@ class ScriptedCluster(ClusterState):
         return self.coordinator
 
     def append(self, topic, partition, data):
-        data, end = data if isinstance(data, bytes) else data.tobytes(), self.log(topic, partition).end
-        offset = super(ScriptedCluster, self).append(topic, partition, data)
+        """Append batches, or a request's records. Return (error code, base offset)."""
+        try:
+            return 0, self.write(topic, partition, data if isinstance(data, bytes) else data.tobytes())
+        except ApiError as error:
+            return error.code, -1
+
+    def write(self, topic, partition, data):
+        end = self.log(topic, partition).end
+        offset = super(ScriptedCluster, self).write(topic, partition, data)
         for transaction in self.transactional_ids.values() if offset == end else ():
             for batch in batches.parse(data):
                 if batch.producer_id == transaction.producer_id and not batch.is_control:

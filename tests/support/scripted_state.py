@@ -1,5 +1,6 @@
 """The fake broker's state classes, with the history and overrides that scripted tests use."""
 import collections
+import copy
 
 from kiel.protocol.join_group import JoinGroupResponseMember
 from kiel.testing.server import BrokerTimers
@@ -38,6 +39,11 @@ class ScriptedGroup(ClassicGroup):
     def __init__(self, *args):
         super(ScriptedGroup, self).__init__(*args)
         self.commits, self.others = [], collections.OrderedDict()
+
+    def add_dead_member(self, member_id):
+        """Add a copy of the leader that never joins, so that rebalances wait until it is removed."""
+        self.members[member_id] = copy.copy(self.members[self.leader])
+        self.members[member_id].waiting = {}
 
     def commit(self, offsets):
         super(ScriptedGroup, self).commit(offsets)

@@ -98,7 +98,7 @@ def append(cluster, topic, partition, data):
         raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.after.max.ms.")
     cluster.check_capacity(len(data))
     return dict(
-        base_offset=cluster.append(topic, partition, data),
+        base_offset=cluster.write(topic, partition, data),
         log_append_time_ms=append_time,
         log_start_offset=cluster.log(topic, partition).start,
     )

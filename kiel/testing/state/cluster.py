@@ -251,7 +251,7 @@ class ClusterState(object):
             self._was_full = True
             raise ApiError(codes.POLICY_VIOLATION, message)
 
-    def append(self, topic, partition, data):
+    def write(self, topic, partition, data):
         # type: (str, int, bytes) -> int
         """Append batches, wake waiting fetches and return the base offset."""
         partition_log = self.log(topic, partition)

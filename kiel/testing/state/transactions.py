@@ -84,7 +84,7 @@ class TransactionalId(object):
         marker = batches.marker(self.producer_id, self.epoch + bumps_epoch, committed, cluster.timers.timestamp())
         for topic, partition in self.partitions:
             if cluster.has_partition(topic, partition):
-                cluster.append(topic, partition, marker)
+                cluster.write(topic, partition, marker)
         for name in self.groups:
             cluster.group(name, create=False).end_transaction(self.producer_id, committed)
         self.state, self.partitions, self.groups = outcome, set(), set()
