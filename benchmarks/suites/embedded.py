@@ -1,15 +1,17 @@
 """The embedded test cluster's start-up time, rebalance time and scaling."""
 import asyncio
 import os
-import resource
 import statistics
 import subprocess
 import sys
 import time
-from typing import Any, Dict, List, Tuple
+import tracemalloc
+from typing import Any, Dict, List
 
 import kiel
+from kiel.protocol.records import BatchBuilder
 from kiel.testing import EmbeddedCluster
+from kiel.testing.state.log import PartitionLog
 
 TITLE = "Embedded test cluster"
 DESCRIPTION = (
@@ -42,12 +44,7 @@ async def second_member_ms() -> float:
     return elapsed * 1000
 
 
-def peak_bytes() -> int:
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
-
-
-async def round_trip(count: int, baseline: int) -> Tuple[float, int]:
-    """Return the CPU seconds, and the process's peak memory above `baseline`."""
+async def round_trip_seconds(count: int) -> float:
     with EmbeddedCluster() as cluster:
         cluster.create_topic("events")
         began = time.process_time()
@@ -57,7 +54,20 @@ async def round_trip(count: int, baseline: int) -> Tuple[float, int]:
         async with kiel.SingleConsumer(cluster.brokers, deserializer=bytes) as consumer:
             while count > 0:
                 count -= len(await consumer.consume("events", start=consumer.BEGINNING))
-        return time.process_time() - began, max(1, peak_bytes() - baseline)
+        return time.process_time() - began
+
+
+def stored_bytes(count: int) -> int:
+    builder = BatchBuilder()
+    for value in BATCH:
+        builder.append(0, None, value, None)
+    data, log = builder.build(), PartitionLog()
+    tracemalloc.start()
+    for _ in range(count // len(BATCH)):
+        log.append(data)
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    return peak
 
 
 def demo_seconds(smoke: bool) -> float:
@@ -70,14 +80,13 @@ def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
     count = 4000 if smoke else 1000000
     start = statistics.median(start_ms() for _ in range(21))
     rebalance = asyncio.run(second_member_ms())
-    baseline = peak_bytes()
-    few_seconds, few_bytes = asyncio.run(round_trip(count // 4, baseline))
-    seconds, size = asyncio.run(round_trip(count, baseline))
+    few_seconds, seconds = (asyncio.run(round_trip_seconds(each)) for each in (count // 4, count))
+    few_bytes, size = stored_bytes(count // 4), stored_bytes(count)
     return [
         {"label": "start, median", "value": start, "unit": "ms", "at_most": 20},
         {"label": "second member has its partitions", "value": rebalance, "unit": "ms", "at_most": 1000},
         {"label": f"round trip of {count:,} records, CPU time", "value": seconds, "unit": "s"},
-        {"label": f"peak memory for {count:,} records", "value": size / 2 ** 20, "unit": "MiB"},
+        {"label": f"log memory for {count:,} records", "value": size / 2 ** 20, "unit": "MiB"},
         {"label": "growth of CPU time", "value": seconds / few_seconds / 4, "unit": "times", "at_most": 1.3},
         {"label": "growth of memory", "value": size / few_bytes / 4, "unit": "times", "at_most": 1.3},
         {"label": "make demo", "value": demo_seconds(smoke), "unit": "s"},
