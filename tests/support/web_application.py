@@ -2,8 +2,8 @@
 
     python -m tests.support.web_application BROKERS PORT FILE [fork]
 
-GET / takes half a second, and produces a record then. Each record's handler takes as long, and notes in FILE when it
-begins and ends. With "fork" there are two processes that serve.
+GET / produces a record; with ?hold=1 it first waits for the shutdown. Each record's handler takes half a second, and
+notes its start and end in FILE. With "fork" there are two processes that serve.
 """
 import asyncio
 import logging
@@ -14,11 +14,15 @@ from tornado import netutil, process, web
 from tornado.httpserver import HTTPServer
 
 import kiel
+from kiel.web.stopping import is_shutting_down
 
 
 class Slow(web.RequestHandler):
     async def get(self):
-        await asyncio.sleep(0.5)
+        if self.get_query_argument("hold", ""):
+            logging.info("holding a request")
+            while not is_shutting_down():
+                await asyncio.sleep(0.3)
         sent = await self.settings["producer"].produce("orders", "late")
         self.write({"offset": sent.offset})
 

@@ -10,6 +10,7 @@ from tornado.testing import bind_unused_port
 import kiel
 from kiel.web import HealthHandler, TopicStream, health
 from tests.support import batches, coordination
+from tests.support.clients import grouped_consumer_of
 from tests.support.handling import member, sent, until
 from tests.support.scripted import Never, ScriptedCluster
 
@@ -316,5 +317,22 @@ def test_waiting_for_dead_member_keeps_readiness(on_scripted_cluster, assignor):
             await until(lambda: consumer.health()["is_member"])
             assert health.problems(consumer) == []
         await processing
+
+    on_scripted_cluster(scene)
+
+
+def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
+    async def scene(cluster):
+        cluster.topics["orders"][1] = 1
+        options = dict(topics=["orders"], zk_session_timeout_ms=20000, rebalance_drain_ms=100000)
+        busy, waiting = [grouped_consumer_of(cluster, zookeeper, "readiness", **options) for _ in range(2)]
+        async with busy:
+            while not await busy.consume("orders"):
+                pass
+            async with waiting:
+                await until(lambda: not waiting.health()["is_member"])
+                assert health.problems(waiting) == health.problems(busy) == []
+                busy.acknowledge()
+                await until(lambda: waiting.health()["is_member"])
 
     on_scripted_cluster(scene)

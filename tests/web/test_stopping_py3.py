@@ -56,8 +56,8 @@ class Application:
         with open(self._log) as log:
             return log.read()
 
-    async def get(self):
-        answer = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/" % self.port)
+    async def get(self, query=""):
+        answer = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/%s" % (self.port, query))
         return answer.code
 
     async def is_up(self):
@@ -90,8 +90,8 @@ def test_requests_and_handlers_end_before_it_does(brokers, tmp_path):
             await application.is_up()
             await send(brokers, 20)
             await until(lambda: len(application.lines()) > 1)
-            asked = asyncio.ensure_future(application.get())
-            await asyncio.sleep(0.2)
+            asked = asyncio.ensure_future(application.get("?hold=1"))
+            await until(lambda: "holding a request" in application.log())
             application.process.send_signal(signal.SIGTERM)
             assert await asked == 200
             await until(lambda: application.process.poll() is not None)
@@ -115,8 +115,8 @@ def test_a_second_signal_ends_it_at_once(kiel_cluster, brokers, tmp_path, number
         with running(brokers, tmp_path) as application:
             await application.is_up()
             kiel_cluster.broker_down()
-            asked = asyncio.ensure_future(application.get())
-            await asyncio.sleep(0.7)
+            asked = asyncio.ensure_future(application.get("?hold=1"))
+            await until(lambda: "holding a request" in application.log())
             application.process.send_signal(number)
             await until(lambda: "shutting down with 1 requests" in application.log())
             application.process.send_signal(number)

@@ -321,6 +321,7 @@ def test_a_browser_that_is_ahead_for_longer_gets_nothing_twice(monkeypatch, logb
                 assert (page.data, page.missed) == (["5"], 0)
                 # There is a limit to that.
                 monkeypatch.setattr(web_stream, "MOST_BEHIND_SECONDS", 1.2)
+                stream.client.pause("flights")
                 cluster.append("flights", 0, batches.batch([b"6"] * 1000))
                 page = Page(site, "1006")
                 await page.ended
