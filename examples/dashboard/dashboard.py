@@ -31,9 +31,6 @@ LATEST = 1000
 # Whoever adds a flight while Kafka is away hears of it after so long.
 DELIVERY_TIMEOUT_MS = 5000
 
-# The embedded cluster doesn't answer before this is over, even if a record comes in. Kafka answers at once.
-MAX_WAIT_MS = 100
-
 # Flights that are sent a second; with more than the most the loop would have little time to serve.
 RATE, MOST_PER_SECOND = 5, 1000
 
@@ -116,7 +113,7 @@ async def serve(brokers, options):
     def render(record):
         return render_flight(record, stream.offsets)
 
-    stream = TopicStream(brokers, options.topic, render=render, latest=LATEST, max_wait_time=MAX_WAIT_MS)
+    stream = TopicStream(brokers, options.topic, render=render, latest=LATEST)
     producer = kiel.Producer(brokers, delivery_timeout_ms=DELIVERY_TIMEOUT_MS)
     async with stream, producer:
         logging.disable(logging.NOTSET)

@@ -9,7 +9,7 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel.web import HealthHandler, TopicStream, health
-from tests.support import batches, coordination
+from tests.support import batches
 from tests.support.clients import grouped_consumer_of
 from tests.support.handling import member, sent, until
 from tests.support.scripted import Never, ScriptedCluster
@@ -303,8 +303,7 @@ def test_waiting_for_dead_member_keeps_readiness(on_scripted_cluster, assignor):
             processing = consumer.process(lambda record: None, on_failure="skip")
             await until(lambda: not health.problems(consumer))
             group = cluster.group("billing")
-            group.members["dead"] = coordination.Member(None)
-            group.members["dead"].protocols = next(iter(group.members.values())).protocols
+            group.add_dead_member("dead")
             group.rebalance()
             await until(lambda: consumer.health()["state"] == "joining")
             # The age must fall while the member waits, or a long rebalance would look like a dead coordinator.

@@ -631,7 +631,6 @@ def test_one_that_leaves_while_others_are_written_to_stops_nobody(brokers):
 @pytest.mark.parametrize("slow", ["skip", "disconnect"])
 def test_a_browser_that_does_not_read_holds_up_nobody(brokers, slow):
     async def scene():
-        # (The cluster inside this process answers no sooner, whatever comes.)
         options = dict(render=lambda record: record.value, kept=50, slow=slow, max_wait_time=20)
         async with TopicStream(brokers, "flights", **options) as stream, kiel.Producer(brokers) as producer:
             site = Site(stream)
