@@ -7,6 +7,7 @@ _NAMED = {
     "REBALANCE_IN_PROGRESS": "rebalance",
     "MEMBER_ID_REQUIRED": "member id given",
     "FENCED_INSTANCE_ID": "fenced",
+    "STALE_MEMBER_EPOCH": "retry",
 }
 _BY_REACTION = {errors.REJOIN: "lost", errors.REJOIN_AS_NEW: "lost", errors.FIND_COORDINATOR: "retry"}
 _LOADING = errors.named("COORDINATOR_LOAD_IN_PROGRESS").code
@@ -25,6 +26,16 @@ def word(error):
 def is_loading(error):
     """Whether the coordinator has the group, but can't tell yet what is in it."""
     return getattr(error, "code", None) == _LOADING
+
+
+def is_moving(error):
+    """Whether a broker reports that the group's coordinator is starting, or has moved."""
+    return isinstance(error, BrokerError) and reaction(error) == errors.FIND_COORDINATOR
+
+
+def is_stale_epoch(error):
+    """Whether a commit carried an old member epoch (KIP-848). TxnOffsetCommit reports that as ILLEGAL_GENERATION."""
+    return getattr(error, "name", None) in ("STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION")
 
 
 def reaction(error):

@@ -8,7 +8,7 @@ import itertools
 import random
 
 from kiel.exc import BrokerConnectionError
-from kiel.groups.classic import events
+from kiel.groups import events
 from kiel.groups.classic.membership import Membership, Settings
 from kiel.protocol import errors
 

@@ -9,7 +9,7 @@ from kiel.exc import (
     RebalanceError,
     UnsupportedVersionError,
 )
-from kiel.groups.classic.actions import (
+from kiel.groups.actions import (
     Adopt,
     Assign,
     Cancel,
@@ -23,7 +23,9 @@ from kiel.groups.classic.actions import (
     Tell,
     Warn,
 )
-from kiel.groups.classic.events import (
+from kiel.groups.classic.membership import Membership, Settings
+from kiel.groups.classic.transitions import SPEAKS, TRANSITIONS
+from kiel.groups.events import (
     ApplicationBack,
     ApplicationTook,
     Assigned,
@@ -41,8 +43,6 @@ from kiel.groups.classic.events import (
     Synced,
     Tick,
 )
-from kiel.groups.classic.membership import Membership, Settings
-from kiel.groups.classic.transitions import SPEAKS, TRANSITIONS
 from kiel.protocol import errors
 
 T0, T1, T2, U0 = ("t", 0), ("t", 1), ("t", 2), ("u", 0)

@@ -10,7 +10,8 @@ import random
 import pytest
 
 from kiel.exc import BrokerConnectionError, UnsupportedVersionError
-from kiel.groups.classic import actions, events, membership
+from kiel.groups import actions, events
+from kiel.groups.classic import membership
 from kiel.groups.classic.membership import Membership, Settings
 from kiel.groups.classic.transitions import SPEAKS, TRANSITIONS
 from kiel.protocol import errors

@@ -69,133 +69,56 @@ for.
 An answer counts only while it is waited for. Each action has a number, its attempt, which its answer has too:
 what comes for an earlier one is dropped, in whatever state.
 """
-import collections
-
-from kiel.exc import RebalanceError, text_of
-from kiel.groups import verdict
-from kiel.groups.classic import events
-from kiel.groups.classic.actions import (
+from kiel.exc import text_of
+from kiel.groups import events, verdict
+from kiel.groups.actions import (
     Adopt,
     Assign,
     Cancel,
     FindCoordinator,
-    Note,
     Revoke,
     SendHeartbeat,
     SendJoin,
     SendLeave,
     SendSync,
-    Tell,
-    Warn,
 )
-from kiel.groups.classic.transitions import COMMITTING, SETTLING, SPEAKS, TRANSITIONS, TRYING
+from kiel.groups.classic.transitions import SETTLING, SPEAKS, TRANSITIONS, TRYING
+from kiel.groups.machine import LEAST_PAUSE, MembershipMachine, Settings  # noqa: F401
 from kiel.protocol import errors
 
-LEAST_PAUSE = 0.1  # seconds between two requests of a kind
-LEAST_ANEW = 1.0  # seconds, from an error that was told until the application's next call tries anew
-LEAVING_SECONDS = 2.0  # a coordinator that can't be told in that time that somebody leaves notices it by itself
 FOLLOWED_SECONDS = 1.0  # for so long a cooperative rebalance is likely to be followed by the next
-RESTLESS_SECONDS = 60.0  # and so long any rebalance: the next process is replaced when this one is up
-
-# `cooperative` is whether all of the member's protocols are, `static` whether it has a group_instance_id;
-# max_retries is a number of failures in a row; the back-offs are functions of the number of failures before
-# (from 0), in seconds as all times: `retry_backoff` of a member that has lost its coordinator, or leaves,
-# `rebalance_backoff` of one that tries to join, or that has failed and tries anew.
-Settings = collections.namedtuple(
-    "Settings",
-    "group topics cooperative static session_timeout heartbeat_interval rebalance_check max_poll_interval max_retries"
-    " retry_backoff rebalance_backoff",
-)
 
 
-class Membership(object):
-    """One member. Its public attributes are for reading.
+class Membership(MembershipMachine):
+    """A member that uses the classic protocol.
 
-    ``state``, ``deadline`` (when a Tick is due, None for never), ``outstanding`` (the actions whose answers are
-    waited for), ``coordinator`` (a broker's id or None), ``member_id``, ``generation`` (-1 while not a member), and in
-    that ``protocol`` and ``is_leader``; ``owned`` and ``assigned`` (sets of (topic, partition)), ``is_in_doubt``
-    (whether another may have by now what is owned), ``now`` (the time of the last event), ``heartbeat_answered_at``,
-    ``error`` (what was told to the application last).
+    ``protocol``, ``is_leader`` and ``assigned``, a set of (topic, partition), describe the current generation.
     """
 
+    transitions = TRANSITIONS
+    joining_states = TRYING
+
     def __init__(self, settings):
-        self.settings = settings
-        self.state = "idle"
-        self.coordinator = None
-        self.member_id = ""
-        self.generation = -1
+        super(Membership, self).__init__(settings)
         self.protocol = None
         self.is_leader = False
-        self.owned = self.assigned = frozenset()
-        self.is_in_doubt = False
-        self.heartbeat_answered_at = None
-        self.error = None
-        self.now = None
-        self._topics = frozenset(settings.topics)
-        self._has_joined = False  # whether it ever has
+        self.assigned = frozenset()
         self._changes = 0  # of the subscription, so far
         self._changes_joined = 0  # those that the last join knew of
-        self._tries = self._failures = 0  # in a row; a coordinator that is loading is no failure
-        self._attempt = 0
-        self._request = None  # the action that is outstanding
-        self._task = None  # the Assign or Revoke that is outstanding
-        self._send_at = None
-        self._anew_at = None  # when it may try again after it has failed, if the application wants it to
-        self._sent_at = {}  # {kind of request: when it was sent last}
-        self._renewed_until = None
-        self._synced_at = float("-inf")
         self._looked_at = None  # when all answers that had come in were known, while a join or sync is outstanding
-        self._back_by = None  # None while the application is here
-        self._leave_by = None  # when it is gone, whether the coordinator has heard of it or not
-        self._departure = None  # the word by which it goes as soon as it may
-        self._actions = []
 
-    def handle(self, now, event):
-        """The list of actions that `event` at the time `now` calls for."""
-        self.now, self._actions = now, []
-        if self._awaits(event):
-            _HANDLERS[type(event)](self, event)
-            self._watch_session()
-            self._settle()
-        return self._actions
+    def _apply(self, event):
+        _HANDLERS[type(event)](self, event)
 
-    @property
-    def deadline(self):
-        times = []
-        if self._request is None and self.state in SPEAKS:
-            times.append(self._due_at())
-        if self.session_ends is not None:
-            times.append(self.session_ends)
+    def _request_deadline(self):
         if isinstance(self._request, (SendJoin, SendSync)):
-            times.append(self._looked_at + self.settings.rebalance_check)
-        if self._presence_counts():
-            times.append(self._back_by)
-        if self.state == "leaving":
-            times.append(self._leave_by)
-        return min(times) if times else None
-
-    @property
-    def session_ends(self):
-        """When others may own what this member does, unless the coordinator is heard of; None if that can't come."""
-        return self._renewed_until if self.owned and not self.is_in_doubt else None
-
-    @property
-    def is_settled(self):
-        """Whether it has its share: what becomes of a commit that is sent now says something of the membership."""
-        return self.state in COMMITTING
+            return self._looked_at + self.settings.rebalance_check
+        return self._due_at() if self._request is None and self.state in SPEAKS else None
 
     @property
     def giving_up(self):
         """What is given up as soon as the application has no batch in its hands: it isn't to get more of it."""
         return self._to_give_up() if self.state == "rebalance announced" else frozenset()
-
-    @property
-    def outstanding(self):
-        return [action for action in (self._request, self._task) if action is not None]
-
-    def _awaits(self, event):
-        attempt = getattr(event, "attempt", None)
-        return attempt is None or attempt in [action.attempt for action in self.outstanding]
 
     # Moving
 
@@ -216,25 +139,13 @@ class Membership(object):
     def _settle(self):
         """Go where no event is needed, and then send or give up what is due."""
         if self._departure is not None and not self._is_needed():
-            word, self._departure = self._departure, None
-            if (self.state, word) in TRANSITIONS:
-                self._move(word)
-        while self.state in WHEN:
-            word, condition = WHEN[self.state]
-            if not condition(self):
-                break
-            self._move(word)
+            self._depart()
+        self._follow(WHEN)
         if self._task is None and (self._departure is not None or self.state in _GIVES_UP):
             going = self.owned if self._departure is not None else _GIVES_UP[self.state](self)
             self._task = self._act(Revoke, going, False)
         if self._request is None and self.state in SPEAKS and self.now >= self._due_at():
             self._speak()
-
-    def _act(self, kind, *details):
-        self._attempt += 1
-        action = kind(self._attempt, *details)
-        self._actions.append(action)
-        return action
 
     # What is due when
 
@@ -255,59 +166,24 @@ class Membership(object):
             self._ask(SendLeave, self.member_id)
 
     def _ask(self, kind, *details):
-        self._request = self._act(kind, *details)
-        self._sent_at[kind] = self._looked_at = self.now
-
-    def _presence_counts(self):
-        # (Who is in doubt could commit nothing if it went now.)
-        may_go = (self.state, "stayed away") in TRANSITIONS and self._departure is None and not self.is_in_doubt
-        return may_go and self._back_by is not None
+        super(Membership, self)._ask(kind, *details)
+        self._looked_at = self.now
 
     def _tick(self, event):
         self._looked_at = self.now
-        if self._presence_counts() and self.now >= self._back_by:
-            text = (
-                "group %s: left the group because consume() was not called for %g s; consume "
-                "smaller batches or raise max_poll_interval_ms"
-            )
-            self._actions.append(Warn(text % (self.settings.group, self.settings.max_poll_interval)))
-            self._departure = "stayed away"
+        super(Membership, self)._tick(event)
 
-    def _watch_session(self):
-        was_in_doubt = self.is_in_doubt
-        self.is_in_doubt = bool(self.owned) and self.now >= self._renewed_until
-        if self.is_in_doubt and not was_in_doubt:
-            text = "group %s: no response from the coordinator for %g s; delivery is paused until it responds"
-            self._actions.append(Warn(text % (self.settings.group, self.settings.session_timeout)))
-            if isinstance(self._request, (SendJoin, SendSync)):
-                # The answer may have been lost, and the group have gone on without this member.
-                self._move("retry")
-        elif was_in_doubt and self.owned and not self.is_in_doubt:
-            text = "group %s: the coordinator confirmed this member; resuming delivery"
-            self._actions.append(Note(text % self.settings.group))
+    def _suspend(self):
+        super(Membership, self)._suspend()
+        if isinstance(self._request, (SendJoin, SendSync)):
+            # The answer may have been lost, and the group have gone on without this member.
+            self._move("retry")
 
     # The application
-
-    def _start(self, event):
-        self._back_by = self.now + self.settings.max_poll_interval
-        self._move("start")
-
-    def _application_back(self, event):
-        self._back_by = None
-        if (self.state, "application back") in TRANSITIONS:
-            self._move("application back")
-            if self.state == "fenced":
-                self._actions.append(Tell(self.error))
-
-    def _application_took(self, event):
-        self._back_by = self.now + self.settings.max_poll_interval
 
     def _subscription_changed(self, event):
         self._topics = frozenset(event.topics)
         self._changes += 1
-
-    def _leave(self, event):
-        self._departure = "leave"
 
     def _is_needed(self):
         """Whether it owns something, and could commit nothing of it if it went now."""
@@ -315,17 +191,11 @@ class Membership(object):
 
     # Joining
 
-    def _coordinator_found(self, event):
-        self._request = None
-        self.coordinator = event.broker_id
-        self._send_at = self.now
-        self._move("coordinator found")
-
     def _may_join(self):
         return self.coordinator is not None and self._request is None and self.now >= self._due_at()
 
     def _enter_unjoined(self, before):
-        self._send_at = self.now if before != "failed" else max(self.now, self._anew_at)
+        self._send_at = self.now if before != "failed" else max(self.now, self._restart_at)
         if before not in TRYING:
             self._tries = self._failures = 0
 
@@ -361,9 +231,9 @@ class Membership(object):
     def _synced(self, event):
         self._kept()
         self._tries = self._failures = 0
-        self._has_joined = True
+        self.has_joined = True
         self._move("synced")
-        self._synced_at = self.now
+        self._rebalanced_at = self.now
         is_fresh = self.now < self._renewed_until
         self._send_at = self.now + (self._heartbeat_pause(self.now) if is_fresh else 0)
         self.assigned = frozenset(event.partitions)
@@ -386,10 +256,9 @@ class Membership(object):
         self._send_at = sent + self._heartbeat_pause(sent)
 
     def _heartbeat_pause(self, sent):
-        age = sent - self._synced_at
-        if self.settings.cooperative and age < FOLLOWED_SECONDS:
+        if self.settings.cooperative and sent - self._rebalanced_at < FOLLOWED_SECONDS:
             return LEAST_PAUSE
-        return self.settings.rebalance_check if age < RESTLESS_SECONDS else self.settings.heartbeat_interval
+        return super(Membership, self)._heartbeat_pause(sent)
 
     def _has_to_join_again(self):
         return self._changes != self._changes_joined or self.owned != self.assigned
@@ -433,11 +302,7 @@ class Membership(object):
         elif isinstance(request, SendHeartbeat) and word == "rebalance":
             self._request = request
             self._renew()
-        if word == "retry" and verdict.reaction(error) == errors.FIND_COORDINATOR:
-            self.coordinator = None
-        if verdict.is_loading(error) and not self.is_in_doubt:
-            # Nobody can join there, and so nobody can have what this member owns.
-            self._renewed_until = self._sent_at[type(request)] + self.settings.session_timeout
+        self._note_failure(request, error)
         self._react(word, error)
 
     def _commit_failed(self, event):
@@ -471,47 +336,11 @@ class Membership(object):
             self.error = error
             self._move(word)
 
-    def _try_again(self, error):
-        self._tries += 1
-        self._failures += self._counts_as_failure(error)
-        if self._tries >= self.settings.max_retries and self.state == "leaving":
-            return self._move("gone")
-        if self._failures >= self.settings.max_retries and self.state in TRYING and not self.owned:
-            self.error = RebalanceError(self.settings.group, self._failures, error)
-            return self._move("exhausted")
-        backoff = self.settings.rebalance_backoff if self.state in TRYING else self.settings.retry_backoff
-        # Once, at first, at once: but not to a coordinator that asks for time.
-        patient = self._tries > 1 or (self.coordinator is not None and verdict.word(error) == "retry")
-        self._move("retry")
-        self._send_at = self.now + (backoff(self._tries - 1) if patient else 0)
-
-    def _counts_as_failure(self, error):
-        """Coordinators load, move and restart. Whoever has been a member before waits for that, however long."""
-        if self.state == "leaving" or not self._has_joined:
-            return not verdict.is_loading(error)
-        if self._tries == self.settings.max_retries and verdict.word(error) == "retry" and not self.owned:
-            text = "group %s: could not rejoin yet; retrying: %s"
-            self._actions.append(Warn(text % (self.settings.group, text_of(error))))
-        return verdict.word(error) != "retry"
-
-    def _lose(self, why):
-        """Own nothing any more, without having given it up."""
-        if self.generation >= 0:
-            text = "group %s: lost membership of generation %d: %s" % (self.settings.group, self.generation, why)
-            self._actions.append(Warn(text))
-        self._drop()
-
     def _drop(self):
-        if self.owned:
-            self._act(Revoke, self.owned, True)
-        self.owned = self.assigned = frozenset()
-        self.generation, self.is_leader = -1, False
-        self._task = None
+        super(Membership, self)._drop()
+        self.assigned, self.is_leader = frozenset(), False
 
     # Going
-
-    def _is_back(self):
-        return self._back_by is None
 
     def _is_off(self):
         return self._is_unknown() or self.now >= self._leave_by
@@ -520,33 +349,13 @@ class Membership(object):
         """Nobody has to be told of its leaving: not a member, or a static one, whose place is kept for it (KIP-345)."""
         return not self.member_id or self.settings.static
 
-    def _enter_leaving(self, before):
-        self._drop()
-        self._tries = self._failures = 0
-        self._send_at, self._leave_by = self.now, self.now + LEAVING_SECONDS
-
-    def _left(self, event):
-        self._request = None
-        self._move("gone")
-
     def _enter_left(self, before):
         self._drop()
         self.member_id = ""
 
-    def _enter_away(self, before):
-        self._drop()
-        self._say_goodbye()
-
-    def _enter_failed(self, before):
-        self._anew_at = self.now + max(LEAST_ANEW, self.settings.rebalance_backoff(0))
-        self._drop()
-        self._say_goodbye()
-        self._actions.append(Tell(self.error))
-
     def _enter_fenced(self, before):
-        self._drop()
+        super(Membership, self)._enter_fenced(before)
         self.member_id = ""
-        self._actions.append(Tell(self.error))
 
     def _say_goodbye(self):
         """Leave without waiting for an answer, so that the group needn't wait for the session's end.

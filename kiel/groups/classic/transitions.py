@@ -1,5 +1,5 @@
 """The states of a member of a group, and all the ways between them. membership.py says how they are gone."""
-from kiel.groups.classic.actions import SendHeartbeat, SendJoin, SendLeave, SendSync
+from kiel.groups.actions import SendHeartbeat, SendJoin, SendLeave, SendSync
 
 # {(state, word for what happened): next state}
 TRANSITIONS = {
@@ -131,5 +131,3 @@ SPEAKS = {
 TRYING = ("unjoined", "joining", "assigning", "syncing")
 # Its place in the next generation is being settled: who owns something is still needed for that while it goes
 SETTLING = ("joining", "assigning", "syncing")
-# It has its share: what becomes of a commit says something of the membership
-COMMITTING = ("stable", "rebalance announced", "revoking", "parting", "withdrawing")

@@ -11,6 +11,8 @@ SendSync = collections.namedtuple("SendSync", "attempt generation member_id assi
 # HeartbeatAnswered. If it `is_wary`, the coordinator must have loaded the group before it is sent.
 SendHeartbeat = collections.namedtuple("SendHeartbeat", "attempt generation member_id is_wary")
 SendHeartbeat.__new__.__defaults__ = (False,)
+# GroupHeartbeatAnswered. `topics` and `owned`, {topic id: partitions}, are None unless it is a full heartbeat.
+SendGroupHeartbeat = collections.namedtuple("SendGroupHeartbeat", "attempt member_id epoch topics owned")
 SendLeave = collections.namedtuple("SendLeave", "attempt member_id")  # Left
 # The join or sync of that number isn't waited for any more. The broker may go on holding it, and with it all that comes
 # after it on its connection: what follows needs a new one.

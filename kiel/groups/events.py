@@ -4,9 +4,13 @@ An answer has the ``attempt`` of the action that it answers. One that isn't wait
 """
 import collections
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Tuple  # noqa: F401
+
 
 def _event(name, fields="", defaults=()):
-    kind = collections.namedtuple(name, fields)
+    # type: (str, str, Tuple[Any, ...]) -> Any
+    kind = collections.namedtuple(name, fields)  # type: ignore[misc]
     kind.__new__.__defaults__ = defaults
     return kind
 
@@ -15,6 +19,7 @@ def _event(name, fields="", defaults=()):
 Start = _event("Start")
 Leave = _event("Leave")  # for good, from whatever state
 SubscriptionChanged = _event("SubscriptionChanged", "topics")  # all topics now; also when only their partitions changed
+TopicsNamed = _event("TopicsNamed", "names")  # {topic id: name} from the latest metadata
 ApplicationBack = _event("ApplicationBack")  # a call for the next batch has come, and no batch is in its hands
 ApplicationTook = _event("ApplicationTook")  # a call has ended: with a batch, with an empty list or with an error
 
@@ -23,6 +28,8 @@ CoordinatorFound = _event("CoordinatorFound", "attempt broker_id")
 Joined = _event("Joined", "attempt member_id generation leader protocol members skip_assignment", (False,))
 Synced = _event("Synced", "attempt partitions")  # the set of (topic, partition) that is this member's
 HeartbeatAnswered = _event("HeartbeatAnswered", "attempt")
+# `interval` is the broker's heartbeat interval. `assignment` is {topic id: partitions}, or None if it is unchanged.
+GroupHeartbeatAnswered = _event("GroupHeartbeatAnswered", "attempt epoch interval assignment")
 # The join or sync isn't answered yet, but the coordinator knows the member, as of a heartbeat sent at that time
 HeardOf = _event("HeardOf", "attempt sent")
 Left = _event("Left", "attempt")

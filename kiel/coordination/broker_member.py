@@ -1,0 +1,344 @@
+"""Drives a membership state machine: queues its events, runs its timer, and sends its requests to the coordinator."""
+import collections
+import logging
+import random
+
+from tornado import gen
+
+from kiel import backoff, clock, futures
+from kiel.cluster import coordinator
+from kiel.coordination.group_offsets import CommitGeneration
+from kiel.coordination.member import Member
+from kiel.exc import BrokerConnectionError, KielError
+from kiel.groups import actions, events
+from kiel.groups.machine import Settings
+from kiel.protocol.coordinator import GROUP
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Deque, Dict, List, Optional  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+# A dedicated connection, so that a long-poll fetch never delays a heartbeat
+LANE = "group"
+
+# A timer this late means that the event loop was blocked, and that responses may be unread.
+BLOCKED_SECONDS = 0.25
+# The number of event-loop iterations that bring a response from the socket to the state machine
+MOST_ITERATIONS, LEAST_ITERATIONS = 30, 3
+
+# The longest timeout that a request can carry
+MOST_MS = 2 ** 31 - 1
+
+
+def machine_settings(group, cooperative):
+    # type: (Any, bool) -> Settings
+    """Return the state machine's Settings for a ManagedConsumer's GroupContext."""
+    client = group.client
+    pause = client.rebalance_backoff_ms
+    return Settings(
+        group=group.name,
+        topics=client.subscribed,
+        cooperative=cooperative,
+        static=client.group_instance_id is not None,
+        session_timeout=client.session_timeout_ms / 1000.0,
+        heartbeat_interval=client.heartbeat_interval_ms / 1000.0,
+        rebalance_check=min(client.heartbeat_interval_ms, client.rebalance_check_ms) / 1000.0,
+        max_poll_interval=client.max_poll_interval_ms / 1000.0,
+        max_retries=client.rebalance_max_retries,
+        retry_backoff=group.tasks.backoff,
+        rebalance_backoff=lambda attempt: backoff.delay(0, pause, pause, random.random()) / 1000.0,
+        coordinator_timeout=client.api_timeout_ms / 1000.0,
+    )
+
+
+def rebalance_timeout_ms(client):
+    # type: (Any) -> int
+    """Allow one session beyond max_poll_interval_ms, because a member may learn of a rebalance that late."""
+    return int(min(MOST_MS, client.max_poll_interval_ms + client.session_timeout_ms))
+
+
+class BrokerMember(Member):
+    """A member of a group that a broker coordinates. A subclass adds its protocol's actions to ``_performers``.
+
+    :param group: a GroupContext, or an object with its ``client``, ``tasks``, ``name``, ``subscription``,
+        ``ownership``, ``tell`` and ``member_changed``
+    :param machine: a MembershipMachine
+    """
+
+    group_protocol = ""
+
+    def __init__(self, group, machine):
+        # type: (Any, Any) -> None
+        self._group, self._client, self._tasks, self.machine = group, group.client, group.tasks, machine
+        self._session_timeout_ms = int(round(1000 * machine.settings.session_timeout))
+        # The timeout for a request that the coordinator answers immediately
+        self._answer_ms = min(
+            self._client.request_timeout_ms,
+            max(1000 * machine.settings.heartbeat_interval, self._session_timeout_ms / 2.0),
+        )
+        self._changed = futures.Bell()
+        self._inbox = collections.deque()  # type: Deque[Any]
+        self._is_handling = False
+        self._catching_up = self._timer = None  # type: Any
+        self._postponed = []  # type: List[Any]
+        self._in_flight = {}  # type: Dict[int, int]  # {attempt: broker id}
+        self._asked = {}  # type: Dict[int, Any]  # {id(request): action}
+        self._performers = {
+            actions.FindCoordinator: lambda action: self._tasks.spawn(self._find_coordinator(action)),
+            actions.Revoke: self._revoke,
+            actions.Adopt: lambda action: group.ownership.adopt(action.added),
+            actions.Tell: lambda action: self._raise(action.error),
+            actions.Warn: lambda action: log.warning("%s", action.text),
+            actions.Note: lambda action: log.info("%s", action.text),
+        }  # type: Dict[type, Callable[[Any], None]]
+
+    # -- the attributes of Member
+
+    @property
+    def coordinator_id(self):  # type: ignore[override]
+        # type: () -> Any
+        return self.machine.coordinator
+
+    @property
+    def member_id(self):  # type: ignore[override]
+        # type: () -> Any
+        return self.machine.member_id
+
+    @property
+    def commit_generation(self):  # type: ignore[override]
+        # type: () -> CommitGeneration
+        return CommitGeneration(self.machine.generation, self.machine.is_settled)
+
+    @property
+    def withheld(self):  # type: ignore[override]
+        # type: () -> Any
+        return self.machine.owned if self.machine.is_in_doubt else self.machine.giving_up
+
+    @property
+    def in_doubt(self):  # type: ignore[override]
+        # type: () -> Any
+        return self.machine.owned if self.machine.is_in_doubt else frozenset()
+
+    @property
+    def has_share(self):  # type: ignore[override]
+        # type: () -> Any
+        return self.machine.is_settled
+
+    @property
+    def is_rebalancing(self):  # type: ignore[override]
+        # type: () -> Any
+        return self.machine.state in self.machine.joining_states and self.machine.has_joined
+
+    @property
+    def awaits_application(self):  # type: ignore[override]
+        # type: () -> Any
+        return self.machine.state == "rebalance announced"
+
+    @property
+    def group_topics(self):
+        # type: () -> List[str]
+        """The topics that this member assigns for the whole group."""
+        return []
+
+    def _answered_at(self):
+        # type: () -> Any
+        return self.machine.heartbeat_answered_at
+
+    def health(self):
+        # type: () -> Dict[str, Any]
+        machine, answered_at = self.machine, self._answered_at()
+        return {
+            "state": machine.state,
+            "group_protocol": self.group_protocol,
+            "member_id": machine.member_id,
+            "generation": machine.generation,
+            "coordinator_id": machine.coordinator,
+            "heartbeat_age_ms": None if answered_at is None else (clock.now() - answered_at) * 1000,
+        }
+
+    # -- events
+
+    def start(self):
+        # type: () -> None
+        """Begin to join the group."""
+        self.post(events.Start())
+
+    @gen.coroutine
+    def leave(self):
+        # type: () -> Any
+        """Revoke all partitions gracefully, and leave the group."""
+        self.want(events.Leave())
+        while self.machine.state != "left" and not self._client.cluster.stopped:
+            yield self._changed.wait(self._session_timeout_ms / 1000.0)
+
+    def stop(self):
+        # type: () -> None
+        """Stop the timer and wake ``leave()``."""
+        self._stop_timer()
+        self._changed.ring()
+
+    def commit_failed(self, commit_generation, error):
+        # type: (CommitGeneration, Exception) -> None
+        self.post(events.CommitFailed(commit_generation.number, error, commit_generation.is_settled))
+
+    def application_came(self):
+        # type: () -> None
+        self.want(events.ApplicationBack())
+
+    def application_went(self):
+        # type: () -> None
+        self.want(events.ApplicationTook())
+
+    def post(self, event):
+        # type: (Any) -> None
+        """Pass an event to the state machine, and perform the resulting actions."""
+        self._inbox.append(event)
+        if self._is_handling or self._client.cluster.stopped:
+            return
+        self._is_handling = True
+        try:
+            while self._inbox:
+                for action in self.machine.handle(clock.now(), self._inbox.popleft()):
+                    self._performers[type(action)](action)
+        finally:
+            self._is_handling = False
+        self._set_timer()
+        self._changed.ring()
+        self._group.member_changed()
+
+    def want(self, event):
+        # type: (Any) -> None
+        """Post a local event. After a blocked event loop, unread responses go first."""
+        if self.news_to_come() is not None:
+            self._postponed.append(event)
+        else:
+            self.post(event)
+
+    def news_to_come(self):
+        # type: () -> Optional[Any]
+        if self._catching_up is None and self._is_late():
+            self._catching_up = self._catch_up()
+            self._tasks.spawn(self._catching_up)
+        return self._catching_up
+
+    # -- the timer
+
+    def _stop_timer(self):
+        # type: () -> None
+        if self._timer is not None:
+            self._client.loop.remove_timeout(self._timer)
+            self._timer = None
+
+    def _is_late(self):
+        # type: () -> bool
+        now, deadline, session_ends = clock.now(), self.machine.deadline, self.machine.session_ends
+        is_overdue = deadline is not None and now > deadline + BLOCKED_SECONDS
+        return is_overdue or (session_ends is not None and now >= session_ends)
+
+    def _set_timer(self):
+        # type: () -> None
+        self._stop_timer()
+        deadline = self.machine.deadline
+        if deadline is not None and self._catching_up is None and not self._client.cluster.stopped:
+            self._timer = clock.call_at(self._client.loop, deadline, self._tick)
+
+    def _tick(self):
+        # type: () -> None
+        self._timer = None
+        if self.news_to_come() is None:
+            self.post(events.Tick())
+
+    @gen.coroutine
+    def _catch_up(self):
+        # type: () -> Any
+        latest = clock.now() + BLOCKED_SECONDS
+        for iteration in range(MOST_ITERATIONS):
+            yield gen.moment
+            if iteration >= LEAST_ITERATIONS and clock.now() >= latest:
+                # Iterations are slow, and the next heartbeat is due.
+                break
+        self._catching_up = None
+        postponed, self._postponed = self._postponed, []
+        for event in [events.Tick()] + postponed:
+            self.post(event)
+
+    # -- requests
+
+    @gen.coroutine
+    def _find_coordinator(self, action):
+        # type: (Any) -> Any
+        found = yield coordinator.find(self._client, GROUP, self._group.name, LANE, self._answer_ms)
+        if isinstance(found, KielError):
+            self.post(events.Failed(action.attempt, found))
+        else:
+            self.post(events.CoordinatorFound(action.attempt, found))
+
+    def _ask(self, action, build, timeout_ms):
+        # type: (Any, Callable[[Any], Any], float) -> None
+        """Send ``build(action)`` to the coordinator. The response arrives at the client's handler."""
+        self._in_flight[action.attempt] = self.machine.coordinator
+        self._tasks.spawn(self._request(action, build, timeout_ms))
+
+    @gen.coroutine
+    def _request(self, action, build, timeout_ms):
+        # type: (Any, Callable[[Any], Any], float) -> Any
+        broker_id = self._in_flight[action.attempt]
+        try:
+            request = build(action)
+            connection = self._client.cluster.connected(broker_id, LANE)
+            if connection is None:
+                connection = yield self._connection(broker_id)
+                if action.attempt not in self._in_flight:
+                    # The request was cancelled while the connection opened.
+                    return
+            self.check_support(connection)
+            self._asked[id(request)] = action
+            try:
+                result = yield self._send(broker_id, request, timeout_ms, LANE)
+            finally:
+                del self._asked[id(request)]
+        except KielError as error:
+            result = error
+            self._tasks.spawn(self._client.cluster.heal())
+        finally:
+            self._in_flight.pop(action.attempt, None)
+        if isinstance(result, KielError):
+            self.post(events.Failed(action.attempt, result))
+
+    def check_support(self, connection):
+        # type: (Any) -> None
+        """Raise UnsupportedVersionError if the broker lacks a feature that this group protocol needs."""
+
+    @gen.coroutine
+    def _connection(self, broker_id):
+        # type: (int) -> Any
+        """Wait only briefly for a connection: the coordinator may have moved, and the session runs out there."""
+        wait_ms = min(self._answer_ms, max(1000 * coordinator.PATIENCE, self._session_timeout_ms / 10.0))
+        try:
+            connection = yield futures.within(wait_ms / 1000.0, self._client.cluster.connection(broker_id, LANE))
+        except gen.TimeoutError:
+            raise BrokerConnectionError("broker %d" % broker_id, "connect", "no connection within %d ms" % wait_ms)
+        raise gen.Return(connection)
+
+    @gen.coroutine
+    def _send(self, broker_id, request, timeout_ms, lane):
+        # type: (int, Any, float, str) -> Any
+        try:
+            results = yield self._client.send({broker_id: request}, timeout_ms, lane)
+        except KielError as error:
+            raise gen.Return(error)
+        raise gen.Return(results[broker_id])
+
+    # -- the application
+
+    def _revoke(self, action):
+        # type: (Any) -> None
+        if action.lost:
+            self._group.ownership.lose(action.partitions)
+        else:
+            self._group.ownership.give_up(action.partitions, lambda: self.post(events.Revoked(action.attempt)))
+
+    def _raise(self, error):
+        # type: (Exception) -> None
+        self._group.tell(error)

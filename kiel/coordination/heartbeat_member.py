@@ -1,0 +1,98 @@
+"""Drives the heartbeat state machine, for consumer groups (KIP-848) and share groups (KIP-932)."""
+import base64
+import logging
+import uuid
+
+from tornado import gen
+
+from kiel.coordination.broker_member import BrokerMember
+from kiel.groups import actions, events
+from kiel.groups.consumer.membership import HeartbeatMembership
+from kiel.protocol import errors
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any  # noqa: F401
+
+    from kiel.groups.machine import Settings  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+LEAVE_EPOCH, STATIC_LEAVE_EPOCH = -1, -2
+
+# The number of metadata refreshes after which an unknown topic id is logged
+WARN_AFTER_REFRESHES = 10
+
+
+class HeartbeatMember(BrokerMember):
+    """A member whose coordinator assigns the partitions. A subclass builds the request for its type of group."""
+
+    def __init__(self, group, settings):
+        # type: (Any, Settings) -> None
+        member_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode("ascii").rstrip("=")
+        super(HeartbeatMember, self).__init__(group, HeartbeatMembership(settings, member_id))
+        self._performers.update({actions.SendGroupHeartbeat: self._heartbeat, actions.SendLeave: self._leave})
+        self._is_resolving = False
+
+    def _build_heartbeat(self, action):
+        # type: (actions.SendGroupHeartbeat) -> Any
+        """Return the request for `action`."""
+        raise NotImplementedError
+
+    def start(self):
+        # type: () -> None
+        self.post(events.TopicsNamed(dict(self._client.cluster.topic_names)))
+        super(HeartbeatMember, self).start()
+
+    def metadata_changed(self):
+        # type: () -> None
+        """Update the subscription and the topic names."""
+        if self._group.subscription.update(self._client.cluster):
+            self.want(events.SubscriptionChanged(self._group.subscription.topics))
+        self.want(events.TopicsNamed(dict(self._client.cluster.topic_names)))
+
+    def _heartbeat(self, action):
+        # type: (actions.SendGroupHeartbeat) -> None
+        self._ask(action, self._build_heartbeat, self._answer_ms)
+
+    def _leave(self, action):
+        # type: (actions.SendLeave) -> None
+        self._ask(action, self._build_leave, self._answer_ms)
+
+    def _build_leave(self, action):
+        # type: (actions.SendLeave) -> Any
+        epoch = STATIC_LEAVE_EPOCH if self.machine.settings.static else LEAVE_EPOCH
+        return self._build_heartbeat(actions.SendGroupHeartbeat(action.attempt, action.member_id, epoch, None, None))
+
+    def read(self, response):
+        # type: (Any) -> None
+        """Pass a heartbeat response to the state machine."""
+        action = self._asked.get(id(response.request))
+        if action is None:
+            return
+        if response.error_code:
+            error = errors.exception(response.error_code, "group %s" % self._group.name, response.error_message)
+            self.post(events.Failed(action.attempt, error))
+        elif isinstance(action, actions.SendLeave):
+            self.post(events.Left(action.attempt))
+        else:
+            assignment, interval = response.assignment, response.heartbeat_interval_ms / 1000.0
+            if assignment is not None:
+                assignment = {each.topic_id: frozenset(each.partitions) for each in assignment.topic_partitions}
+            self.post(events.GroupHeartbeatAnswered(action.attempt, response.member_epoch, interval, assignment))
+            if self.machine.unresolved and not self._is_resolving:
+                self._tasks.spawn(self._resolve_topics())
+
+    @gen.coroutine
+    def _resolve_topics(self):
+        # type: () -> Any
+        """Refresh metadata until every assigned topic id has a name."""
+        self._is_resolving, attempt = True, 0
+        try:
+            while self.machine.unresolved and not self._client.closing:
+                if attempt == WARN_AFTER_REFRESHES:
+                    log.warning("group %s: an assigned topic is missing from the metadata; retrying", self._group.name)
+                yield self._client.cluster.heal()
+                yield self._tasks.sleep_unless_closing(self._tasks.backoff(attempt))
+                attempt += 1
+        finally:
+            self._is_resolving = False

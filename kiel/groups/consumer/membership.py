@@ -1,0 +1,283 @@
+"""The state machine of a member whose coordinator assigns the partitions (KIP-848; share groups use it too).
+
+Theory of operation
+===================
+
+One request, the heartbeat, joins the group (epoch 0), renews the session and leaves (a negative epoch). The member
+chooses its id and keeps it for life. At most one heartbeat is in flight.
+
+A response may carry an assignment: all that the member may own now. The member waits for the application to finish its
+batch, commits and revokes the surplus, and reports that immediately. Only then does the coordinator give those
+partitions to another member. An assignment that arrives meanwhile replaces the target, and is reconciled next. A new
+partition starts when nothing is left to revoke and its topic's name is known.
+
+A heartbeat may omit unchanged fields. The member sends a full one on joining, after a change, and after any failure,
+because the coordinator repeats a lost assignment only in response to a full heartbeat.
+
+Silence is not loss. When session_timeout has passed since the last answered heartbeat was sent, the partitions are in
+doubt: the member keeps them but delivers nothing. They are lost only when the coordinator says so.
+"""
+from kiel.exc import text_of
+from kiel.groups import events, verdict
+from kiel.groups.actions import Adopt, FindCoordinator, Revoke, SendGroupHeartbeat, SendLeave, Warn
+from kiel.groups.consumer.reconciliation import Reconciliation
+from kiel.groups.consumer.transitions import TRANSITIONS
+from kiel.groups.machine import LEAST_PAUSE, MembershipMachine
+from kiel.protocol import errors
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, FrozenSet, List, Mapping, Optional, Tuple  # noqa: F401
+
+    from kiel.groups.machine import Settings  # noqa: F401
+
+# How long a static member waits for its instance id. A crashed holder's session lasts 45 s by default.
+RELEASE_SECONDS = 60.0
+
+
+class HeartbeatMembership(MembershipMachine):
+    """One member. ``generation`` is its member epoch; ``giving_up`` holds the partitions that await revocation."""
+
+    transitions = TRANSITIONS
+    joining_states = ("joining", "releasing")
+
+    def __init__(self, settings, member_id):
+        # type: (Settings, str) -> None
+        super(HeartbeatMembership, self).__init__(settings)
+        self.member_id = member_id
+        self.giving_up = frozenset()  # type: FrozenSet[Tuple[str, int]]
+        self._partitions = Reconciliation()
+        self._revoking = {}  # type: Dict[bytes, FrozenSet[int]]
+        self._topic_names = {}  # type: Mapping[bytes, str]
+        self._has_news = False  # a change that the coordinator must learn immediately
+        self._owes_callback = False  # a join or revocation that no Adopt has announced yet
+        self._may_be_member = False
+        self._release_by = None  # type: Optional[float]
+
+    @property
+    def unresolved(self):
+        # type: () -> List[bytes]
+        """The assigned topic ids whose names are unknown."""
+        return [topic_id for topic_id in self._partitions.missing if topic_id not in self._topic_names]
+
+    def _apply(self, event):
+        # type: (Any) -> None
+        _HANDLERS[type(event)](self, event)
+
+    def _move(self, trigger):
+        # type: (str) -> None
+        before, self.state = self.state, TRANSITIONS[self.state, trigger]
+        if self.state != before:
+            if not self.is_settled:
+                self._request = None
+            if self.state in _ENTER:
+                _ENTER[self.state](self, before)
+
+    def _settle(self):
+        # type: () -> None
+        self._depart()
+        self._follow(_WHEN)
+        if self.state == "stable":
+            self._adopt()
+        elif self.state in ("parting", "withdrawing") and self._task is None:
+            self._revoke(self._partitions.owned, self.owned)
+        due = self._request_deadline()
+        if due is not None and self.now >= due:
+            self._send()
+
+    # -- heartbeats
+
+    def _next_request(self):
+        # type: () -> type
+        if self.coordinator is None:
+            return FindCoordinator
+        return SendLeave if self.state in ("releasing", "leaving") else SendGroupHeartbeat
+
+    def _request_deadline(self):
+        # type: () -> Optional[float]
+        if self._request is not None or not (self.is_settled or self.state in ("joining", "releasing", "leaving")):
+            return None
+        if self._has_news and self.is_settled and not self._tries:
+            return self.now
+        return max(self._send_at, self._sent_at.get(self._next_request(), float("-inf")) + LEAST_PAUSE)
+
+    def _send(self):
+        # type: () -> None
+        kind = self._next_request()
+        if kind is FindCoordinator:
+            self._ask(kind)
+        elif kind is SendLeave:
+            self._ask(kind, self.member_id)
+        elif self._has_news or self._tries or self.state == "joining":
+            self._has_news, self._may_be_member = False, True
+            self._ask(kind, self.member_id, max(0, self.generation), sorted(self._topics), self._partitions.claimed())
+        else:
+            self._ask(kind, self.member_id, self.generation, None, None)
+
+    def _heartbeat_answered(self, event):
+        # type: (Any) -> None
+        sent, self._request = self._sent_at[SendGroupHeartbeat], None
+        is_reassigned = event.assignment is not None and event.assignment != self._partitions.target
+        if is_reassigned:
+            self._partitions.assign(event.assignment)
+            self.giving_up = self._partitions.by_name(self._partitions.surplus)
+            # A revocation is reported when it is complete.
+            self._has_news = self._has_news or not self.giving_up
+        if is_reassigned or event.epoch != self.generation:
+            self._rebalanced_at = self.now
+        self.generation, self.has_joined, self.heartbeat_answered_at = event.epoch, True, self.now
+        self._tries = self._failures = 0
+        self._renewed_until = sent + self.settings.session_timeout
+        self._send_at = sent + min(event.interval, self._heartbeat_pause(sent))
+        self._move("heartbeat answered")
+
+    def _enter_joining(self, before):
+        # type: (str) -> None
+        self._owes_callback = True
+        self._send_at = max(self.now, self._restart_at)
+        if before != "releasing":
+            self._tries = self._failures = 0
+            self._release_by = None
+
+    def _subscription_changed(self, event):
+        # type: (Any) -> None
+        self._topics, self._has_news, self._rebalanced_at = frozenset(event.topics), True, self.now
+
+    # -- reconciliation
+
+    def _topics_named(self, event):
+        # type: (Any) -> None
+        self._topic_names = event.names
+
+    def _adopt(self):
+        # type: () -> None
+        added = self._partitions.adopt(self._topic_names)
+        if added or self._owes_callback:
+            self._owes_callback = False
+            self._actions.append(Adopt(added, self.owned))
+            self.owned |= added
+
+    def _enter_revoking(self, before):
+        # type: (str) -> None
+        if self.giving_up:
+            self._revoke(self._partitions.surplus, self.giving_up)
+
+    def _revoke(self, by_id, by_name):
+        # type: (Dict[bytes, FrozenSet[int]], FrozenSet[Tuple[str, int]]) -> None
+        self._revoking, self._task = by_id, self._act(Revoke, by_name, False)
+
+    def _revoked(self, event):
+        # type: (Any) -> None
+        self._partitions.release(self._revoking)
+        self.owned -= self._task.partitions
+        self.giving_up -= self._task.partitions
+        self._task, self._has_news, self._owes_callback = None, True, True
+
+    def _drop(self):
+        # type: () -> None
+        super(HeartbeatMembership, self)._drop()
+        self._partitions, self.giving_up = Reconciliation(), frozenset()
+
+    # -- errors
+
+    def _failed(self, event):
+        # type: (Any) -> None
+        request, self._request, error = self._request, None, event.error
+        trigger, name = verdict.word(error), getattr(error, "name", None)
+        self._note_failure(request, error)
+        if self.state == "releasing" or (self.state == "leaving" and trigger != "retry"):
+            self._move("gone")
+        elif trigger == "retry":
+            self._try_again(error)
+        elif isinstance(request, FindCoordinator):
+            self._end_membership("refused", error)
+        elif self.state != "joining":
+            self._end_membership("lost" if name == "GROUP_ID_NOT_FOUND" else trigger, error)
+        elif name == "UNRELEASED_INSTANCE_ID":
+            self._await_release(error)
+        elif trigger == "lost":
+            # A coordinator that still has this member's previous epoch may fence epoch 0.
+            self._try_again(error, "id in use")
+        else:
+            self._end_membership(trigger, error)
+
+    def _end_membership(self, trigger, error):
+        # type: (str, Exception) -> None
+        if trigger == "lost" or self.state in ("parting", "withdrawing"):
+            self._lose(text_of(error))
+            self._move("lost")
+        else:
+            self.error = error
+            self._move("fenced" if trigger == "fenced" else "refused")
+
+    def _await_release(self, error):
+        # type: (Exception) -> None
+        if self._release_by is None:
+            self._release_by = self.now + RELEASE_SECONDS
+            text = "group %s: group_instance_id is in use; waiting up to %g s for its holder to leave or expire"
+            self._actions.append(Warn(text % (self.settings.group, RELEASE_SECONDS)))
+        if self.now >= self._release_by:
+            return self._end_membership("refused", error)
+        self._send_at = self.now + self.settings.retry_backoff(self._tries)
+        self._count_try()
+        self._move("id in use")
+
+    def _commit_failed(self, event):
+        # type: (Any) -> None
+        if event.generation != self.generation or not self.is_settled:
+            return
+        reaction = verdict.reaction(event.error)
+        if reaction == errors.REJOIN_AS_NEW:
+            self._end_membership("lost", event.error)
+        elif reaction == errors.FIND_COORDINATOR:
+            self.coordinator, self._send_at = None, self.now
+        elif verdict.is_stale_epoch(event.error):
+            self._send_at = self.now
+
+    # -- leaving
+
+    def _has_revoked_all(self):
+        # type: () -> bool
+        return self._task is None and not self.owned
+
+    def _say_goodbye(self):
+        # type: () -> None
+        if self._may_be_member and self.coordinator is not None:
+            self._may_be_member = False
+            self._act(SendLeave, self.member_id)
+
+
+# {state: (trigger, condition)}: the transitions that need no event
+_WHEN = {
+    "stable": ("rebalance", lambda self: bool(self.giving_up)),
+    "rebalance announced": ("ready", lambda self: self._is_back() or not self.giving_up),
+    "revoking": ("revoked", lambda self: self._task is None),
+    "parting": ("revoked", HeartbeatMembership._has_revoked_all),
+    "withdrawing": ("revoked", HeartbeatMembership._has_revoked_all),
+    "leaving": ("gone", lambda self: not self._may_be_member or self.now >= self._leave_by),
+    "away": ("application back", HeartbeatMembership._is_back),
+}  # type: Dict[str, Tuple[str, Callable[[Any], bool]]]
+
+_ENTER = {
+    "joining": HeartbeatMembership._enter_joining,
+    "revoking": HeartbeatMembership._enter_revoking,
+    "leaving": HeartbeatMembership._enter_leaving,
+    "away": HeartbeatMembership._enter_away,
+    "failed": HeartbeatMembership._enter_failed,
+    "fenced": HeartbeatMembership._enter_fenced,
+}  # type: Dict[str, Callable[[Any, str], None]]
+
+_HANDLERS = {
+    events.Start: HeartbeatMembership._start,
+    events.Leave: HeartbeatMembership._leave,
+    events.SubscriptionChanged: HeartbeatMembership._subscription_changed,
+    events.TopicsNamed: HeartbeatMembership._topics_named,
+    events.ApplicationBack: HeartbeatMembership._application_back,
+    events.ApplicationTook: HeartbeatMembership._application_took,
+    events.CoordinatorFound: HeartbeatMembership._coordinator_found,
+    events.GroupHeartbeatAnswered: HeartbeatMembership._heartbeat_answered,
+    events.Left: HeartbeatMembership._left,
+    events.Failed: HeartbeatMembership._failed,
+    events.Revoked: HeartbeatMembership._revoked,
+    events.CommitFailed: HeartbeatMembership._commit_failed,
+    events.Tick: HeartbeatMembership._tick,
+}  # type: Dict[type, Callable[[Any, Any], None]]
