@@ -4,7 +4,7 @@ import asyncio
 import kiel
 from benchmarks.clients import handling, singly, window
 from benchmarks.clients.batches import read_fields
-from kiel.groups.classic import membership
+from kiel.groups import machine
 
 
 def _tls(job):
@@ -128,7 +128,7 @@ async def echo(job, meter):
 
 async def quiet(job, meter):
     # (It is a minute until a member takes its group for quiet.)
-    membership.RESTLESS_SECONDS = 1.0
+    machine.RESTLESS_SECONDS = 1.0
     consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics)
     await consumer.connect()
     await singly.quiet(meter, lambda: consumer.consume(job.topics[0]))
