@@ -13,7 +13,7 @@ PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_c
     os.path.join("producing", name + ".py")
     for name in (
         "broker_availability", "batch", "batching", "leader_checks", "sequences", "partitioner", "size_limits",
-        "sticky_partitioner", "transaction_requests", "transaction_state",
+        "sticky_partitioner", "transaction_requests", "transaction_state", "completion", "pipelining",
     )  # fmt: skip
 )
 if six.PY3:

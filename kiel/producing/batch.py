@@ -47,7 +47,7 @@ class Batch(object):
 
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, and ``was_unconfirmed``
-    that the first one probably was. completion.py explains ``is_pinned``.
+    that one probably was. completion.py explains ``is_pinned``.
     """
 
     __slots__ = (

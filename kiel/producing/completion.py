@@ -14,7 +14,7 @@ delayed request could still append it. It succeeds under its own sequence number
 import collections
 import logging
 
-from kiel.exc import RecordTooLargeError
+from kiel.exc import BrokerError, RecordTooLargeError
 from kiel.producing.batch import NO_SEQUENCE, parted
 from kiel.protocol import errors
 from kiel.protocol.incremental import finish
@@ -192,8 +192,8 @@ class BatchCompletion(object):
         # type: (Queue, int) -> List[Outcome]
         """Finish the unresolved batches, whose successor was acknowledged at `next_offset`.
 
-        A broker that lost the producer's state accepts the successor alone. So they count as written only if their
-        first attempts were not rejected, and they fit into the log. Their offsets are known if they fit exactly.
+        A broker that lost the producer's state accepts the successor alone. So they count as written only if an
+        attempt probably appended them, and they fit into the log. Their offsets are known if they fit exactly.
         """
         batches, queue.unresolved = queue.unresolved, []
         offset, outcomes = queue.end_offset, []
@@ -319,8 +319,9 @@ def _requeue(queue):
         kind = batch.result.kind
         batch.in_doubt = batch.in_doubt or kind in _MAY_HAVE_APPENDED
         batch.is_pinned = batch.is_pinned or is_overtaken
-        if batch.attempts == 1:
-            batch.was_unconfirmed = kind == UNCONFIRMED
+        # A lost response to a retry does not outweigh the rejection before it.
+        if kind == UNCONFIRMED and (batch.attempts == 1 or isinstance(batch.failure, BrokerError)):
+            batch.was_unconfirmed = True
         if kind == ACKNOWLEDGED:
             is_overtaken = True
         elif kind == UNCONFIRMED or not is_overtaken:
