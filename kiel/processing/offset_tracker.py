@@ -17,7 +17,7 @@ from kiel.processing import commit_metadata
 from kiel.processing.key_queues import KeyQueues
 from kiel.processing.partition import (
     DONE,
-    GIVEN_UP,
+    EXHAUSTED,
     NONE,
     RUNNING,
     TO_FOLLOW,
@@ -233,7 +233,7 @@ class OffsetTracker:
     def take(self, now: float) -> List[Task]:
         """Return the Tasks to start now.
 
-        Two states bypass the handler: GIVEN_UP, whose retries a previous owner exhausted, and TO_FOLLOW, which follows
+        Two states bypass the handler: EXHAUSTED, whose retries a previous owner exhausted, and TO_FOLLOW, which follows
         older records to a retry topic.
         """
         schedule, started = self._schedule, []
@@ -276,7 +276,7 @@ class OffsetTracker:
             return None
         if task.attempts >= self._max_attempts and not task.is_counted:
             partition.ready.popleft()
-            task.state = GIVEN_UP
+            task.state = EXHAUSTED
             return task
         if partition.isolating and partition.announced is not task:
             # Commit the attempt before it starts, so that the next owner sees it if this process crashes.
@@ -360,12 +360,12 @@ class OffsetTracker:
             task.attempts -= task.is_counted
         task.is_counted = False
         if is_final or task.attempts >= self._max_attempts:
-            task.state = GIVEN_UP
+            task.state = EXHAUSTED
         else:
             self._schedule.back_off(task, now, after)
             self.buffer.park_key(task)
         self._give_turn(partition)
-        return task.state == GIVEN_UP
+        return task.state == EXHAUSTED
 
     def split(self, tasks: List[Task], now: float, after: float = 0.0) -> None:
         """Split a failed batch. After `after` seconds, its records are retried one by one to isolate the failure."""

@@ -16,9 +16,9 @@ TP = Tuple[str, int]
 # poison pill.
 MAX_STARTS = 3
 
-# Task states: WAITING for a slot or its key, RUNNING, RESTING in retry backoff, GIVEN_UP once retries are exhausted,
+# Task states: WAITING for a slot or its key, RUNNING, in retry BACKOFF, EXHAUSTED when no attempt is left,
 # TO_FOLLOW older records of its key to a retry topic, and DONE
-WAITING, RUNNING, RESTING, GIVEN_UP, TO_FOLLOW, DONE = "waiting", "running", "resting", "given up", "to follow", "done"
+WAITING, RUNNING, BACKOFF, EXHAUSTED, TO_FOLLOW, DONE = "waiting", "running", "resting", "given up", "to follow", "done"
 
 # With deferred records, a commit lists at most this many finished ranges. More would rarely fit.
 MAX_RANGES = 2000
@@ -86,7 +86,7 @@ class PartitionHold(NamedTuple):
     @property
     def is_blocking(self) -> bool:
         """Whether other records must wait. They may start while ``task`` is WAITING, since it may depend on them."""
-        return self.task.state in (RESTING, RUNNING)
+        return self.task.state in (BACKOFF, RUNNING)
 
 
 class Commit(NamedTuple):
@@ -289,7 +289,7 @@ class Partition:
                 size = active = 0
             if not size:
                 first = task.offset
-            size, active, last = size + 1, active + (task.state not in (WAITING, RESTING)), task
+            size, active, last = size + 1, active + (task.state not in (WAITING, BACKOFF)), task
         if last is not None:
             done = self.position - last.offset - 1 if last.number + 1 < following else 0
             yield first, last.offset + 1, size, active, done

@@ -32,7 +32,7 @@ RETRY_SECONDS = 1.0
 _TP_OF = operator.attrgetter("topic", "partition")
 
 
-async def taken(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
+async def next_records(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
     """Return the next records from `take`, or None once its consumer is closed.
 
     Retriable errors are logged and retried.
@@ -91,7 +91,7 @@ class RecordFeeder:
     async def run(self) -> None:
         """Feed records until the consumer closes."""
         while True:
-            records = await taken(self._group, lambda: self._take(self._tracker.buffer.room(self._capacity)))
+            records = await next_records(self._group, lambda: self._take(self._tracker.buffer.room(self._capacity)))
             if records is None:
                 # Start no more records. The revocation waits for running handlers.
                 self._tracker.close(self._tracker.of(self.begun))

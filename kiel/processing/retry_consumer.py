@@ -16,7 +16,7 @@ from kiel.exc import KielError
 from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP
-from kiel.processing.record_feeder import size_of, taken
+from kiel.processing.record_feeder import next_records, size_of
 from kiel.processing.retry_scan import RetryScan
 from kiel.processing.retry_topics import Original, RetryTopics, original
 from kiel.processing.topic_admin import needs_permission
@@ -271,7 +271,7 @@ class RetryConsumer:
 
         with needs_permission("Read", name):
             while True:
-                records = await taken(self._group, read)
+                records = await next_records(self._group, read)
                 if records is None:
                     return
                 self._take(name, records)

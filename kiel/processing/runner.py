@@ -271,11 +271,11 @@ class Runner:
             return
         is_final = isinstance(error, (Reject, DeserializationError) + self._options.dont_retry)
         record, task.error = task.record, summarize(error)
-        is_given_up = self._tracker.failed(task, clock.now(), _pause_of(error), is_final)
+        is_exhausted = self._tracker.failed(task, clock.now(), _pause_of(error), is_final)
         self._reporter.emit(
             events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
         )
-        if is_given_up:
+        if is_exhausted:
             self._handle_failure(task, error, is_final)
         elif not self._tracker.breaker.is_open:
             text = "group %s: the handler failed for %s[%d] at offset %d; retrying: %s"

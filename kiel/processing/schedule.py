@@ -11,7 +11,7 @@ import math
 from typing import Callable, List, Optional, Tuple
 
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.partition import RESTING, Task
+from kiel.processing.partition import BACKOFF, Task
 
 # Timers fire late. The rate limit makes up for this much lost time.
 BURST_SECONDS = 0.02
@@ -40,7 +40,7 @@ class Schedule:
 
     def add(self, task: Task, due: float, is_committed: bool = False) -> None:
         """Retry the record at `due`. With `is_committed`, the partition's next owner waits until then too."""
-        task.state = RESTING
+        task.state = BACKOFF
         task.not_before = self._to_wall_time(due) if is_committed else 0.0
         heapq.heappush(self._heap, (due, next(self._numbers), task))
 

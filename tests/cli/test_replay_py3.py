@@ -5,6 +5,7 @@ import json
 import pytest
 
 import kiel
+from kiel.processing import retry_consumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 from tests.support.handling import TIMES, until
@@ -16,7 +17,8 @@ def replayed(home, cluster, *arguments):
     return out.decode()
 
 
-def test_dead_letters_come_again_once(kafka, tmpdir, logbook):
+def test_dead_letters_come_again_once(kafka, tmpdir, logbook, monkeypatch):
+    monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.5)
     kafka.create_topic("baskets", 3)
     seen, is_bad = [], True
 

@@ -50,10 +50,10 @@ def process(kafka, name, handler, kind="done", count=1, client=None, **options):
     return done
 
 
-def admin(kafka, method, *arguments):
+def admin(kafka, method, *arguments, **options):
     async def call():
         async with kiel.Admin(kafka.bootstrap) as client:
-            return await getattr(client, method)(*arguments)
+            return await getattr(client, method)(*arguments, **options)
 
     return asyncio.run(call())
 
@@ -123,11 +123,10 @@ def test_name_that_kafka_considers_taken_is_refused(kafka, name):
         process(kafka, name, id)
 
 
+@pytest.mark.parametrize("secured_kafka", ["4.4.0"], indirect=True)
 @pytest.mark.parametrize("missing", ["Create", "Alter", "Read", "Write"])
 def test_missing_permission_is_named(secured_kafka, name, logbook, missing):
     kafka, retries, user = secured_kafka, name + "-retry-10ms", "User:" + secured.OUTSIDER
-    if kafka.version in secured.OLD:
-        pytest.skip("one Kafka version is enough")
     acls = [kiel.Acl(user, "all", kind, name, pattern="prefixed") for kind in ("topic", "group")]
     admin(kafka, "create_acls", acls + [kiel.Acl(user, missing.lower(), "topic", retries, permission="deny")])
     if missing == "Alter":
@@ -139,5 +138,6 @@ def test_missing_permission_is_named(secured_kafka, name, logbook, missing):
         with pytest.raises(kiel.AuthorizationError, match="%s.*%s permission" % (retries, missing)):
             process(kafka, name, fail, client=client, **options)
     finally:
-        admin(kafka, "delete_topics", name)
+        for resource in name, retries:
+            admin(kafka, "delete_acls", principal=user, name=resource)
     logbook.allow(retries)

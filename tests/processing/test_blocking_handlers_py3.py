@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kiel
-from kiel.processing.attempts import current_attempt
 from kiel.processing.time_slices import SLICE_SECONDS
 from tests.support.handling import SOON, committed, member, sent, until
 
@@ -42,7 +41,7 @@ def test_key_waits_for_its_timed_out_thread(orders, logbook):
     release, calls = threading.Event(), []
 
     def store(record):
-        calls.append((record.value, current_attempt().number))
+        calls.append((record.value, kiel.current_attempt().number))
         assert release.wait(60)
 
     async def scene(pool):

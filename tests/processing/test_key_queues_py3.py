@@ -6,7 +6,7 @@ import random
 import pytest
 
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import GIVEN_UP, RUNNING, TO_FOLLOW, Commit
+from kiel.processing.partition import EXHAUSTED, RUNNING, TO_FOLLOW, Commit
 from kiel.processing.schedule import Schedule
 
 SOURCE = "orders", 0
@@ -83,7 +83,7 @@ class Member:
         """Where it goes that isn't to be handled here; 0 if it is given up."""
         if task.state == TO_FOLLOW:
             return task.partition.queues.delay_to_follow(task)
-        assert task.state == GIVEN_UP
+        assert task.state == EXHAUSTED
         return next((delay for delay in DELAYS if delay > task.partition.delay), 0)
 
     def _end(self, task, delay):

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import GIVEN_UP, MAX_STARTS, Commit, Partition
+from kiel.processing.partition import EXHAUSTED, MAX_STARTS, Commit, Partition
 from kiel.processing.schedule import Schedule
 
 TP = ("orders", 0)
@@ -77,7 +77,7 @@ def test_a_record_is_given_up_and_keeps_its_key_until_that_is_seen_to():
     (task,) = tracker.take(0)
     assert not tracker.failed(task, now=0)
     (task,) = tracker.take(1)
-    assert tracker.failed(task, now=1) and task.state == GIVEN_UP
+    assert tracker.failed(task, now=1) and task.state == EXHAUSTED
     assert tracker.take(100) == [] and confirmed(tracker).offset == 0
     tracker.done(task)
     assert offsets(tracker.take(100)) == [1] and confirmed(tracker).offset == 1
@@ -199,7 +199,7 @@ def test_a_record_that_ends_its_process_is_found_out():
             if made is not None:
                 offset, text = made
             tasks = tracker.take(owner)
-            if any(task.offset == 1 and task.state != GIVEN_UP for task in tasks):
+            if any(task.offset == 1 and task.state != EXHAUSTED for task in tasks):
                 started.append(owner)
                 break
             for task in tasks:

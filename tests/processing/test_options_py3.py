@@ -9,7 +9,6 @@ import pytest
 import kiel
 from kiel import clock
 from kiel.coordination.subscription import Subscription
-from kiel.processing.attempts import current_attempt
 from kiel.processing.topic_names import TopicNames
 from tests.support.handling import SOON, committed, member, sent, until
 
@@ -85,7 +84,7 @@ def test_attempt_continues_across_retry_topics(orders, logbook, batch_size):
     async def handle(given):
         await asyncio.sleep(0)
         record = given[0] if batch_size else given
-        attempt = current_attempt(record) if batch_size else current_attempt()
+        attempt = kiel.current_attempt(record) if batch_size else kiel.current_attempt()
         seen[record.value].append(attempt)
         if record.value == 0 and attempt.number < 3:
             raise OSError("no %d" % attempt.number)
@@ -93,7 +92,7 @@ def test_attempt_continues_across_retry_topics(orders, logbook, batch_size):
     process(orders, handle, 2, 2, max_attempts=2, retry_later_ms=10, batch_size=batch_size)
     assert seen == {0: [(1, None), (2, "OSError: no 1"), (3, "OSError: no 2")], 1: [(1, None)]}
     with pytest.raises(kiel.UsageError, match="handler"):
-        current_attempt()
+        kiel.current_attempt()
     logbook.expect("OSError")
 
 

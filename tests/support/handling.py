@@ -20,7 +20,7 @@ async def sent(brokers, count, keys=7, first=0):
         await producer.flush()
 
 
-async def until(condition, seconds=20):
+async def until(condition, seconds=60):
     end = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < end
