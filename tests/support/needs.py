@@ -13,11 +13,6 @@ def missing(what):
     pytest.skip(what)
 
 
-def rounds(by_hand, in_checks):
-    """How often a long trial does something: less often where CI is set."""
-    return in_checks if os.environ.get("CI") else by_hand
-
-
 def kafka(version=maven.KAFKA):
     """Skip or fail a test that needs a real Kafka where none can be started."""
     lacking = maven.lacking(version)
