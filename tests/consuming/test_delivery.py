@@ -10,7 +10,6 @@ from kiel.exc import DeserializationError
 from kiel.protocol import records
 from tests.consuming.test_partition import ABORT, batch, damaged, fed, in_transaction, marker, reader_at
 from tests.protocol.records import craft
-from tests.support.consuming import worked
 from tests.support.loop import on_loop
 
 
@@ -319,9 +318,7 @@ def test_an_error_behind_what_is_taken_back_is_met_again():
 
 
 def slow(value):
-    end = time.time() + 0.001
-    while time.time() < end:
-        pass
+    time.sleep(0.001)
     return int(value)
 
 
@@ -333,9 +330,9 @@ def test_the_loop_is_free_every_few_milliseconds():
     @gen.coroutine
     def beside():
         while running:
-            began = worked()
+            began = len(one.values)
             yield gen.moment
-            held.append(worked() - began)
+            held.append(len(one.values) - began)
 
     beside()
     yield gather(one, reader)
@@ -343,7 +340,7 @@ def test_the_loop_is_free_every_few_milliseconds():
     yield gen.moment
     assert one.values == list(range(150))
     assert len(held) >= 20
-    assert sorted(held)[int(len(held) * 0.9)] < 0.008
+    assert max(held) <= 8
 
 
 @on_loop()

@@ -67,11 +67,6 @@ class Writer(object):
         return self._wires[broker_id]
 
 
-# What this process has worked for, in seconds: other than the time of day it isn't made longer by what else
-# the machine is busy with.
-worked = getattr(time, "process_time", None) or time.clock
-
-
 def open_files():
     """How many files and sockets this process has open."""
     return len(os.listdir("/dev/fd"))

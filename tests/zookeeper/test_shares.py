@@ -1,5 +1,6 @@
 """Who gets which partition: computed by each member by itself, so that nothing but members and partitions may count."""
 import random
+import sys
 
 import pytest
 from hypothesis import given
@@ -9,7 +10,6 @@ from kiel import naive_allocator, steady_allocator
 from kiel.exc import AllocationError
 from kiel.zookeeper import shares
 from kiel.zookeeper.shares import MOST_NAMED, join, split
-from tests.support.consuming import worked
 
 ALL = None
 
@@ -172,17 +172,22 @@ def test_a_hundred_members_that_name_a_thousand_topics_hold_the_loop_for_no_more
     tps = {"%s:%d" % (topic, number): (topic, number) for topic in topics for number in range(3)}
 
     def longest_step(members):
-        """CPU seconds, the least of three tries."""
-        tries = []
-        for _ in range(3):
-            steps, longest, began = shares.share_out(naive_allocator, members, tps), 0, worked()
-            for _ in steps:
-                longest, began = max(longest, worked() - began), worked()
-            tries.append(longest)
-        return min(tries)
+        """The most function calls in one step."""
+        calls = [0]
+
+        def count(*_):
+            calls[-1] += 1
+
+        sys.setprofile(count)
+        try:
+            for _ in shares.share_out(naive_allocator, members, tps):
+                calls.append(0)
+        finally:
+            sys.setprofile(None)
+        return max(calls)
 
     alone = longest_step({"a": frozenset(topics)})
-    assert longest_step({"m%d" % number: frozenset(topics) for number in range(100)}) < 10 * alone + 0.05
+    assert longest_step({"m%d" % number: frozenset(topics) for number in range(100)}) < 10 * alone
 
 
 # Functions that get it wrong
