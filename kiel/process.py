@@ -1,11 +1,16 @@
 """The id of this process, without asking the system each time where Python tells of forks."""
 import os
 
-_known = [os.getpid()]
+_known = [os.getpid(), os.getppid()]
 
 
 def _note():
-    _known[0] = os.getpid()
+    _known[:] = os.getpid(), _known[0]
+
+
+def original_parent_id():
+    """The id of the process that forked this one, even if it has exited since (Python 3.7 and later)."""
+    return _known[1]
 
 
 def _known_id():

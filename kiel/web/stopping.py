@@ -16,6 +16,7 @@ from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
 from kiel.exc import ClosedError, ConfigurationError, KielError
+from kiel.process import original_parent_id
 from kiel.web.active_requests import ActiveRequests
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -269,7 +270,7 @@ class _Signals:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         # Only forked workers watch their parent; other processes may outlive theirs.
-        self._parent = os.getppid() if process.task_id() is not None else None
+        self._parent = original_parent_id() if process.task_id() is not None else None
         self._stopped: asyncio.Future[str] = self._loop.create_future()
         for number in SIGNALS:
             self._loop.add_signal_handler(number, self._on_signal, number)

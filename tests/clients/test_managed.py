@@ -22,7 +22,6 @@ from tests.support.waiting import failure, until
 
 pytestmark = pytest.mark.embedded
 
-# The embedded cluster ends a rebalance a second before the members' sessions would end.
 SHORT = dict(session_timeout_ms=2000)
 
 

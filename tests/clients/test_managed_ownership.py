@@ -16,7 +16,6 @@ from tests.support.waiting import failure, until
 
 pytestmark = pytest.mark.embedded
 
-# The embedded cluster ends a rebalance a second before the members' sessions would end.
 SHORT = dict(session_timeout_ms=2000)
 
 
@@ -330,7 +329,6 @@ def test_a_topic_that_is_made_again_while_it_is_given_up(cluster, monkeypatch):
 
 @on_loop()
 def test_what_an_earlier_leader_took_is_committed_on_an_embedded_cluster(writer, cluster):
-    """librdkafka's mock cluster, which that is, refuses the epochs of earlier leaders."""
     writer.write("events", [1, 2, 3])
     consumer = yield member_of(cluster, "group", ["events"], api_timeout_ms=2000)
     yield handled(consumer, "events", 3)
@@ -377,7 +375,6 @@ def test_a_topic_that_was_out_of_sight_goes_on(cluster, writer, logbook):
     yield follower.consumer.cluster.heal()
     for partition in (0, 1):
         writer.write("events", [partition + 10], partition)
-    # The embedded cluster tells no topic ids, so what comes back counts as another topic of the same name.
     yield until(lambda: set(leader.values + follower.values) >= {10, 11}, 5)
     logbook.allow("topic events does not exist")
     yield [leader.stop(), follower.stop()]

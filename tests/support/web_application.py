@@ -9,6 +9,7 @@ import asyncio
 import logging
 import os
 import sys
+import time
 
 from tornado import netutil, process, web
 from tornado.httpserver import HTTPServer
@@ -51,5 +52,11 @@ if __name__ == "__main__":
     brokers, port, path = sys.argv[1:4]
     sockets = netutil.bind_sockets(int(port), "127.0.0.1")
     if sys.argv[4:] == ["fork"]:
+        parent = os.getpid()
         process.fork_processes(2, max_restarts=0)
+        # The second child is still starting when its parent dies.
+        if process.task_id() == 1:
+            logging.info("waiting for the parent to die")
+            while os.getppid() == parent:
+                time.sleep(0.02)
     asyncio.run(main(brokers, sockets, path))

@@ -114,6 +114,8 @@ def test_a_second_signal_ends_it_at_once(kiel_cluster, brokers, tmp_path, number
     async def scene():
         with running(brokers, tmp_path) as application:
             await application.is_up()
+            # process() has started once it handles that request's record.
+            await until(application.lines)
             kiel_cluster.broker_down()
             asked = asyncio.ensure_future(application.get("?hold=1"))
             await until(lambda: "holding a request" in application.log())
@@ -132,6 +134,7 @@ def test_children_end_when_their_parent_is_killed(brokers, tmp_path):
     async def scene():
         with running(brokers, tmp_path, "fork") as application:
             await application.is_up()
+            await until(lambda: "waiting for the parent" in application.log())
             application.process.kill()
             await until(lambda: application.lines().count("ended") == 2)
             assert application.log().count("the parent process exited") == 2
