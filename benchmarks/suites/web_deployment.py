@@ -8,7 +8,7 @@ from typing import Any, Dict, List
 from unittest import mock
 
 import kiel
-from kiel.groups.classic import membership
+from kiel.groups import machine
 from tests.support import admin
 from tests.support.rolling_deploy import HEARTBEAT_MS, PARTITIONS, RollingDeploy
 from tests.support.stream_load import StreamLoad
@@ -40,7 +40,7 @@ def measure(port: int, smoke: bool) -> Rows:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 4096), hard))
     rows = [row for label in STREAMS for row in _streams(port, label, smoke)]
     deploys = [RollingDeploy("127.0.0.1:%d" % port, _topic(port, PARTITIONS), each) for each in ASSIGNORS.values()]
-    with mock.patch.object(membership, "RESTLESS_SECONDS", RESTLESS_SECONDS):
+    with mock.patch.object(machine, "RESTLESS_SECONDS", RESTLESS_SECONDS):
         return rows + asyncio.run(_deploys(deploys, smoke))
 
 
