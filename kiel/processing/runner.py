@@ -157,7 +157,7 @@ class Runner:
                 cleanup.callback(self._failure_policy.cancel)
                 await self._handlers.end()
                 await asyncio.gather(*jobs, *self._failure_policy.cancel(), return_exceptions=True)
-                if not self._consumer.closing and self.feeder.begun:
+                if self.feeder.begun and not self._consumer.cluster.stopped:
                     self._tracker.close(self._tracker.of(self._tracker.sources()))
                     await self._committer.commit_last()
 

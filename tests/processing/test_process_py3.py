@@ -139,6 +139,8 @@ def test_a_handler_that_takes_too_long_has_failed(brokers):
 
 
 def test_the_topic_for_dead_letters_has_to_be_there(kiel_cluster, logbook):
+    kiel_cluster.set_api_versions("create_topics", None, None)
+
     async def scene():
         kiel_cluster.create_topic("orders")
         async with member(kiel_cluster.brokers) as consumer:
