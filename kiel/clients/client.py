@@ -166,6 +166,7 @@ class Client(object):
             yield cluster.start()
             if self.closing or cluster.stopped:
                 raise ClosedError("this %s was closed while it was connecting" % type(self).__name__)
+            self._after_first_metadata()
         except KielError:
             cluster.stop()
             if not self.closing:
@@ -202,6 +203,9 @@ class Client(object):
 
     def _before_first_metadata(self):
         """There is a cluster that hasn't been asked for anything: say what of it is wanted from the start."""
+
+    def _after_first_metadata(self):
+        """Raise a KielError if this client cannot use the cluster. connect() then closes its connections."""
 
     def close(self, timeout_ms=30000):
         """Shut down gracefully and release all sockets and tasks. A second call waits for the first.

@@ -91,6 +91,7 @@ class Cluster(object):
         self._reach = Reachability(reconnect_delay)
         self._turns = collections.defaultdict(BrokerRotation)
         self._source = None  # the address that metadata came from last
+        self.metadata_source = None  # that broker's Connection, possibly closed, for its versions and features
         self._refreshing = None
         self._refreshes = collections.deque(maxlen=REFRESHES_PER_SECOND)
         self._aging = None
@@ -386,7 +387,7 @@ class Cluster(object):
         if self._unreachable:
             self._unreachable = False
             log.info("brokers are reachable again")
-        self._source = answer.connection.address
+        self._source, self.metadata_source = answer.connection.address, answer.connection
         self.controller_id, self.cluster_id = response.controller_id, response.cluster_id
         asked = response.request.topics
         lists_all = self.wants is not None and (asked is None or (version == 0 and not asked))
