@@ -339,7 +339,8 @@ class GroupConsumer(CommittingConsumer):
         - ``held``: the partitions that wait for the deserializer; see ``BaseConsumer.health``
         - ``partitions``: {topic: {partition: {"position", "lag", "moved_ms"}}}. ``moved_ms`` is the time since the
           position last changed, or None if it has not changed since the partition was assigned
-        - ``generation`` (ManagedConsumer): -1 while it is not a member
+        - ``group_protocol`` (ManagedConsumer): the protocol in use, "classic" or "consumer"
+        - ``generation`` (ManagedConsumer): the generation or member epoch; -1 while it is not a member
         - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
         - ``processing``: present while ``process()`` is running
         """

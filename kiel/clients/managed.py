@@ -1,13 +1,23 @@
 """ManagedConsumer: a member of a group that one of Kafka's brokers coordinates."""
+import logging
+
 from tornado import gen
 
 from kiel import settings
 from kiel.clients.group import GroupConsumer, check_name
+from kiel.coordination.broker_member import MOST_MS
 from kiel.coordination.checked_assignor import CheckedAssignor
-from kiel.coordination.classic_member import MOST_MS, ClassicMember
+from kiel.coordination.classic_member import ClassicMember
+from kiel.coordination.consumer_member import ConsumerMember, require_consumer_protocol
 from kiel.coordination.watchdog import Watchdog
-from kiel.exc import ConfigurationError
-from kiel.groups import RangeProtocol
+from kiel.exc import ConfigurationError, UnsupportedVersionError
+from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
+
+log = logging.getLogger(__name__)
+
+GROUP_PROTOCOLS = "classic", "consumer", "auto"
+
+_BUILT_IN_ASSIGNORS = CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
 
 
 class ManagedConsumer(GroupConsumer):
@@ -47,6 +57,11 @@ class ManagedConsumer(GroupConsumer):
         return {(topic, partition): starting offset}
     :param group_instance_id: enables static membership (KIP-345). The member does not leave the group on close, and
         keeps its assignment if it returns within `session_timeout_ms`
+    :param group_protocol: "classic", "consumer" (KIP-848, Kafka 4.0), or "auto", which uses the consumer protocol if
+        the cluster and the group allow it and `membership_protocol` has no custom assignor. With the consumer protocol
+        the broker assigns partitions and sets the session timeout; `session_timeout_ms` only pauses delivery
+    :param server_assignor: the broker's assignor for the consumer protocol, such as "uniform" or "range". None lets the
+        broker choose. Only "range" keeps equal partition numbers of several topics together
     :param offset_refresh_ms: before Kafka 2.1, recommit offsets before they reach this age (one hour by default), so
         that they do not expire
 
@@ -75,6 +90,8 @@ class ManagedConsumer(GroupConsumer):
         group_instance_id=None,
         rebalance_drain_ms=30000,
         rebalance_check_ms=200,
+        group_protocol="classic",
+        server_assignor=None,
         **options
     ):
         super(ManagedConsumer, self).__init__(
@@ -102,6 +119,9 @@ class ManagedConsumer(GroupConsumer):
         self.rebalance_max_retries = settings.whole("rebalance_max_retries", rebalance_max_retries, 1)
         self.rebalance_backoff_ms = settings.number("rebalance_backoff_ms", rebalance_backoff_ms, 0)
         self.rebalance_check_ms = settings.number("rebalance_check_ms", rebalance_check_ms, 1)
+        self.group_protocol = settings.one_of("group_protocol", group_protocol, GROUP_PROTOCOLS)
+        self.server_assignor = None if server_assignor is None else check_name("server_assignor", server_assignor)
+        _check_assignors(group_protocol, server_assignor, self._protocols)
         self._watchdog = None
 
     # -- life
@@ -111,13 +131,40 @@ class ManagedConsumer(GroupConsumer):
         yield super(ManagedConsumer, self)._connect()
         self.check_usable()
         self._subscription.update(self.cluster)
-        member, seconds = ClassicMember(self._group, self._protocols), self.session_timeout_ms / 1000.0
+        member, seconds = self._create_member(), self.session_timeout_ms / 1000.0
         self._group.set_up(member, self.max_poll_interval_ms / 1000.0, seconds)
         self._watchdog = Watchdog(self.loop, self.group_name, self.heartbeat_interval_ms / 1000.0, seconds)
         self._watchdog.start()
-        self.cluster.on_change.append(member.metadata_changed)
-        self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, lambda: member.group_topics))
+        self.cluster.on_change.append(lambda: self._group.member.metadata_changed())
+        self._tasks.spawn(
+            self._subscription.look_for_missing(self, self._tasks, lambda: self._group.member.group_topics)
+        )
         member.start()
+
+    def _after_first_metadata(self):
+        if self.group_protocol == "consumer":
+            require_consumer_protocol(self.cluster.metadata_source, self.group_name)
+
+    def _create_member(self):
+        if self.group_protocol == "classic":
+            return ClassicMember(self._group, self._protocols)
+        if self.group_protocol == "consumer":
+            return ConsumerMember(self._group, None)
+        if any(type(each) not in _BUILT_IN_ASSIGNORS for each in self._protocols):
+            return self._classic_instead("membership_protocol has a custom assignor")
+        try:
+            require_consumer_protocol(self.cluster.metadata_source, self.group_name)
+        except UnsupportedVersionError as error:
+            return self._classic_instead(error)
+        log.info("group %s: using the consumer group protocol (KIP-848)", self.group_name)
+        return ConsumerMember(self._group, self._fall_back)
+
+    def _classic_instead(self, reason):
+        log.info("group %s: using the classic group protocol (%s)", self.group_name, reason)
+        return ClassicMember(self._group, self._protocols)
+
+    def _fall_back(self, error):
+        self._group.replace_member(self._classic_instead(error))
 
     def _before_first_metadata(self):
         # What comes up later is new, also to a member that has nothing of the topic so far.
@@ -170,6 +217,22 @@ class ManagedConsumer(GroupConsumer):
     def handle_leave_group_response(self, response):
         """Record that this member has left the group."""
         self._group.member.read(response)
+
+    def handle_consumer_group_heartbeat_response(self, response):
+        """Apply the member epoch and the assignment, or react to the coordinator's error (KIP-848)."""
+        self._group.member.read(response)
+
+
+def _check_assignors(group_protocol, server_assignor, assignors):
+    if group_protocol == "classic" and server_assignor is not None:
+        raise ConfigurationError(
+            'server_assignor requires group_protocol="consumer" or "auto"; "classic" uses membership_protocol'
+        )
+    if group_protocol == "consumer" and [type(each) for each in assignors] != [RangeProtocol]:
+        raise ConfigurationError(
+            'membership_protocol does not apply to group_protocol="consumer", where the broker assigns partitions; '
+            "remove it, or use server_assignor"
+        )
 
 
 def _check_protocols(given):

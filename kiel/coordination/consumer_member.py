@@ -30,6 +30,19 @@ _ADVICE = {
 }
 
 
+def require_consumer_protocol(connection, group_name):
+    # type: (Any, str) -> None
+    """Raise UnsupportedVersionError unless the connection's broker supports the consumer protocol."""
+    lacks = [name for key, lowest, name in _REQUIRED_APIS if connection.versions.get(key, (0, -1))[1] < lowest]
+    if connection.features.get(FEATURE, 0) < 1:
+        lacks.append("the feature %s=1" % FEATURE)
+    if lacks:
+        raise UnsupportedVersionError(
+            "group %s: the consumer protocol requires Kafka 4.0 or later, and the broker at %s lacks %s; use "
+            'group_protocol="classic" or "auto"' % (group_name, connection.address, lacks[0])
+        )
+
+
 class ConsumerMember(HeartbeatMember):
     """:param fall_back: callback (error) that replaces this member if the protocol is refused; None raises the error"""
 
@@ -44,15 +57,9 @@ class ConsumerMember(HeartbeatMember):
 
     def check_support(self, connection):
         # type: (Any) -> None
-        lacks = [name for key, lowest, name in _REQUIRED_APIS if connection.versions.get(key, (0, -1))[1] < lowest]
-        # A restarting broker may not report features yet. That must not end an existing membership.
-        if connection.features.get(FEATURE, 0) < 1 and not self.machine.has_joined:
-            lacks.append("the feature %s=1" % FEATURE)
-        if lacks:
-            raise UnsupportedVersionError(
-                "group %s: the consumer protocol requires Kafka 4.0 or later, and the broker at %s lacks %s; use "
-                'group_protocol="classic" or "auto"' % (self._group.name, connection.address, lacks[0])
-            )
+        # A restarting broker may not report its features yet. That must not end an existing membership.
+        if not self.machine.has_joined:
+            require_consumer_protocol(connection, self._group.name)
 
     def _build_heartbeat(self, action):
         # type: (SendGroupHeartbeat) -> Any

@@ -50,14 +50,23 @@ class GroupContext(object):
             self.assignment.are_calls,
             self.assignment.is_in_hand,
             client.rebalance_drain_ms / 1000.0,
-            member.application_came,
-            member.application_went,
+            lambda: self.member.application_came(),
+            lambda: self.member.application_went(),
         )
         client.cluster.on_change.append(self._note_topics)
         self._note_topics()
         if not keeps_offsets_in_zookeeper:
             # Offsets in ZooKeeper never expire.
             self.tasks.spawn(self.offsets.refresh.run())
+
+    def replace_member(self, member):
+        # type: (Any) -> None
+        """Replace a member that owns no partitions with one of another group protocol, and start it."""
+        self.member.stop()
+        self.member = member
+        member.start()
+        if self.polling.is_here:
+            member.application_came()
 
     @property
     def autocommits(self):

@@ -94,7 +94,7 @@ class GroupOffsets(object):
         self.default_metadata = u"committed by %s" % client.name
         # How many characters the shortest text had that a broker has found too long; None if none has
         self.shortest_refused_text = None
-        self._group, self._client, self._member, self._tasks = group, client, group.member, group.tasks
+        self._group, self._client, self._tasks = group, client, group.tasks
         self.are_in_zookeeper = in_zookeeper
         self._lock = locks.Lock()
         self._is_running = False
@@ -236,7 +236,7 @@ class GroupOffsets(object):
 
     def are_forgotten(self):
         """Whether Kafka forgets offsets after a time though this member is there."""
-        commit_generation = self._member.commit_generation
+        commit_generation = self._group.member.commit_generation
         if commit_generation is None or commit_generation.number == NO_GENERATION:
             return commit_generation is not None
         spoken = self._client.cluster.spoken_by_all(OffsetCommitRequest.key)
@@ -285,15 +285,15 @@ class GroupOffsets(object):
 
     @gen.coroutine
     def _commit_once(self, told):
-        commit_generation = self._member.commit_generation
+        commit_generation = self._group.member.commit_generation
         if commit_generation is None:
             error = DeadlineError("cannot commit until ZooKeeper confirms that this member still owns its partitions")
             raise gen.Return(dict.fromkeys(told, error))
         request = OffsetCommitRequest(
             group_id=self._group.name,
             generation_id_or_member_epoch=commit_generation.number,
-            member_id=self._member.member_id,
-            group_instance_id=self._member.instance_id,
+            member_id=self._group.member.member_id,
+            group_instance_id=self._group.member.instance_id,
             topics=committed_by_topic(told, OffsetCommitRequestTopic, OffsetCommitRequestPartition),
         )
         for topic in request.topics:
@@ -319,12 +319,12 @@ class GroupOffsets(object):
         that stood still may take the members for gone.
         """
         told = set()
-        is_in_charge = asked is not None and asked == self._member.coordinator_id
+        is_in_charge = asked is not None and asked == self._group.member.coordinator_id
         for error in results if is_in_charge and commit_generation is not None else ():
             kind = type(error), getattr(error, "code", None)
             if error is not None and verdict.word(error) != "refused" and kind not in told:
                 told.add(kind)
-                self._member.commit_failed(commit_generation, error)
+                self._group.member.commit_failed(commit_generation, error)
 
     def read_commit(self, response):
         """{tp: None, or the BrokerError} of an OffsetCommitResponse."""
@@ -372,7 +372,7 @@ class GroupOffsets(object):
                 for topic, partitions in by_topic(sorted(tps)).items()
             ],
         )
-        commit_generation = self._member.commit_generation
+        commit_generation = self._group.member.commit_generation
         request = OffsetFetchRequest(groups=[group], require_stable=True)
         request.in_zookeeper = self.are_in_zookeeper
         asked, result = yield self._ask(request)
@@ -417,7 +417,7 @@ class GroupOffsets(object):
     @gen.coroutine
     def _ask(self, request):
         """(the coordinator's id, None if it isn't known, and what it answers, or the KielError)"""
-        broker_id = self._member.coordinator_id
+        broker_id = self._group.member.coordinator_id
         if broker_id is None:
             error = BrokerConnectionError(
                 "the coordinator of group %s" % self._group.name, "resolve", "it has not been discovered yet"

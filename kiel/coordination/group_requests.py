@@ -1,6 +1,6 @@
 """Builds classic group protocol requests from the actions of the membership state machine.
 
-`group` is the group id, `instance` the group_instance_id or None, and `action` one of kiel.groups.classic.actions.
+`group` is the group id, `instance` the group_instance_id or None, and `action` one of kiel.groups.actions.
 """
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -11,7 +11,7 @@ from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignmen
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import List, Optional, Tuple  # noqa: F401
 
-    from kiel.groups.classic.actions import SendHeartbeat, SendJoin, SendLeave, SendSync  # noqa: F401
+    from kiel.groups.actions import SendHeartbeat, SendJoin, SendLeave, SendSync  # noqa: F401
 
 PROTOCOL_TYPE = u"consumer"
 

@@ -22,6 +22,8 @@ class Member(object):
     - ``has_share``: whether the assignment is known
     - ``is_rebalancing``: whether it is a healthy member that waits for its next assignment
     - ``awaits_application``: whether the member is waiting for the application to finish its batches
+
+    ``has_epochs`` is true if the generation is a member epoch, which rises without a loss of partitions (KIP-848).
     """
 
     coordinator_id = None  # type: Optional[int]
@@ -29,7 +31,7 @@ class Member(object):
     instance_id = None  # type: Optional[str]
     commit_generation = None  # type: Optional[CommitGeneration]
     withheld = in_doubt = frozenset()  # type: TPs
-    has_share = is_rebalancing = awaits_application = False
+    has_share = is_rebalancing = awaits_application = has_epochs = False
 
     def commit_failed(self, commit_generation, error):
         # type: (CommitGeneration, Exception) -> None

@@ -20,7 +20,7 @@ class Polling(object):
         self._loop, self._now = loop, now
         self._is_waiting, self._is_holding, self._drain_seconds = is_waiting, is_holding, drain_seconds
         self._came, self._went = came, went
-        self._is_here = self._is_awaited = False
+        self.is_here = self._is_awaited = False
         self._taking = set()
         self._went_at, self._created_at = float("-inf"), now()
         self._drain_timer, self._is_overdue = None, False
@@ -45,7 +45,7 @@ class Polling(object):
     @property
     def absent_seconds(self):
         """How long the application has been busy with a batch, or has not asked for one."""
-        return 0.0 if self._is_here else self._now() - max(self._went_at, self._created_at)
+        return 0.0 if self.is_here else self._now() - max(self._went_at, self._created_at)
 
     def ended(self, key):
         """A call has ended, whatever with."""
@@ -55,14 +55,14 @@ class Polling(object):
 
     def consider(self):
         """See whether the application is here now."""
-        if (self._is_overdue or self.is_free) and not self._is_here and self._is_waiting():
-            self._is_here = True
+        if (self._is_overdue or self.is_free) and not self.is_here and self._is_waiting():
+            self.is_here = True
             self._came()
 
     def _go(self, again=False):
         now = self._now()
-        if self._is_here or (again and now - self._went_at >= SAY_AGAIN_SECONDS):
-            self._is_here, self._went_at = False, now
+        if self.is_here or (again and now - self._went_at >= SAY_AGAIN_SECONDS):
+            self.is_here, self._went_at = False, now
             self._went()
 
     def await_application(self, waits):

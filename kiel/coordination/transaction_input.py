@@ -3,6 +3,7 @@ import logging
 
 from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
+from kiel.groups import verdict
 from kiel.producing.transaction_requests import CommittingMember
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -174,6 +175,17 @@ class TransactionInput(object):
         """Report the coordinator's rejection of the offsets to the member, whose membership it may affect."""
         member = self._group.member
         self._group.offsets.tell_of_failures(member.coordinator_id, self._generation, [error])
+
+    def may_retry(self, error):
+        # type: (Exception) -> bool
+        """Whether the commit only crossed a change of the member epoch. If so, request the new epoch.
+
+        A retry is safe because ``committer`` checks that the member has owned the partitions throughout.
+        """
+        is_stale = bool(self._group.member.has_epochs and verdict.is_stale_epoch(error))
+        if is_stale:
+            self.refused(error)
+        return is_stale
 
     def committed(self):
         # type: () -> None

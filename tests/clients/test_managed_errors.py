@@ -218,7 +218,11 @@ def test_so_many_failures_in_a_row_are_told(logbook, api, error, requests):
         assert isinstance(told, RebalanceError) and told.failures == 3 and told.group == "g"
         assert told.cause.name == error and error in str(told)
         # (The answer to whoever has no member id yet may be that it needs one.)
-        assert asked in (3, 4)
+        if "COORDINATOR" in error:
+            # A starting or moving coordinator gets api_timeout_ms before failures count.
+            assert cluster.seen(api)[-1].time - cluster.seen(api)[0].time > 1
+        else:
+            assert asked in (3, 4)
         assert set(names_of(cluster.seen(*(set(APIS) - {"leave_group"})))) <= set(requests) | set(BEFORE[api])
         # And so it goes on, with as many tries for each time that it is told.
         yield until(lambda: len(app.told) == 2, 3)

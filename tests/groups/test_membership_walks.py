@@ -12,8 +12,9 @@ import pytest
 from kiel.exc import BrokerConnectionError, UnsupportedVersionError
 from kiel.groups import actions, events
 from kiel.groups.classic import membership
-from kiel.groups.classic.membership import Membership, Settings
+from kiel.groups.classic.membership import Membership
 from kiel.groups.classic.transitions import SPEAKS, TRANSITIONS
+from kiel.groups.machine import Settings
 from kiel.protocol import errors
 
 RESTING = ("idle", "left", "failed", "fenced", "away")

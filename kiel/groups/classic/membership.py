@@ -83,7 +83,7 @@ from kiel.groups.actions import (
     SendSync,
 )
 from kiel.groups.classic.transitions import SETTLING, SPEAKS, TRANSITIONS, TRYING
-from kiel.groups.machine import LEAST_PAUSE, MembershipMachine, Settings  # noqa: F401
+from kiel.groups.machine import LEAST_PAUSE, MembershipMachine
 from kiel.protocol import errors
 
 FOLLOWED_SECONDS = 1.0  # for so long a cooperative rebalance is likely to be followed by the next
