@@ -300,6 +300,8 @@ class ManagedConsumer(_GroupConsumer[_V]):
     rebalance_max_retries: int
     rebalance_backoff_ms: float
     rebalance_check_ms: float
+    group_protocol: Literal["classic", "consumer", "auto"]
+    server_assignor: str | None
     group_instance_id: str | None
     def __init__(
         self,
@@ -321,6 +323,8 @@ class ManagedConsumer(_GroupConsumer[_V]):
         group_instance_id: str | None = None,
         rebalance_drain_ms: float = 30000,
         rebalance_check_ms: float = 200,
+        group_protocol: Literal["classic", "consumer", "auto"] = "classic",
+        server_assignor: str | None = None,
         **options: Unpack[_MemberSettings],
     ) -> None: ...
 
