@@ -36,12 +36,13 @@ class Coordinators(object):
         return None if broker_id is None else self._client.cluster.connected(broker_id, LANE)
 
     @gen.coroutine
-    def ask(self, kind, key, make, seconds, is_wanted=lambda: True):
-        # type: (int, str, Callable[[Any], Any], float, Callable[[], bool]) -> Any
+    def ask(self, kind, key, make, seconds, is_wanted=lambda: True, may_retry=lambda error: False):
+        # type: (int, str, Callable[[Any], Any], float, Callable[[], bool], Callable[[Exception], bool]) -> Any
         """Send ``make(connection)`` to the coordinator and return the response handler's result.
 
         Non-retriable errors are raised. Others are retried until `seconds` pass or `is_wanted` returns False, which
-        raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one.
+        raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one. `may_retry` declares
+        further errors retriable.
         """
         deadline, attempt = clock.now() + seconds, 0
         unanswered = None  # type: Optional[KielError]
@@ -57,7 +58,7 @@ class Coordinators(object):
             action = transaction_state.verdict(result)
             if action == transaction_state.LOOK_UP:
                 self._known.pop((kind, key), None)
-            elif action != transaction_state.RETRY:
+            elif action != transaction_state.RETRY and not may_retry(result):
                 raise result
             pause = self._pause(result, attempt)
             attempt += 1

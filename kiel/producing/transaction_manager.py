@@ -323,14 +323,14 @@ class TransactionManager(object):
         # type: () -> bool
         return self.machine.state in ("open", "committing")
 
-    def commit_offsets(self, group, committer, offsets):
-        # type: (str, Callable[[], CommittingMember], Dict[Tuple[str, int], Any]) -> Any
+    def commit_offsets(self, group, committer, offsets, may_retry):
+        # type: (str, Callable[[], CommittingMember], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
         """Add {(topic, partition): Committed} to the transaction. `committer` returns the member for each attempt."""
-        return self.note(self._commit_offsets(group, committer, offsets))
+        return self.note(self._commit_offsets(group, committer, offsets, may_retry))
 
     @gen.coroutine
-    def _commit_offsets(self, group, committer, offsets):
-        # type: (str, Callable[[], CommittingMember], Dict[Tuple[str, int], Any]) -> Any
+    def _commit_offsets(self, group, committer, offsets, may_retry):
+        # type: (str, Callable[[], CommittingMember], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
         self.check_open()
         self._start_clock()
         try:
@@ -341,7 +341,7 @@ class TransactionManager(object):
                 self._groups.add(group)
             yield self._coordinators.ask(
                 GROUP, group, lambda connection: self._offsets_request(connection, group, committer(), offsets),
-                self._seconds, self._may_send,
+                self._seconds, self._may_send, may_retry,
             )  # fmt: skip
         except ClosedError as error:
             self.fail(error)

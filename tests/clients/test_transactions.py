@@ -361,7 +361,7 @@ def test_offsets_wait_until_their_consumer_is_certain_of_its_partitions(protocol
         cluster.topics["in"] = {0: 1}
         producer, asked = (yield connected(cluster)), []
         transaction = yield begun(producer)
-        yield producer._transactor.commit_offsets(u"g", committer, {("in", 0): Committed(5, -1, u"")})
+        yield producer._transactor.commit_offsets(u"g", committer, {("in", 0): Committed(5, -1, u"")}, lambda _: False)
         yield transaction.commit()
         assert cluster.transactional(u"id").ended == [("committed", [], {("in", 0): 5})]
         yield producer.close()

@@ -65,7 +65,7 @@ class TransactionConsumers(object):
         """Add validated offsets to the transaction, and report a rejection to their TransactionInput."""
         try:
             commits = source.told(offsets, metadata)
-            yield self._transactor.commit_offsets(source.group_name, source.committer, commits)
+            yield self._transactor.commit_offsets(source.group_name, source.committer, commits, source.may_retry)
         except TransactionAbortedError as error:
             source.refused(error.cause)
             raise
