@@ -40,7 +40,7 @@ def extensions():
 
 # What Python 2.7 can't read
 PYTHON3 = ["kiel.clients.admin", "kiel.clients.processing", "kiel.cli.commands", "kiel.cli.commands.*"]
-PYTHON3 += ["kiel.processing", "kiel.web", "kiel.web.*"]
+PYTHON3 += ["kiel.processing", "kiel.schemas", "kiel.schemas.*", "kiel.web", "kiel.web.*"]
 
 PROMETHEUS = ["prometheus-client>=0.17; python_version >= '3'"]
 
@@ -82,6 +82,12 @@ setup(
         # For what kiel.web.MetricsHandler gives, and for applications that measure and trace by OpenTelemetry.
         "prometheus": PROMETHEUS,
         "opentelemetry": ["opentelemetry-api>=1.30; python_version >= '3'"],
+        # kiel.schemas. msgspec also converts dataclasses.
+        "avro": ["fastavro>=1.9.7; python_version >= '3'"],
+        "protobuf": ["protobuf>=4.21; python_version >= '3'"],
+        "jsonschema": ["jsonschema-rs>=0.34; python_version >= '3'"],
+        "msgspec": ["msgspec>=0.18.6; python_version >= '3'"],
+        "pydantic": ["pydantic>=2.8; python_version >= '3'"],
         # kiel.testing needs nothing more. Existing requirements files name this extra.
         "testing": [],
         # The flights themselves come with examples/requirements.txt.

@@ -2,7 +2,6 @@
 import datetime
 import re
 import ssl
-import uuid
 from asyncio import Future
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Executor
@@ -41,6 +40,8 @@ from kiel.exc import RecordTooLargeError as RecordTooLargeError
 from kiel.exc import Reject as Reject
 from kiel.exc import RequestTimeoutError as RequestTimeoutError
 from kiel.exc import Retry as Retry
+from kiel.exc import SchemaError as SchemaError
+from kiel.exc import SchemaMismatchError as SchemaMismatchError
 from kiel.exc import TransactionAbortedError as TransactionAbortedError
 from kiel.exc import UncertainError as UncertainError
 from kiel.exc import UnhandledResponseError as UnhandledResponseError
@@ -61,6 +62,7 @@ from kiel.processing.attempts import current_attempt as current_attempt
 from kiel.processing.events import ProcessingEvent as ProcessingEvent
 from kiel.processing.messages import Message as Message
 from kiel.sasl import Mechanism
+from kiel.serde import Serde
 from kiel.web.stopping import run_until_stopped as run_until_stopped
 from kiel.zookeeper import PartitionAllocator as PartitionAllocator
 from kiel.zookeeper import _Allocator
@@ -70,21 +72,22 @@ from kiel.zookeeper import steady_allocator as steady_allocator
 __version__: str
 
 _V = TypeVar("_V", default=Any)
+_K = TypeVar("_K", default=bytes)
 
 _Brokers = str | Sequence[str]
 _Data = str | bytes | bytearray | memoryview
-_Key = _Data | int | uuid.UUID
+_Serializer = Callable[[Any], _Data | None] | Serde
 _Time = datetime.datetime | int
 _Start = datetime.datetime | datetime.timedelta | int
 _TPs = set[tuple[str, int]]
 
-class Record(NamedTuple, Generic[_V]):
+class Record(NamedTuple, Generic[_V, _K]):
     topic: str
     partition: int
     offset: int
     timestamp: int
     timestamp_type: str | None
-    key: bytes | None
+    key: _K | None
     value: _V
     headers: list[tuple[str, bytes | None]]
 
@@ -113,22 +116,23 @@ class _ClientSettings(TypedDict, total=False):
     connections_max_idle_ms: float
     address_map: Mapping[str, str] | Callable[[str], str | None] | None
 
-class _DeliverySettings(_ClientSettings, total=False):
+class _DeliverySettings(_ClientSettings, Generic[_K], total=False):
+    key_deserializer: Callable[[bytes], Awaitable[_K]] | Callable[[bytes], _K] | None
     prefetch_bytes: int
     on_error: Literal["skip", "raise"] | Callable[[Record[bytes], DeserializationError], Awaitable[None] | None]
     isolation_level: Literal["read_uncommitted", "read_committed"]
     max_decompressed_bytes: int
     rack: str | None
 
-class _ReaderSettings(_DeliverySettings, total=False):
+class _ReaderSettings(_DeliverySettings[_K], total=False):
     max_wait_time: float
     min_bytes: int
     max_bytes: int
 
-class _ConsumerSettings(_ReaderSettings, Generic[_V], total=False):
+class _ConsumerSettings(_ReaderSettings[_K], Generic[_V, _K], total=False):
     deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None
 
-class _MemberSettings(_ReaderSettings, total=False):
+class _MemberSettings(_ReaderSettings[_K], total=False):
     offset_refresh_ms: float
 
 class _Client:
@@ -162,8 +166,9 @@ class _Client:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> Future[None]: ...
 
-class _BaseConsumer(_Client, Generic[_V]):
+class _BaseConsumer(_Client, Generic[_V, _K]):
     deserializer: Callable[[bytes], Awaitable[_V] | _V]
+    key_deserializer: Callable[[bytes], Awaitable[_K] | _K] | None
     max_wait_time: float
     min_bytes: int
     max_bytes: int
@@ -185,8 +190,8 @@ class _BaseConsumer(_Client, Generic[_V]):
     def consume(self, topic: str, start: _Start | None = None, max_records: int | None = None) -> Future[list[_V]]: ...
     def consume_records(
         self, topic: str, start: _Start | None = None, max_records: int | None = None
-    ) -> Future[list[Record[_V]]]: ...
-    def records(self, topic: str, start: _Start | None = None) -> AsyncIterator[Record[_V]]: ...
+    ) -> Future[list[Record[_V, _K]]]: ...
+    def records(self, topic: str, start: _Start | None = None) -> AsyncIterator[Record[_V, _K]]: ...
     def acknowledge(self, topic: str | None = None) -> None: ...
     def give_back(self, topic: str | None = None, handled: int = 0) -> None: ...
     def seek(self, topic: str, partition: int, offset: int) -> None: ...
@@ -200,7 +205,7 @@ class _BaseConsumer(_Client, Generic[_V]):
     ) -> Future[dict[str, dict[int, _OffsetAndTimestamp | None]]]: ...
     def health(self) -> dict[str, Any]: ...
 
-class SingleConsumer(_BaseConsumer[_V]):
+class SingleConsumer(_BaseConsumer[_V, _K]):
     BEGINNING: ClassVar[int]
     END: ClassVar[int]
     partitions: dict[str, list[int]] | None
@@ -209,10 +214,10 @@ class SingleConsumer(_BaseConsumer[_V]):
         brokers: _Brokers,
         auto_offset_reset: Literal["earliest", "latest", "none"] = "earliest",
         partitions: Mapping[str, Collection[int]] | None = None,
-        **options: Unpack[_ConsumerSettings[_V]],
+        **options: Unpack[_ConsumerSettings[_V, _K]],
     ) -> None: ...
 
-class _GroupConsumer(_BaseConsumer[_V]):
+class _GroupConsumer(_BaseConsumer[_V, _K]):
     group_name: str
     name: str
     autocommit: bool
@@ -231,7 +236,7 @@ class _GroupConsumer(_BaseConsumer[_V]):
     def check_topic(self, topic: str) -> None: ...
     def consume_records(  # type: ignore[override]
         self, topic: str | None = None, start: None = None, max_records: int | None = None
-    ) -> Future[list[Record[_V]]]: ...
+    ) -> Future[list[Record[_V, _K]]]: ...
     def commit_offsets(
         self, offsets: Mapping[str, Mapping[int, int]] | str | None = None, metadata: str | None = None
     ) -> Future[None]: ...
@@ -239,7 +244,7 @@ class _GroupConsumer(_BaseConsumer[_V]):
     @overload
     def process(
         self,
-        handler: Callable[[Record[_V]], Any],
+        handler: Callable[[Record[_V, _K]], Any],
         concurrency: int = 100,
         ordering: Literal["key", "partition", "unordered"] = "key",
         timeout_ms: float = 300000,
@@ -254,18 +259,19 @@ class _GroupConsumer(_BaseConsumer[_V]):
         batch_wait_ms: float = 100,
         on_event: Callable[[ProcessingEvent], Any] | None = None,
         transactional_id: str | None = None,
-        serializer: Callable[[Any], _Data | None] | None = None,
+        serializer: _Serializer | None = None,
         executor: Executor | None = None,
         max_records_per_second: float | None = None,
         retry_topic: str | None = None,
         dead_letter_topic: str | None = None,
         circuit_breaker_threshold: int | None = 20,
         circuit_breaker_max_open_ms: float | None = None,
+        key_serializer: _Serializer | None = None,
     ) -> Future[None]: ...
     @overload
     def process(
         self,
-        handler: Callable[[list[Record[_V]]], Any],
+        handler: Callable[[list[Record[_V, _K]]], Any],
         concurrency: int = 100,
         ordering: Literal["key", "partition", "unordered"] = "key",
         timeout_ms: float = 300000,
@@ -281,19 +287,20 @@ class _GroupConsumer(_BaseConsumer[_V]):
         batch_wait_ms: float = 100,
         on_event: Callable[[ProcessingEvent], Any] | None = None,
         transactional_id: str | None = None,
-        serializer: Callable[[Any], _Data | None] | None = None,
+        serializer: _Serializer | None = None,
         executor: Executor | None = None,
         max_records_per_second: float | None = None,
         retry_topic: str | None = None,
         dead_letter_topic: str | None = None,
         circuit_breaker_threshold: int | None = 20,
         circuit_breaker_max_open_ms: float | None = None,
+        key_serializer: _Serializer | None = None,
     ) -> Future[None]: ...
 
 _Topics = Collection[str] | re.Pattern[str]
 _Protocol = GroupMembershipProtocol | type[GroupMembershipProtocol]
 
-class ManagedConsumer(_GroupConsumer[_V]):
+class ManagedConsumer(_GroupConsumer[_V, _K]):
     session_timeout_ms: int
     heartbeat_interval_ms: float
     max_poll_interval_ms: int
@@ -318,17 +325,17 @@ class ManagedConsumer(_GroupConsumer[_V]):
         rebalance_max_retries: int = 5,
         rebalance_backoff_ms: float = 2000,
         auto_offset_reset: Literal["earliest", "latest", "none"] = "latest",
-        post_rebalance_callback: Callable[[ManagedConsumer[_V], _TPs, _TPs], Any] | None = None,
-        pre_rebalance_callback: Callable[[ManagedConsumer[_V], _TPs], Any] | None = None,
+        post_rebalance_callback: Callable[[ManagedConsumer[_V, _K], _TPs, _TPs], Any] | None = None,
+        pre_rebalance_callback: Callable[[ManagedConsumer[_V, _K], _TPs], Any] | None = None,
         group_instance_id: str | None = None,
         rebalance_drain_ms: float = 30000,
         rebalance_check_ms: float = 200,
         group_protocol: Literal["classic", "consumer", "auto"] = "classic",
         server_assignor: str | None = None,
-        **options: Unpack[_MemberSettings],
+        **options: Unpack[_MemberSettings[_K]],
     ) -> None: ...
 
-class GroupedConsumer(_GroupConsumer[_V]):
+class GroupedConsumer(_GroupConsumer[_V, _K]):
     allocator: PartitionAllocator
     zk_session_timeout_ms: float
     offset_storage: str
@@ -346,25 +353,25 @@ class GroupedConsumer(_GroupConsumer[_V]):
         topics: _Topics | None = None,
         auto_offset_reset: Literal["earliest", "latest", "none"] = "latest",
         auto_commit_interval_ms: float = 100,
-        pre_rebalance_callback: Callable[[GroupedConsumer[_V], _TPs], Any] | None = None,
-        post_rebalance_callback: Callable[[GroupedConsumer[_V], _TPs, _TPs], Any] | None = None,
+        pre_rebalance_callback: Callable[[GroupedConsumer[_V, _K], _TPs], Any] | None = None,
+        post_rebalance_callback: Callable[[GroupedConsumer[_V, _K], _TPs, _TPs], Any] | None = None,
         rebalance_drain_ms: float = 30000,
         zk_session_timeout_ms: float = 10000,
         zk_options: Mapping[str, Any] | None = None,
         offset_storage: Literal["kafka", "zookeeper"] = "kafka",
         allocator_fn: _Allocator | None = None,
-        **options: Unpack[_GroupedSettings],
+        **options: Unpack[_GroupedSettings[_K]],
     ) -> None: ...
 
-class _GroupedSettings(_DeliverySettings, total=False):
+class _GroupedSettings(_DeliverySettings[_K], total=False):
     offset_refresh_ms: float
 
 class Producer(_Client):
     def __init__(
         self,
         brokers: _Brokers,
-        serializer: Callable[[Any], _Data | None] | None = None,
-        key_maker: Callable[[Any], _Key | None] | None = None,
+        serializer: _Serializer | None = None,
+        key_maker: Callable[[Any], Any] | None = None,
         partitioner: Callable[[Any, list[int]], int] | Literal["murmur2_random", "consistent_random"] | None = None,
         batch_size: int | None = 10000,
         batch_bytes: int = ...,
@@ -382,6 +389,7 @@ class Producer(_Client):
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60000,
         max_in_flight_requests: int = 5,
+        key_serializer: _Serializer | None = None,
         **client_settings: Unpack[_ClientSettings],
     ) -> None: ...
     @property
@@ -390,7 +398,7 @@ class Producer(_Client):
         self,
         topic: str,
         message: Any,
-        key: _Key | None = None,
+        key: Any = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
         headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
@@ -399,7 +407,7 @@ class Producer(_Client):
         self,
         topic: str,
         message: Any,
-        key: _Key | None = None,
+        key: Any = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
         headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
@@ -408,11 +416,13 @@ class Producer(_Client):
         self,
         topic: str,
         messages: Iterable[Any],
-        key: Callable[[Any], _Key | None] | None = None,
+        key: Callable[[Any], Any] | None = None,
         partition: int | None = None,
     ) -> Future[int]: ...
     def transaction(
-        self, consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None = None, topics: Iterable[str] | None = None
+        self,
+        consumer: ManagedConsumer[Any, Any] | GroupedConsumer[Any, Any] | None = None,
+        topics: Iterable[str] | None = None,
     ) -> Transaction: ...
     def flush(self, timeout_ms: float | None = None) -> Future[None]: ...
 
@@ -420,7 +430,7 @@ class Transaction:
     def __init__(
         self,
         turn: Any,
-        consumer: ManagedConsumer[Any] | GroupedConsumer[Any] | None,
+        consumer: ManagedConsumer[Any, Any] | GroupedConsumer[Any, Any] | None,
         topics: Iterable[str] | None = None,
     ) -> None: ...
     def begin(self) -> Future[Transaction]: ...
@@ -428,7 +438,7 @@ class Transaction:
         self,
         topic: str,
         message: Any,
-        key: _Key | None = None,
+        key: Any = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
         headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
@@ -437,12 +447,12 @@ class Transaction:
         self,
         topic: str,
         messages: Iterable[Any],
-        key: Callable[[Any], _Key | None] | None = None,
+        key: Callable[[Any], Any] | None = None,
         partition: int | None = None,
     ) -> Future[int]: ...
     def send_offsets(
         self,
-        consumer: ManagedConsumer[Any] | GroupedConsumer[Any],
+        consumer: ManagedConsumer[Any, Any] | GroupedConsumer[Any, Any],
         offsets: Mapping[str, Mapping[int, int]] | None = None,
         metadata: str | None = None,
     ) -> Future[None]: ...

@@ -33,6 +33,8 @@ __all__ = [
     "Reject",
     "RequestTimeoutError",
     "Retry",
+    "SchemaError",
+    "SchemaMismatchError",
     "TransactionAbortedError",
     "UncertainError",
     "UnhandledResponseError",
@@ -379,20 +381,28 @@ class RecordTooLargeError(KielError):
     """A record is larger than the limit that applies to it; the message names the limit."""
 
 
+class SchemaError(KielError):
+    """A schema cannot be compiled, or the registry refuses it. No record is at fault, so none is skipped."""
+
+
+class SchemaMismatchError(KielError, ValueError):
+    """A key or value does not match its schema or model; the ``cause`` of a DeserializationError or ProduceError."""
+
+
 _CONFLUENT = (
     "; the value appears to be in Confluent's schema registry format (schema id %d), which "
-    "requires a custom deserializer="
+    "requires a deserializer from kiel.schemas"
 )
 
 
 class DeserializationError(KielError):
-    """A value's deserializer failed; ``record`` is the Record with its raw value, ``cause`` the failure."""
+    """A deserializer failed; ``record`` is the Record with its raw key and value, ``cause`` the failure."""
 
     def __init__(self, record, cause):
         text = "%s[%d] at offset %d cannot be deserialized: %s: %s" % (
             record.topic, record.partition, record.offset, type(cause).__name__, text_of(cause)
         )
-        value = record.value
+        value = None if isinstance(cause, SchemaMismatchError) else record.value
         if isinstance(value, bytes) and len(value) > 5 and value[:1] == b"\0":
             text += _CONFLUENT % struct.unpack(">I", value[1:5])
         super(DeserializationError, self).__init__(text)

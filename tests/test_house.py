@@ -21,13 +21,14 @@ if six.PY3:
     names += "overflow", "record_buffer"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
 # From top to bottom: what is imported stands further down, or in the same room.
-FLOORS = ["cli", "web", "properties", "clients", "processing", "coordination", "consuming", "producing", "cluster"]
+FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing"]
+FLOORS += ["coordination", "consuming", "producing", "cluster"]
 FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
-GROUND |= {"__version__", "tracing", "callbacks"}
+GROUND |= {"__version__", "tracing", "callbacks", "serde"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
-PYTHON3 += ("processing", "web")
+PYTHON3 += ("processing", "schemas", "web")
 IMPURE = {"tornado", "asyncio", "socket", "select", "threading", "time", "random"}
 
 

@@ -12,6 +12,7 @@ from kiel.clients.seeking import SeekableConsumer
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.consume_call import CallHooks, ConsumeCall, closed_error
 from kiel.consuming.delivery import Delivery, as_records, as_values
+from kiel.consuming.deserializing import RecordDeserializer
 from kiel.consuming.handover import Returnable
 from kiel.consuming.iterator import RecordIterator
 from kiel.consuming.wait_policy import Awaited
@@ -19,6 +20,8 @@ from kiel.exc import UsageError
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 
 log = logging.getLogger(__name__)
+
+_RAW = RecordDeserializer(bytes)
 
 
 class BaseConsumer(SeekableConsumer):
@@ -46,6 +49,8 @@ class BaseConsumer(SeekableConsumer):
     :param isolation_level: "read_uncommitted", or "read_committed" to exclude open and aborted transactions.
     :param rack: this consumer's rack, matching ``broker.rack``. Enables fetching from a follower in that rack if the
         brokers set ``replica.selector.class`` (KIP-392, Kafka 2.4).
+    :param key_deserializer: like `deserializer`, for keys, which are otherwise bytes. Both accept the formats of
+        :doc:`kiel.schemas </schemas>`.
     """
 
     # Times a delivery's slices. It is read after every record, and is cheaper than clock.now.
@@ -64,10 +69,13 @@ class BaseConsumer(SeekableConsumer):
         isolation_level="read_uncommitted",
         max_decompressed_bytes=MAX_DECOMPRESSED_BYTES,
         rack=None,
+        key_deserializer=None,
         **client_options
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
         self.deserializer = settings.function("deserializer", deserializer) or from_json
+        self.key_deserializer = settings.function("key_deserializer", key_deserializer)
+        self._deserializers = _RAW
         self.max_wait_time = settings.number("max_wait_time", max_wait_time, 1)
         self.min_bytes = settings.whole("min_bytes", min_bytes, 1)
         self.max_bytes = settings.whole("max_bytes", max_bytes, 1, constants.MAX_FRAME_BYTES // 2)
@@ -167,6 +175,7 @@ class BaseConsumer(SeekableConsumer):
         :raises CorruptRecordError: a record batch cannot be decoded. The next call retries it; use ``seek`` to skip
             it.
         :raises DeserializationError: the deserializer failed, with ``on_error="raise"``
+        :raises SchemaError: a record's schema cannot be used. The position stays before the record.
         :raises NoOffsetsError: there is no valid offset, with ``auto_offset_reset="none"``
         :raises BrokerError: the broker rejected a request, for example with AuthorizationError
         """
@@ -198,7 +207,7 @@ class BaseConsumer(SeekableConsumer):
         if clock.now() >= self._slice_end:
             self._slice_end = clock.now() + constants.SLICE_SECONDS
             return None
-        delivery = self._delivery(self.deserializer, as_records, 1)
+        delivery = self._delivery(as_records, 1)
         for reader in self._fetcher.turn(topic):
             delivery.take_ready(reader)
             if delivery.values:
@@ -213,9 +222,14 @@ class BaseConsumer(SeekableConsumer):
                 break
         return None
 
-    def _delivery(self, deserializer, form, max_records):
+    def _delivery(self, form, max_records):
+        current = self._deserializers
+        if self._assignment.processor is not None:
+            current = _RAW
+        elif current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:
+            current = self._deserializers = RecordDeserializer(self.deserializer, self.key_deserializer)
         return Delivery(
-            deserializer, self.on_error, form, max_records, self.max_bytes, self.skipped, self._slice_clock,
+            current, self.on_error, form, max_records, self.max_bytes, self.skipped, self._slice_clock,
             self._fetcher,
         )  # fmt: skip
 
@@ -227,8 +241,7 @@ class BaseConsumer(SeekableConsumer):
         if topic in self._calls and not self._calls[topic].retire():
             raise UsageError("a consume() of %s is already in progress; await or cancel it first" % topic)
         self.acknowledge(topic)
-        deserializer = self.deserializer if self._assignment.processor is None else bytes
-        delivery = self._delivery(deserializer, form, max_records)
+        delivery = self._delivery(form, max_records)
         return ConsumeCall(self, self._assignment, self._call_hooks, topic, delivery).start(start)
 
     # -- hooks for ConsumeCall

@@ -1,4 +1,4 @@
-"""Serializes a message into a record value."""
+"""Serializes record values and keys."""
 import numbers
 
 import six
@@ -6,22 +6,25 @@ import six
 from kiel import callbacks
 from kiel.clients.json_values import to_json
 from kiel.producing.partitioner import to_bytes
+from kiel.serde import Serde
 
 if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Optional  # noqa: F401
+    from typing import Any, Callable  # noqa: F401
 
 # bytes() turns an integer into that many zeros and rejects strings. On Python 2 it is str(), which writes digits.
 _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Integral)
 
 
-def serialized(message, serializer):
-    # type: (Any, Callable[[Any], Any]) -> Optional[bytes]
+def serialized(message, serializer, topic="", is_key=False):
+    # type: (Any, Callable[[Any], Any], str, bool) -> Any
     """Return the serialized message as bytes. Raise TypeError with a remedy for an unsupported message.
 
-    The caller handles None, which is a tombstone.
+    The caller handles None, which is a tombstone. A Serde needs the topic, and may return a Deferred.
     """
+    if serializer is not to_json and isinstance(serializer, Serde):
+        return serializer.encode(message, topic, is_key)
     if serializer is bytes and isinstance(message, _NOT_FOR_BYTES):
-        return to_bytes(message, "a value with serializer=bytes")
+        return to_bytes(message, "a key with key_serializer=bytes" if is_key else "a value with serializer=bytes")
     try:
         value = serializer(message)
     except (TypeError, ValueError) as error:
@@ -29,8 +32,11 @@ def serialized(message, serializer):
             raise
         text = "cannot serialize a %s as JSON (%s); pass a serializer= that returns a string or bytes"
         raise TypeError(text % (type(message).__name__, error))
+    if type(value) is bytes:
+        return value
+    name = "key_serializer" if is_key else "serializer"
     try:
-        return value if type(value) is bytes else to_bytes(value, "the serializer's result")
+        return to_bytes(value, "the %s's result" % name)
     except TypeError:
-        callbacks.refuse_awaitable("serializer", value)
+        callbacks.refuse_awaitable(name, value)
         raise

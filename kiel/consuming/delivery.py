@@ -10,7 +10,8 @@ from kiel import callbacks, constants, futures
 from kiel.consuming.deserializer_holds import Hold
 from kiel.consuming.deserializing import RunningCallback, deserialize, is_transient
 from kiel.consuming.partition import WORKING
-from kiel.exc import DeserializationError, UsageError
+from kiel.exc import DeserializationError, SchemaError, UsageError
+from kiel.serde import NotReady
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +52,7 @@ class _Begun(object):
 
 
 class Delivery(object):
-    """Gathers what one call hands out; `clock` gives the time in seconds.
+    """Gathers what one call hands out; `deserializer` is a RecordDeserializer, and `clock` gives the time in seconds.
 
     ``values`` is what it has so far, and ``error`` what the call has to raise if there are no values. ``runs`` says
     where they are from, [(partition, offsets)] in their order. ``has_held`` says that it left a partition held.
@@ -177,7 +178,15 @@ class Delivery(object):
         weight = piece.weight
         most = int(min(len(piece), self._records_left, 1 + self._bytes_left // weight))
         raw_values = piece.columns.values[piece.start : piece.start + most]
-        values, obstacle = deserialize(self._deserializer, raw_values, self._clock, slice_end)
+        deserializer = self._deserializer
+        if deserializer.is_plain:
+            function, inputs = deserializer.deserializer, raw_values
+        elif deserializer.key_deserializer is not None:
+            function, inputs = deserializer.record, as_records(reader, piece, raw_values)
+        else:
+            headers = piece.columns.headers and piece.columns.headers[piece.start : piece.start + most]
+            function, inputs = deserializer.for_values(reader.topic, raw_values, headers)
+        values, obstacle = deserialize(function, inputs, self._clock, slice_end)
         if values:
             self._deliver(reader, piece, values, weight)
         if obstacle is not None:
@@ -187,7 +196,11 @@ class Delivery(object):
 
     def _deliver(self, reader, piece, values, weight):
         count = len(values)
-        self.values.extend(self._form(reader, piece, values))
+        if self._deserializer.key_deserializer is None:
+            self.values.extend(self._form(reader, piece, values))
+        else:
+            # These are whole Records.
+            self.values.extend([each.value for each in values] if self._form is as_values else values)
         self.runs.append((reader.partition, _offsets(piece, count)))
         reader.take(count)
         self._begun[reader].count += count
@@ -236,6 +249,17 @@ class Delivery(object):
 
     def _handle_failure(self, reader, piece, cause):
         """Apply `on_error` to the reader's next record. Returns a Future to wait for, or None."""
+        if isinstance(cause, NotReady):
+            self._deserializer.prefetch(as_records(reader, piece, piece.columns.values[piece.start :]))
+            reader.hold.wait_for_schema(cause)
+            self.has_held = True
+            return None
+        if isinstance(cause, SchemaError):
+            # The record is not at fault, so the position stays before it.
+            if not self.values:
+                reader.hold.back_off(cause)
+            self.error = cause
+            return None
         record = as_records(reader, piece, [piece.columns.values[piece.start]])[0]
         error = DeserializationError(record, cause)
         if self._on_error == "raise":

@@ -11,6 +11,7 @@ from kiel import backoff, clock
 from kiel.consuming.deserializing import RunningCallback
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import Retry, text_of
+from kiel.serde import NotReady
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
@@ -36,6 +37,10 @@ class HoldStatus(object):
     def failed(self, error):
         # type: (Exception) -> float
         """Record a transient failure, and return the seconds until the next attempt."""
+        if isinstance(error, NotReady):
+            # The registry client retries and logs for all partitions.
+            self.attempts, self.last_error = error.attempts, text_of(error) if error.attempts else None
+            return float(error.after_ms) / 1000.0
         first_ms = self._holds.client.retry_backoff_ms
         delay_ms = backoff.delay(self.attempts, first_ms, max(first_ms, MAX_BACKOFF_MS), random.random())
         self.attempts += 1
@@ -96,7 +101,7 @@ class Hold(object):
     """
 
     def __init__(self, holds, reader, offset, deserializer):
-        # type: (Holds, Any, int, Callable[[bytes], Any]) -> None
+        # type: (Holds, Any, int, Any) -> None
         self.reader, self.offset, self.deserializer = reader, offset, deserializer
         self.status = HoldStatus(holds, (reader.topic, reader.partition), offset)
         self._holds = holds
@@ -139,6 +144,13 @@ class Hold(object):
         """Hold the partition until the running attempt finishes."""
         self._block(SLOW_SECONDS, lambda: self.status.warn("has not returned after %g s" % SLOW_SECONDS))
         self.pending.add_done_callback(lambda _: self._unblock())
+
+    def wait_for_schema(self, error):
+        # type: (NotReady) -> None
+        """Hold the partition until the registry client's request or backoff ends."""
+        self.status.failed(error)
+        self._block(SLOW_SECONDS, self._unblock)
+        error.future.add_done_callback(lambda _: self._unblock())
 
     def back_off(self, error):
         # type: (Exception) -> None

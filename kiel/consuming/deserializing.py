@@ -1,17 +1,21 @@
 """Calls the application's deserializer and classifies its results and errors."""
 import concurrent.futures
 import errno
+import itertools
 import socket
 import sys
 
 from tornado import gen
+from tornado.concurrent import Future
 from tornado.iostream import StreamClosedError
 
 from kiel import callbacks, futures
 from kiel.exc import Retry
+from kiel.protocol.records import Record
+from kiel.serde import Serde
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, List, Optional, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple  # noqa: F401
 
 if sys.version_info >= (3,):
     import asyncio
@@ -33,6 +37,9 @@ _UNREACHABLE_ERRNOS = tuple(
 # Tornado's status code for a request that got no HTTP response.
 _NO_HTTP_RESPONSE = 599
 
+# While one record waits for its schema, those of this many following records are requested.
+PREFETCH_RECORDS = 256
+
 _PLAIN_TYPES = frozenset((dict, list, tuple, bytes, type(u""), int, float, bool, type(None)))
 
 
@@ -49,7 +56,7 @@ def is_transient(error):
 
 
 def deserialize(deserializer, raw_values, clock, slice_end):
-    # type: (Callable[[bytes], Any], List[Optional[bytes]], Callable[[], float], float) -> Tuple[List[Any], Any]
+    # type: (Callable[[Any], Any], Any, Callable[[], float], float) -> Tuple[List[Any], Any]
     """Deserialize values in order until `slice_end`, an error or an awaitable result.
 
     Returns (values, obstacle). The obstacle is the next record's exception or awaitable, or None.
@@ -74,14 +81,127 @@ def deserialize(deserializer, raw_values, clock, slice_end):
     return values, None
 
 
+def with_content(raw, key, value):
+    # type: (Any, Any, Any) -> Any
+    """Return a copy of a Record with another key and value. ``_replace()`` takes ten times as long."""
+    if type(raw) is not Record:  # a ShareRecord
+        return raw._replace(key=key, value=value)
+    return Record(raw.topic, raw.partition, raw.offset, raw.timestamp, raw.timestamp_type, key, value, raw.headers)
+
+
+class RecordDeserializer(object):
+    """A consumer's value and key deserializers. Each is a function or a Serde; without the latter, keys stay bytes."""
+
+    def __init__(self, deserializer, key_deserializer=None):
+        # type: (Any, Any) -> None
+        self.deserializer, self.key_deserializer = deserializer, key_deserializer
+        self.is_plain = key_deserializer is None and not isinstance(deserializer, Serde)
+        self._by_topic = {}  # type: Dict[str, Tuple[Any, Any]]
+
+    def _decoders(self, topic):
+        # type: (str) -> Tuple[Any, Any]
+        """Return the functions of (data, headers) for the topic's keys and values."""
+        if topic not in self._by_topic:
+            keys = _decoder(self.key_deserializer or bytes, topic, True)
+            self._by_topic[topic] = keys, _decoder(self.deserializer, topic, False)
+        return self._by_topic[topic]
+
+    def record(self, raw):
+        # type: (Any) -> Any
+        """Return the deserialized Record, or an awaitable of it."""
+        key = raw.key
+        if key is not None and self.key_deserializer is not None:
+            key = self._decoders(raw.topic)[0](key, raw.headers)
+            if type(key) not in _PLAIN_TYPES and callbacks.is_awaitable(key):
+                return ChainedResult(key, lambda key: self._with_key(raw, key))
+        return self._with_key(raw, key)
+
+    def _with_key(self, raw, key):
+        # type: (Any, Any) -> Any
+        value = None if raw.value is None else self._decoders(raw.topic)[1](raw.value, raw.headers)
+        if type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value):
+            return ChainedResult(value, lambda value: with_content(raw, key, value))
+        return with_content(raw, key, value)
+
+    def for_values(self, topic, values, headers):
+        # type: (str, List[Optional[bytes]], Any) -> Tuple[Any, Any]
+        """Return the (function, inputs) with which `deserialize` decodes only the values. `headers` may be None."""
+        decode = self._decoders(topic)[1]
+        if headers is None:
+            return decode, values
+        return lambda pair: None if pair[0] is None else decode(*pair), zip(values, headers)
+
+    def prefetch(self, upcoming):
+        # type: (Iterable[Any]) -> None
+        """Request the schemas of the next raw Records."""
+        records = list(itertools.islice(upcoming, PREFETCH_RECORDS))
+        if isinstance(self.key_deserializer, Serde):
+            self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True)
+        if isinstance(self.deserializer, Serde):
+            self.deserializer.prefetch([(each.value, each.headers) for each in records], False)
+
+
+def _decoder(deserializer, topic, is_key):
+    # type: (Any, str, bool) -> Any
+    if isinstance(deserializer, Serde):
+        return deserializer.decoder(topic, is_key)
+    return lambda data, headers=None: deserializer(data)
+
+
+class ChainedResult(Future):  # type: ignore[type-arg]
+    """The result of `function` applied to an awaitable's result. `function` may return another awaitable.
+
+    Unlike with a ``gen.coroutine``, cancelling it cancels the application's coroutine, and it ends when that does.
+    """
+
+    def __init__(self, awaitable, function):
+        # type: (Any, Callable[[Any], Any]) -> None
+        super(ChainedResult, self).__init__()
+        self._is_cancelling = False
+        self._wait(awaitable, function)
+
+    def _wait(self, awaitable, function):
+        # type: (Any, Callable[[Any], Any]) -> None
+        self._step = RunningCallback(awaitable, None)
+        self._step.future.add_done_callback(lambda _: self._continue(function))
+
+    def _continue(self, function):
+        # type: (Callable[[Any], Any]) -> None
+        result, error = self._step.outcome()
+        if self._is_cancelling:
+            Future.cancel(self)
+            return
+        try:
+            if error is not None:
+                raise error
+            result = function(result)
+        except Exception as raised:  # the application's code may raise anything
+            self.set_exception(raised)
+            return
+        if callbacks.is_awaitable(result):
+            self._wait(result, lambda final: final)
+        else:
+            self.set_result(result)
+
+    def cancel(self, *args, **kwargs):
+        # type: (*Any, **Any) -> bool
+        self._is_cancelling = True
+        return self._step.cancel() or Future.cancel(self)
+
+
+def is_shared(awaitable):
+    # type: (Any) -> bool
+    """Whether it is a Future from the application. Others may be waiting for that, so kiel never cancels it."""
+    return gen.is_future(awaitable) and not isinstance(awaitable, ChainedResult)
+
+
 class RunningCallback(object):
     """The awaitable that a deserializer or ``on_error`` returned, running as ``future``."""
 
     def __init__(self, awaitable, tasks):
         # type: (Any, Any) -> None
         self.future = callbacks.as_future(awaitable)
-        # A Future from the application may be shared, so only a task that was created here is cancelled.
-        self._is_own_task = not gen.is_future(awaitable)
+        self._is_own_task = sys.version_info >= (3,) and not is_shared(awaitable)
         self._tasks = tasks
 
     def outcome(self):
@@ -96,6 +216,11 @@ class RunningCallback(object):
         # type: () -> None
         """Discard the outcome. A task is cancelled, unless it is the caller, and ``close()`` waits for it."""
         futures.keep_quiet(self.future)
-        if self._is_own_task and self.future is not asyncio.current_task(self.future.get_loop()):
-            if self.future.cancel():
-                self._tasks.when_ended(self.future, lambda _: None)
+        if self.cancel():
+            self._tasks.when_ended(self.future, lambda _: None)
+
+    def cancel(self):
+        # type: () -> bool
+        """Cancel a task that kiel created, unless it is the caller. Return whether it was cancelled."""
+        future = self.future
+        return self._is_own_task and future is not asyncio.current_task(future.get_loop()) and future.cancel()

@@ -8,15 +8,20 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Callable, Dict, List, Optional, Tuple
 
-from tornado import gen
-
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import Holds, HoldStatus, report
-from kiel.consuming.deserializing import RunningCallback, deserialize, is_transient
-from kiel.exc import DeserializationError
+from kiel.consuming.deserializing import (
+    RecordDeserializer,
+    RunningCallback,
+    deserialize,
+    is_shared,
+    is_transient,
+    with_content,
+)
+from kiel.exc import DeserializationError, SchemaError
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import PartitionHold, Task
-from kiel.protocol.records import Record
+from kiel.serde import NotReady
 
 
 class Deserialization:
@@ -26,7 +31,7 @@ class Deserialization:
     """
 
     def __init__(
-        self, deserializer: Callable[[bytes], Any], holds: Holds, tracker: OffsetTracker, changed: Callable[[], None]
+        self, deserializer: RecordDeserializer, holds: Holds, tracker: OffsetTracker, changed: Callable[[], None]
     ) -> None:
         self._deserializer, self._holds, self._tracker, self._changed = deserializer, holds, tracker, changed
 
@@ -36,13 +41,15 @@ class Deserialization:
         Tasks of held partitions are removed from `tasks`. So are undecodable ones, which are passed to `reject`.
         """
         records: List[Any] = []
+        is_plain = self._deserializer.is_plain
+        function = self._deserializer.deserializer if is_plain else self._deserializer.record
         while len(records) < len(tasks):
             task = tasks[len(records)]
             raw, hold = task.record, task.partition.hold
             if hold is not None and hold.is_blocking and hold.task not in tasks:
                 self._tracker.cancelled(self._remove_rest(tasks, len(records)))
                 continue
-            values, obstacle = deserialize(self._deserializer, [raw.value], float, 0.0)  # one value needs no clock
+            values, obstacle = deserialize(function, [raw.value if is_plain else raw], float, 0.0)  # needs no clock
             if obstacle is None:
                 value = values[0]
             else:
@@ -52,19 +59,14 @@ class Deserialization:
                     continue
             if hold is not None:
                 self._release(task)
-            # _replace() takes ten times as long.
-            records.append(
-                Record(
-                    raw.topic, raw.partition, raw.offset, raw.timestamp, raw.timestamp_type, raw.key, value, raw.headers
-                )
-            )
+            records.append(with_content(raw, raw.key, value) if is_plain else value)
         return records
 
     async def _outcome(self, obstacle: Any) -> Tuple[Any, Optional[Exception]]:
         """Return (value, None) or (None, error) for the deserializer's exception or awaitable."""
         if isinstance(obstacle, Exception):
             return None, obstacle
-        if gen.is_future(obstacle):
+        if is_shared(obstacle):
             # Other records may be waiting for the same Future, so a cancellation must not reach it.
             running = RunningCallback(obstacle, self._holds.tasks)
             if not running.future.done():
@@ -79,6 +81,10 @@ class Deserialization:
         self, tasks: List[Task], index: int, cause: Exception, reject: Callable[[Task, DeserializationError], None]
     ) -> None:
         task = tasks[index]
+        if isinstance(cause, SchemaError):
+            raise cause
+        if isinstance(cause, NotReady):
+            self._deserializer.prefetch(each.record for each in task.partition.tasks.values())
         if is_transient(cause):
             self._hold(self._remove_rest(tasks, index), cause)
             return

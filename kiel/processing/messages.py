@@ -3,8 +3,10 @@ from __future__ import annotations
 
 from typing import Any, Callable, List, NamedTuple, Optional
 
+from kiel import futures
 from kiel.exc import ConfigurationError, UsageError
 from kiel.processing.callback_results import RefusedResultError
+from kiel.serde import Deferred, NotReady, encoded
 
 
 class Message(NamedTuple):
@@ -30,13 +32,24 @@ def are_any(result: Any) -> bool:
     return isinstance(result, Message) or isinstance(result, list) and any(isinstance(each, Message) for each in result)
 
 
-def to_messages(result: Any, serialize: Callable[[Any], Any]) -> List[Message]:
-    """Convert a handler's result (a Message, a list of them or None) to a list with serialized values."""
+def to_messages(result: Any, serialize: Callable[[Message], Message]) -> List[Message]:
+    """Convert a handler's result (a Message, a list of them or None) to a list of serialized Messages."""
     messages = [] if result is None else [result] if isinstance(result, Message) else result
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
         text = "a transactional handler must return kiel.Message(topic, message), a list of them or None, not a %s"
         raise NotSentError(text % type(result).__name__)
     try:
-        return [each if each.message is None else each._replace(message=serialize(each.message)) for each in messages]
+        return [serialize(each) for each in messages]
     except ConfigurationError as error:
         raise RefusedResultError(str(error)) from error
+
+
+async def with_schema_ids(messages: List[Message]) -> List[Message]:
+    """Wait until every key and value is bytes. They join a transaction only then, so an outage aborts none."""
+    for index, each in enumerate(messages):
+        while type(each.message) is Deferred or type(each.key) is Deferred:
+            try:
+                each = messages[index] = each._replace(message=encoded(each.message), key=encoded(each.key))
+            except NotReady as error:
+                await futures.shielded(error.future)
+    return messages

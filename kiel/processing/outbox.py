@@ -329,12 +329,12 @@ class TransactionalOutput(NamedTuple):
     """What ``process()`` needs for transactions.
 
     ``topics`` has the transactional producer, ``send_offsets`` is as for the Outbox, and ``serialize`` encodes the
-    values that handlers return.
+    Messages that handlers return.
     """
 
     topics: FailureTopics
     send_offsets: Callable[[Any, Dict[TP, Commit], Set[TP]], Any]
-    serialize: Callable[[Any], Any]
+    serialize: Callable[[Message], Message]
 
     def outbox(self, tracker: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
         """Create the Outbox, and route retries and dead letters through it."""

@@ -10,7 +10,8 @@ import time
 from typing import Any, Callable, Dict, List, Optional
 
 from kiel import clock, futures
-from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry
+from kiel.consuming.deserializing import RecordDeserializer
+from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry, SchemaError
 from kiel.processing import events
 from kiel.processing.batches import Batches
 from kiel.processing.callback_results import RefusedResultError
@@ -21,7 +22,7 @@ from kiel.processing.deserialization import Deserialization
 from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handlers import Handlers
-from kiel.processing.messages import NotSentError, to_messages
+from kiel.processing.messages import NotSentError, to_messages, with_schema_ids
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.outbox import TransactionalOutput
@@ -35,6 +36,9 @@ from kiel.processing.schedule import Schedule
 from kiel.processing.spans import Spans, in_trace_of
 
 log = logging.getLogger(__name__)
+
+# These are not the record's fault, so they stop process() instead of failing the record.
+FATAL_ERRORS = (NotSentError, RefusedResultError, SchemaError)
 
 # How often handler timeouts are checked
 CHECK_SECONDS = 0.5
@@ -64,7 +68,7 @@ class Runner:
     """
 
     def __init__(
-        self, consumer: Any, group: Any, take: Callable[[int], Any], deserialize: Callable[[bytes], Any],
+        self, consumer: Any, group: Any, take: Callable[[int], Any], deserialize: RecordDeserializer,
         handler: Callable[..., Any], options: Options, dead_letters: Optional[DeadLetters],
         retries: RetryTopics, reader: Any, transactions: Optional[TransactionalOutput] = None,
     ) -> None:  # fmt: skip
@@ -185,7 +189,7 @@ class Runner:
     async def _send(self, tasks: List[Task], result: Any) -> None:
         """Produce the messages that the tasks' handler returned."""
         assert self._outbox is not None
-        messages = to_messages(result, self._serialize)
+        messages = await with_schema_ids(to_messages(result, self._serialize))
         await self._topics.with_compression_fallback(self._outbox.send, {task.partition for task in tasks}, messages)
 
     def _start_soon(self) -> None:
@@ -242,7 +246,7 @@ class Runner:
             in_trace_of(task.record, self._handle_failure, task, error)
 
     def _ended(self, tasks: List[Task], error: Optional[BaseException], seconds: float) -> None:
-        is_attempt = error is None or not isinstance(error, (NotSentError, RefusedResultError, asyncio.CancelledError))
+        is_attempt = error is None or not isinstance(error, (*FATAL_ERRORS, asyncio.CancelledError))
         if is_attempt and not (tasks[0].partition.is_over and all(task.partition.is_over for task in tasks)):
             self._reporter.time(tasks, seconds, error)
         if error is None:
@@ -250,7 +254,7 @@ class Runner:
                 if not task.partition.is_over:
                     self._reporter.emit(events.DONE, task, None, seconds)
                 self._tracker.done(task)
-        elif isinstance(error, (NotSentError, RefusedResultError)):
+        elif isinstance(error, FATAL_ERRORS):
             self._tracker.cancelled(tasks)
             self._stop(error)
         elif isinstance(error, asyncio.CancelledError):

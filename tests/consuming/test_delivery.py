@@ -6,6 +6,7 @@ from tornado import gen, ioloop
 
 from kiel import Record, SingleConsumer
 from kiel.consuming.delivery import Delivery, as_records, as_values
+from kiel.consuming.deserializing import RecordDeserializer
 from kiel.exc import DeserializationError
 from kiel.protocol import records
 from tests.consuming.test_partition import ABORT, batch, damaged, fed, in_transaction, marker, reader_at
@@ -16,7 +17,7 @@ from tests.support.loop import on_loop
 def delivery(deserializer=int, on_error="skip", form=as_values, max_records=None, max_bytes=2 ** 20, **others):
     skipped, clock = others.get("skipped", {}), others.get("clock", time.time)
     fetcher = SingleConsumer("127.0.0.1:9092")._fetcher  # never connected
-    return Delivery(deserializer, on_error, form, max_records, max_bytes, skipped, clock, fetcher)
+    return Delivery(RecordDeserializer(deserializer), on_error, form, max_records, max_bytes, skipped, clock, fetcher)
 
 
 def filled(*values, **options):

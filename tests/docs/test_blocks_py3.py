@@ -33,6 +33,7 @@ PLAYED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_
 PLAYED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing_py3.py
 PLAYED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
 PLAYED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
+PLAYED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 
 # Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
 PLAYED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))

@@ -1,10 +1,12 @@
 """A program that is checked and never run: with mypy's strict mode each ignored line has to be an error."""
+from dataclasses import dataclass
 from typing import Any
 
 from typing_extensions import assert_type
 
 import kiel
 from kiel.sasl import Plain, Scram
+from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry
 from kiel.testing import EmbeddedCluster
 
 
@@ -33,7 +35,7 @@ async def write() -> None:
     async with kiel.Producer("localhost", linger_ms=5, client_id="web") as producer:
         assert_type(await producer.produce("events", {"a": 1}, key="k", headers={"from": b"web"}), kiel.RecordMetadata)
         assert_type(await producer.produce_many("events", range(5)), int)
-        await producer.produce("events", 1, key=0.5)  # type: ignore[arg-type]
+        await producer.produce("events", 1, partition=0.5)  # type: ignore[arg-type]
     kiel.Producer("localhost", lingr_ms=5)  # type: ignore[call-arg]
 
 
@@ -42,3 +44,22 @@ async def authenticate(cluster: EmbeddedCluster) -> None:
     kiel.Producer(cluster.brokers, sasl=Plain("app", "secret"))
     kiel.Producer(cluster.brokers, sasl="PLAIN")  # type: ignore[arg-type]
     Scram("app", "secret", "SHA-256")  # type: ignore[arg-type]
+
+
+@dataclass
+class Order:
+    id: int
+
+
+async def typed_values(registry: Registry) -> None:
+    orders = Avro(registry, model=Order)
+    await kiel.Producer("localhost", orders, key_serializer=Json(Order)).produce("orders", Order(1), key=Order(1))
+    member = kiel.ManagedConsumer("localhost", "group", ["orders"], orders, key_deserializer=bytes.decode)
+    async for record in member.records("orders"):
+        assert_type(record.value, Order)
+        assert_type(record.key, str | None)
+    single = kiel.SingleConsumer("localhost", deserializer=Json(Order), key_deserializer=Protobuf(registry, Order))
+    assert_type(await single.consume_records("orders"), list[kiel.Record[Order, Order]])
+    validated = kiel.SingleConsumer("localhost", deserializer=JsonSchema(registry, "{}", Order))
+    assert_type(await validated.consume("orders"), list[Order])
+    assert_type(await kiel.SingleConsumer("localhost", deserializer=Avro(registry)).consume("orders"), list[Any])

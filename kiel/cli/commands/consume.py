@@ -11,7 +11,7 @@ from typing import Any, Dict, List, Optional
 from kiel import Admin, ManagedConsumer, SingleConsumer, settings
 from kiel.cli import options
 from kiel.cli.commands import output, running, signals
-from kiel.cli.commands.records import filters, formats, offset_bounds
+from kiel.cli.commands.records import filters, formats, offset_bounds, schema_options
 from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, RangeResolver
 from kiel.cli.commands.records.stdout_writer import Printer
 from kiel.exc import ConfigurationError
@@ -48,6 +48,7 @@ def add_to(commands: Any) -> None:
         default="read_uncommitted",
         help="isolation level; read_committed omits open and aborted transactions (default: read_uncommitted)",
     )
+    schema_options.add_to(parser, is_producer=False)
     options.add_to(parser)
     parser.set_defaults(run=run)
 
@@ -83,7 +84,14 @@ class ConsumeCommand:
             isolation_level=chosen.isolation,
             max_wait_time=1000 if self._until is None else LOOK_MS,
         )
+        self._has_skipped, transcoder = False, schema_options.of(chosen)
+        if transcoder is not None:
+            common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._skip)
         self._consumer = self._single(common) if chosen.group is None else self._member(chosen, common)
+
+    def _skip(self, record: Any, error: Exception) -> None:
+        self._has_skipped = True
+        output.warn("%s; the record is skipped" % error)
 
     def _single(self, common: Dict[str, Any]) -> Any:
         return SingleConsumer(partitions={self._topic: self._numbers} if self._numbers else None, **common)
@@ -108,7 +116,7 @@ class ConsumeCommand:
         # A member that has lost its partitions also has none, but it rejoins.
         self._has_nothing_to_read = self._until is not None and not new and consumer.health()["is_member"]
 
-    async def run(self) -> None:
+    async def run(self) -> int:
         if self._group is not None:
             async with Admin(**self._settings) as admin:
                 await offset_bounds.partitions_of(admin, self._topic)
@@ -127,6 +135,7 @@ class ConsumeCommand:
                 output.warn(text % (offset_bounds.abridged(reader.unassigned), self._topic, self._group))
         finally:
             await self._consumer.close(timeout_ms=self._timeout_ms)
+        return 1 if self._has_skipped else 0
 
     async def _open_range(self) -> RangeReader:
         """Seek to the start of the range and return its reader."""

@@ -16,7 +16,7 @@ from kiel.cli.commands.files.background_reader import STDIN, BackgroundReader, s
 from kiel.cli.commands.files.line_formats import Records
 from kiel.cli.commands.files.produce_report import Report
 from kiel.cli.commands.files.record_sender import RecordSender
-from kiel.cli.commands.records import offset_bounds, producer_options
+from kiel.cli.commands.records import offset_bounds, producer_options, schema_options
 from kiel.exc import ConfigurationError, DeadlineError, KielError, UsageError, text_of
 
 DESCRIPTION = """\
@@ -94,6 +94,7 @@ def add_to(commands: Any) -> None:
         "--header-line", type=int, metavar="N", help="line number of the CSV header (detected by default)"
     )
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
+    schema_options.add_to(parser, is_producer=True)
     options.add_to(parser, reserved=["--key"])
     parser.set_defaults(run=run)
 
@@ -110,7 +111,8 @@ def run(chosen: Any) -> int:
         chosen.null_marker, chosen.restore,
     )  # fmt: skip
     format_detection.check(known)
-    command = ProduceCommand(chosen, format_detection.Reader(chosen.file or STDIN, known), source(chosen.file))
+    reader = format_detection.Reader(chosen.file or STDIN, known)
+    command = ProduceCommand(chosen, reader, schema_options.of(chosen), source(chosen.file))
     return running.run(lambda: signals.until_stopped(command.run()), says_warnings=False)
 
 
@@ -127,11 +129,11 @@ def _unescaped(text: Any) -> Any:
 class ProduceCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: Any, reader: format_detection.Reader, file: BinaryIO) -> None:
+    def __init__(self, chosen: Any, reader: format_detection.Reader, transcoder: Any, file: BinaryIO) -> None:
         self._chosen, self._reader, self._file = chosen, reader, file
         self._headers = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
         self._producer = producer_options.create_producer(chosen, options.client_settings(chosen), chosen.restore)
-        self._partition_count = 0
+        self._partition_count, self._transcoder = 0, transcoder
 
     async def run(self) -> int:
         """Send the input and return the exit status. Raise KielError if reading or sending fails."""
@@ -192,6 +194,8 @@ class ProduceCommand:
             async for records in chunks:
                 if self._reader.hint and not (sender.taken or report.refused):
                     report.say("warning: " + self._reader.hint)
+                if self._transcoder is not None:
+                    records = await self._transcoder.encode(records)
                 for line, cause in records.refused:
                     report.refuse(line, cause)
                 await sender.send(self._with_target_partitions(records))

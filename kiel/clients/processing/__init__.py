@@ -11,12 +11,14 @@ from kiel.clients.json_values import to_json
 from kiel.clients.processing.assigned_consumer import AssignedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.serializing import serialized
+from kiel.consuming.deserializing import RecordDeserializer
 from kiel.consuming.processor import Processor
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ClosedError, KielError, UnsupportedVersionError
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.messages import Message
 from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import TP, Commit
@@ -61,24 +63,34 @@ class Processing(Processor):
     def __init__(
         self, consumer: Any, group: Any, take: Callable[[int], Any], handler: Any, chosen: Options,
         transactional_id: Optional[str], serializer: Optional[Callable[[Any], Any]],
+        key_serializer: Optional[Callable[[Any], Any]] = None,
     ) -> None:  # fmt: skip
-        self._transactional_id, self._serializer = transactional_id, serializer
+        self._transactional_id = transactional_id
+        self._serializer, self._key_serializer = serializer or to_json, key_serializer
         self._consumer, self._group, self._take, self._handler, self._options = consumer, group, take, handler, chosen
         self._runner: Optional[Runner] = None
         self._is_ready = False  # for rebalances; `_connect` passes on any earlier assignment
+
+    def _serialize(self, output: Message) -> Message:
+        key, value = output.key, output.message
+        if key is not None and self._key_serializer is not None:
+            key = serialized(key, self._key_serializer, output.topic, True)
+        if value is not None:
+            value = serialized(value, self._serializer, output.topic)
+        return output._replace(key=key, message=value)
 
     async def run(self, client_settings: Any) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
         consumer, assignment, options = self._consumer, self._group.assignment, self._options
         topics, transactions = failure_topics(client_settings, self._transactional_id), None
         if self._transactional_id is not None:
-            serializer = self._serializer or to_json
-            transactions = TransactionalOutput(topics, self._send_offsets, lambda value: serialized(value, serializer))
+            transactions = TransactionalOutput(topics, self._send_offsets, self._serialize)
         retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
         dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
         self._group.subscription.exclude(options.names.is_excluded)
+        deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
         runner = self._runner = Runner(
-            consumer, self._group, self._take, consumer.deserializer, self._handler, options, dead_letters, retries,
+            consumer, self._group, self._take, deserializer, self._handler, options, dead_letters, retries,
             AssignedConsumer(**client_settings), transactions,
         )  # fmt: skip
         assignment.processor = self

@@ -12,6 +12,7 @@ from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
+from kiel.serde import Serde
 from kiel.web.stream import event_ids
 from kiel.web.stream.backfill import Backfill, SizedRecord
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
@@ -54,12 +55,16 @@ class TopicStream:
         if not others.issuperset(options):
             settings.refuse_unknown(type(self), set(options) - others, others)
         settings.check_topic(topic)
-        self.topic, self._render = topic, settings.function("render", render) or _as_json
+        self.topic = topic
         self._latest, self.slow = settings.whole("latest", latest), settings.one_of("slow", slow, (SKIP, DISCONNECT))
         self._kept, self._kept_bytes = settings.whole("kept", kept, 1), settings.whole("kept_bytes", kept_bytes, 1)
         self.window = StreamBuffer(self._kept, self._kept_bytes)
         deserialize = settings.function("deserializer", options.pop("deserializer", None)) or from_json
-        options = {"auto_offset_reset": "earliest", **options, "deserializer": partial(_with_size, deserialize)}
+        options = {"auto_offset_reset": "earliest", **options, "deserializer": _sizing(deserialize)}
+        if settings.function("key_deserializer", options.get("key_deserializer")):
+            options["key_deserializer"] = _sizing(options["key_deserializer"])
+        encode = deserialize.to_json if isinstance(deserialize, Serde) else to_json
+        self._render = settings.function("render", render) or partial(_as_json, encode)
         self._new_consumer = partial(SingleConsumer, brokers, **options)
         self._consumer = self._new_consumer()
         # Called with the replacement for a `client` that failed to connect
@@ -295,6 +300,24 @@ def _describe(record: Any) -> str:
     return "%s[%d] at offset %d" % (record.topic, record.partition, record.offset)
 
 
+class SizingSerde(Serde):
+    """Decodes to (size, value)."""
+
+    def __init__(self, inner: Serde) -> None:
+        self._inner = inner
+
+    def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., Any]:
+        decode = self._inner.decoder(topic, is_key)
+        return lambda data, headers=None: (len(data), decode(data, headers))
+
+    def prefetch(self, upcoming: Any, is_key: bool) -> None:
+        self._inner.prefetch(upcoming, is_key)
+
+
+def _sizing(deserialize: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+    return SizingSerde(deserialize) if isinstance(deserialize, Serde) else partial(_with_size, deserialize)
+
+
 def _with_size(deserialize: Callable[[bytes], Any], raw: bytes) -> Any:
     """Return (size, value), or a coroutine for that pair if the deserializer is asynchronous."""
     value = deserialize(raw)
@@ -308,12 +331,13 @@ async def _await_with_size(size: int, value: Any) -> Any:
 def _sized(record: Any) -> SizedRecord:
     """Unpack the result of `_with_size`: return the plain record and its approximate size in bytes."""
     size, value = (0, None) if record.value is None else record.value
-    size += len(record.key or b"") + sum(len(name) + len(content or b"") for name, content in record.headers)
-    return record._replace(value=value), size
+    key_size, key = record.key if isinstance(record.key, tuple) else (len(record.key or b""), record.key)
+    size += key_size + sum(len(name) + len(content or b"") for name, content in record.headers)
+    return record._replace(key=key, value=value), size
 
 
-def _as_json(record: Any) -> str:
-    text = str(to_json(record.value), "utf-8")
+def _as_json(encode: Callable[[Any], bytes], record: Any) -> str:
+    text = "null" if record.value is None else str(encode(record.value), "utf-8")
     if "NaN" in text or "Infinity" in text:
         # JSON.parse rejects these numbers, which Python allows. Use null, as JSON.stringify does.
         text = json.dumps(json.loads(text, parse_constant=lambda _: None))

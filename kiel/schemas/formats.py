@@ -1,0 +1,200 @@
+"""What the registry formats share: subjects, schema ids, and caches of compiled readers and writers."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import json
+from typing import Any, Callable, Dict, Generic, Iterable, Literal, Mapping, Optional, Tuple, TypeVar
+
+from kiel import settings
+from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
+from kiel.schemas import models, wire_format
+from kiel.schemas.lookups import LookupCache
+from kiel.schemas.registry import Registry, ResolvedSchema, SchemaReference, SchemaSource
+from kiel.serde import Deferred, NotReady, Serde
+
+T = TypeVar("T")
+Read = Callable[[bytes], Any]
+Write = Callable[[Any], bytes]
+Strategy = Literal["topic", "record", "topic-record"]
+References = Optional[Mapping[str, Tuple[str, int]]]
+
+# Longer schemas are compiled in an executor.
+MAX_INLINE_CHARACTERS = 4096
+# Indexed by is_key
+PARTS = ("value", "key")
+
+
+class Format(Serde, Generic[T]):
+    """A Serde whose decoded values have the type T."""
+
+    _model: Optional[models.Model] = None
+
+    def __call__(self, data: bytes) -> T:
+        return super().__call__(data)
+
+    def to_json(self, value: Any) -> bytes:
+        return models.display_json(value) if self._model is None else self._model.to_json(value)
+
+
+class RegistryFormat(Format[T]):
+    """Subclasses compile readers and writers, which raise any exception for a value that does not fit."""
+
+    _kinds: Tuple[str, ...]
+
+    def __init__(self, registry: Registry, source: Optional[SchemaSource], register: bool, subject: Strategy) -> None:
+        if not isinstance(registry, Registry):
+            raise ConfigurationError(f"registry must be a kiel.schemas.Registry, not {settings.describe(registry)}")
+        self._store, self._source, self._register = registry._store, source, settings.flag("register", register)
+        self._strategy = settings.one_of("subject", subject, ("topic", "record", "topic-record"))
+        self._readers: Dict[bytes, Read] = {}
+        # {topic: (prefix, writer)} for values and for keys
+        self._writers: Tuple[Dict[str, Tuple[bytes, Write]], ...] = ({}, {})
+        self._compiled = LookupCache()
+        self._own_writer: Optional[Write] = None
+        self._name: Optional[str] = None
+        if source is not None:
+            with _compiling("the schema"):
+                self._name = self._record_name(source.text)
+                if not source.references:
+                    self._own_writer = self._compile_writer(self._store.resolved(source))
+            if subject != "topic" and not self._name:
+                raise ConfigurationError(f'subject="{subject}" requires a schema with a name (JSON Schema: a title)')
+
+    def _record_name(self, text: str) -> Optional[str]:
+        raise NotImplementedError
+
+    def _compile_writer(self, schema: ResolvedSchema) -> Write:
+        raise NotImplementedError
+
+    def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
+        raise NotImplementedError
+
+    def _compile(self, what: str, build: Callable[..., Any], *schemas: ResolvedSchema) -> Any:
+        def run() -> Any:
+            with _compiling(what):
+                return build(*schemas)
+
+        size = sum(len(each.text) + sum(len(text) for _, text in each.referenced) for each in schemas)
+        if size <= MAX_INLINE_CHARACTERS:
+            return run()
+        return self._compiled.get(what, what, lambda _: asyncio.get_running_loop().run_in_executor(None, run))
+
+    def _subject(self, topic: Optional[str], is_key: bool) -> Optional[str]:
+        if self._strategy == "record":
+            return self._name
+        suffix = PARTS[is_key] if self._strategy == "topic" else self._name
+        return topic and suffix and f"{topic}-{suffix}"
+
+    def _mismatch(self, error: Exception, topic: Optional[str], is_key: bool) -> SchemaMismatchError:
+        subject = self._subject(topic, is_key)
+        return mismatch(error, f"subject {subject}" if subject else "its schema", is_key)
+
+    # Encoding
+
+    def encode(self, value: Any, topic: str, is_key: bool) -> Any:
+        known = self._writers[is_key].get(topic)
+        try:
+            return known[0] + known[1](value) if known else self._defer(value, topic, is_key)
+        except Exception as error:
+            raise self._mismatch(error, topic, is_key) from None
+
+    def _defer(self, value: Any, topic: str, is_key: bool) -> Deferred:
+        if self._own_writer is not None:
+            payload = self._own_writer(value)
+            return Deferred(wire_format.PREFIX_BYTES + len(payload), lambda: self._prepare(topic, is_key) + payload)
+        snapshot = copy.deepcopy(value)
+
+        def encode() -> bytes:
+            self._prepare(topic, is_key)
+            return self.encode(snapshot, topic, is_key)
+
+        return Deferred(wire_format.PREFIX_BYTES + models.estimate_size(snapshot), encode)
+
+    def _prepare(self, topic: str, is_key: bool) -> bytes:
+        """Cache the topic's writer and return its prefix, or raise NotReady or SchemaError."""
+        writers = self._writers[is_key]
+        if topic not in writers:
+            subject = self._subject(topic, is_key)
+            if subject is None:
+                raise SchemaError(f'producing with subject="{self._strategy}" requires a schema; pass schema=')
+            if self._source is None:
+                schema_id, schema = self._store.latest(subject)
+            else:
+                schema = self._store.resolved(self._source)
+                schema_id = self._store.id_of(subject, self._source, self._register)
+            if schema.kind not in self._kinds:
+                raise SchemaError(f"subject {subject} has schema type {schema.kind}, not {' or '.join(self._kinds)}")
+            write = self._own_writer or self._compile(f"the schema of subject {subject}", self._compile_writer, schema)
+            writers[topic] = wire_format.prefix(schema_id), write
+        return writers[topic][0]
+
+    # Decoding
+
+    def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., T]:
+        cached, locate, prefix_bytes = self._readers.get, wire_format.locate, wire_format.PREFIX_BYTES
+
+        def decode(data: bytes, headers: Any = None) -> T:
+            if headers:
+                encoded_id, start = locate(data, headers, is_key)
+            else:
+                encoded_id, start = data[:prefix_bytes], prefix_bytes
+            try:
+                return (cached(encoded_id) or self._load_reader(encoded_id))(data[start:])
+            except (NotReady, SchemaError):
+                raise
+            except Exception as error:
+                raise self._mismatch(error, topic, is_key) from None
+
+        return decode
+
+    def _load_reader(self, encoded_id: bytes) -> Read:
+        schema_id = wire_format.parse_id(encoded_id)
+        writer = self._store.by_id(schema_id)
+        if writer.kind not in self._kinds:
+            raise ValueError(f"schema id {schema_id} has type {writer.kind}, not {' or '.join(self._kinds)}")
+        schemas = [writer] if self._source is None else [writer, self._store.resolved(self._source)]
+        read = self._readers[encoded_id] = self._compile(f"schema id {schema_id}", self._compile_reader, *schemas)
+        return read
+
+    def prefetch(self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool) -> None:
+        found = [wire_format.locate(data, headers, is_key)[0] for data, headers in upcoming if data is not None]
+        for encoded_id in dict.fromkeys(found):
+            # An invalid id is reported when its record is decoded.
+            with contextlib.suppress(ValueError):
+                self._store.prefetch(wire_format.parse_id(encoded_id))
+
+
+@contextlib.contextmanager
+def _compiling(what: str) -> Any:
+    try:
+        yield
+    except Exception as error:  # Each codec has its own errors.
+        raise SchemaError(f"cannot compile {what}: {type(error).__name__}: {models.explain(error)}") from error
+
+
+def mismatch(error: Exception, target: str, is_key: bool) -> SchemaMismatchError:
+    return SchemaMismatchError(f"the {PARTS[is_key]} does not match {target}: {models.explain(error)}")
+
+
+def json_source(kind: str, schema: Any, references: References) -> Optional[SchemaSource]:
+    """Validate the `schema` and `references` arguments of a format. Schema text is kept unchanged."""
+    if schema is None:
+        if references:
+            raise ConfigurationError("references requires a schema")
+        return None
+    try:
+        text = schema if isinstance(schema, str) else json.dumps(schema)
+        json.loads(text)
+    except (TypeError, ValueError) as error:
+        hint = "pass a class as model=" if isinstance(schema, type) else error
+        raise SchemaError(f"schema must be JSON text or its parsed form: {hint}") from None
+    try:
+        listed = tuple(SchemaReference(name, *target) for name, target in dict(references or {}).items())
+    except (TypeError, ValueError):
+        raise ConfigurationError("references must be {name: (subject, version)}") from None
+    for each in listed:
+        settings.text("a reference's subject", each.subject)
+        settings.whole("a reference's version", each.version, 1)
+    return SchemaSource(kind, text, listed)

@@ -1,0 +1,153 @@
+"""JSON values: typed by a model, or validated by a registered JSON Schema."""
+from __future__ import annotations
+
+import json
+from typing import Any, Callable, Optional, Type, overload
+from urllib.parse import unquote
+
+from kiel import libraries
+from kiel.clients.json_values import from_json
+from kiel.schemas import models
+from kiel.schemas.formats import Format, Read, References, RegistryFormat, Strategy, T, Write, json_source, mismatch
+from kiel.schemas.registry import Registry, ResolvedSchema
+
+# Relative references need a base URI. Nothing is ever requested from it.
+BASE_URI = "registry://schemas/"
+
+_encode_plain = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False).encode
+
+
+class Json(Format[T]):
+    """Plain JSON, without a registry or a prefix.
+
+    :param model: a pydantic 2 model, a msgspec Struct or a dataclass. It validates values in both directions
+    """
+
+    _model: models.Model
+
+    def __init__(self, model: Type[T]) -> None:
+        self._model = models.Model(model)
+        self._validates_itself = hasattr(model, "__pydantic_validator__")
+
+    def encode(self, value: Any, topic: str, is_key: bool) -> bytes:
+        model = self._model
+        try:
+            data = model.to_json(model.instance(value))
+            if not self._validates_itself:
+                # The constructors of Structs and dataclasses accept values that a consumer would reject.
+                model.from_json(data)
+            return data
+        except Exception as error:
+            raise mismatch(error, f"model {model.name}", is_key) from None
+
+    def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., T]:
+        read = self._model.from_json
+
+        def decode(data: bytes, headers: Any = None) -> T:
+            try:
+                return read(data)
+            except Exception as error:
+                raise mismatch(error, f"model {self._model.name}", is_key) from None
+
+        return decode
+
+
+class JsonSchema(RegistryFormat[T]):
+    """JSON that is validated in both directions, by draft 7 unless ``$schema`` names another.
+
+    The arguments are those of :class:`Avro`. A reference's name is its ``$ref``, and the record name is the ``title``.
+    """
+
+    _kinds = ("JSON",)
+
+    @overload
+    def __init__(
+        self: JsonSchema[Any], registry: Registry, schema: Any = None, model: None = None, register: bool = True,
+        subject: Strategy = "topic", references: References = None,
+    ) -> None: ...  # fmt: skip
+
+    @overload
+    def __init__(
+        self, registry: Registry, schema: Any = None, model: Optional[Type[T]] = None, register: bool = True,
+        subject: Strategy = "topic", references: References = None,
+    ) -> None: ...  # fmt: skip
+
+    def __init__(
+        self, registry: Registry, schema: Any = None, model: Any = None, register: bool = True,
+        subject: Strategy = "topic", references: References = None,
+    ) -> None:  # fmt: skip
+        _library()
+        self._model = None if model is None else models.Model(model)
+        super().__init__(registry, json_source("JSON", schema, references), register, subject)
+
+    def _record_name(self, text: str) -> Optional[str]:
+        schema = json.loads(text)
+        return schema.get("title") if isinstance(schema, dict) else None
+
+    def _compile_writer(self, schema: ResolvedSchema) -> Write:
+        return compile_writer(schema, self._model)
+
+    def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
+        return compile_reader(reader or writer, self._model)
+
+
+def compile_writer(schema: ResolvedSchema, model: Optional[models.Model] = None) -> Write:
+    validator = _validator(schema)
+
+    def write(value: Any) -> bytes:
+        if model is not None:
+            data = model.to_json(model.instance(value))
+        else:
+            try:
+                if validator.is_valid(value):
+                    return _encode_plain(value).encode()
+            except (TypeError, ValueError):
+                # It contains other types than JSON's, such as datetimes, so validate its JSON form.
+                pass
+            data = json.dumps(value, separators=(",", ":"), allow_nan=False, default=models.jsonable).encode()
+        plain = from_json(data)
+        if not validator.is_valid(plain):
+            raise _first_error(validator, plain)
+        return data
+
+    return write
+
+
+def compile_reader(schema: ResolvedSchema, model: Optional[models.Model] = None) -> Read:
+    validator = _validator(schema)
+
+    def read(data: bytes) -> Any:
+        value = from_json(data)
+        if not validator.is_valid(value):
+            raise _first_error(validator, value)
+        return value if model is None else model.from_json(data)
+
+    return read
+
+
+def _first_error(validator: Any, value: Any) -> models.FieldError:
+    error = next(validator.iter_errors(value))
+    return models.FieldError(error.message, *error.instance_path)
+
+
+def _library() -> Any:
+    with libraries.required("jsonschema-rs"):
+        import jsonschema_rs
+    return jsonschema_rs
+
+
+def _validator(schema: ResolvedSchema) -> Any:
+    root = json.loads(schema.text)
+    # The longest name that matches is the most specific one.
+    referenced = sorted(schema.referenced, key=lambda each: -len(each[0]))
+
+    def retrieve(uri: str) -> Any:
+        """Replaces the default retriever, which downloads any URL with a blocking request."""
+        for name, text in referenced:
+            if uri == name.rstrip("#") or unquote(uri).endswith("/" + name.lstrip("./")):
+                return json.loads(text)
+        raise LookupError("it is not among the schema's registered references")
+
+    has_draft = isinstance(root, dict) and "$schema" in root
+    build = _library().validator_for if has_draft else _library().Draft7Validator
+    return build(root, retriever=retrieve, validate_formats=False, base_uri=BASE_URI)

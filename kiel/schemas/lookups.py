@@ -1,0 +1,140 @@
+"""Caches the results of asynchronous lookups for synchronous callers.
+
+Callers drive the retries: a lookup makes another attempt only if somebody still asks for it. Nothing needs closing.
+"""
+from __future__ import annotations
+
+import asyncio
+import random
+from typing import Any, Awaitable, Callable, Dict, Hashable, Optional
+
+from kiel import backoff, clock, futures
+from kiel.exc import KielError, SchemaError, SchemaMismatchError
+from kiel.serde import NotReady
+
+FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.1, 5.0
+MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.005, 1.0
+REFUSAL_SECONDS = 30.0
+# Beyond this many unresolved lookups, refused and abandoned ones are evicted.
+MAX_UNRESOLVED = 1024
+
+# Receives the number of failed attempts.
+Operation = Callable[[int], Awaitable[Any]]
+
+
+class RegistryUnavailable(KielError):
+    """An attempt failed for a reason that says nothing about the schema."""
+
+
+class NotRegistered(KielError):
+    """The registry has no such schema, subject or version."""
+
+    def refusal(self, what: str) -> KielError:
+        return SchemaError(f"cannot find {what}: {self}")
+
+
+class UnknownSchemaId(NotRegistered):
+    """An id comes from the record, so unlike a missing reference, it can make the record a bad one."""
+
+    def refusal(self, what: str) -> KielError:
+        return SchemaMismatchError(f"cannot find {what}: {self}, or set missing_ms=None to keep waiting")
+
+
+class SchemaLookup:
+    """One unresolved lookup. ``refusal`` is its permanent error, or None."""
+
+    def __init__(self, what: str, operation: Operation, missing_seconds: float, store: Callable[[Any], None]) -> None:
+        self._what, self._operation, self._missing_left, self._store = what, operation, missing_seconds, store
+        self._began = self._failed_at = self._retry_at = self._used_at = clock.now()
+        self._attempts = 0
+        self._error: Optional[Exception] = None
+        self._wait: Optional[asyncio.Future[None]] = None
+        self.refusal: Optional[KielError] = None
+
+    @property
+    def is_expired(self) -> bool:
+        """Whether it was refused or abandoned long ago."""
+        return clock.now() - self._used_at > REFUSAL_SECONDS and (self._wait is None or self._wait.done())
+
+    def poll(self) -> KielError:
+        """Start an attempt if one is due, and return the error for the caller to raise."""
+        if self.refusal is not None:
+            # A shared exception would accumulate tracebacks.
+            return type(self.refusal)(str(self.refusal))
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:
+            return SchemaError(f"{self._what} is not cached, and fetching it requires a running event loop")
+        now = self._used_at = clock.now()
+        wait = self._wait
+        if wait is None or wait.done() or wait.get_loop() is not loop:
+            if now < self._retry_at:
+                wait = loop.create_future()
+                loop.call_later(self._retry_at - now, futures.resolve, wait, None)
+            else:
+                wait = loop.create_task(self._attempt())
+            self._wait = wait
+        seconds = max(self._retry_at - now, min((now - self._began) / 4, MAX_POLL_SECONDS), MIN_POLL_SECONDS)
+        text = f"waiting for {self._what}" + (f": {self._error}" if self._error else "")
+        return NotReady(text, wait, seconds * 1000, self._attempts)
+
+    async def _attempt(self) -> None:
+        if isinstance(self._error, NotRegistered):
+            # An outage does not count towards missing_ms.
+            self._missing_left -= clock.now() - self._failed_at
+        try:
+            self._store(await self._operation(self._attempts))
+        except RegistryUnavailable as error:
+            self._back_off(error, MAX_BACKOFF_SECONDS)
+        except NotRegistered as error:
+            if self._missing_left > 0:
+                self._back_off(error, self._missing_left)
+            else:
+                self.refusal = error.refusal(self._what)
+        except SchemaError as error:
+            self.refusal = error
+        except Exception as error:  # Callers must see every failure, and must not blame the record.
+            self.refusal = SchemaError(f"cannot load {self._what}: {error!r}")
+        self._used_at = clock.now()
+
+    def _back_off(self, error: Exception, limit: float) -> None:
+        delay = backoff.delay(self._attempts, FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, random.random())
+        self._error, self._failed_at = error, clock.now()
+        self._retry_at = self._failed_at + min(delay, limit)
+        self._attempts += 1
+
+
+class LookupCache:
+    """Results never expire, and all callers of one key share its attempts."""
+
+    def __init__(self) -> None:
+        self._results: Dict[Hashable, Any] = {}
+        self._unresolved: Dict[Hashable, SchemaLookup] = {}
+        self._evict_at = MAX_UNRESOLVED
+
+    def get(self, key: Hashable, what: str, operation: Operation, missing_seconds: float = 0) -> Any:
+        """Return the result, or raise NotReady or the refusal. `what` names the result in messages."""
+        if key in self._results:
+            return self._results[key]
+
+        def store(result: Any) -> None:
+            self._results[key] = result
+            self._unresolved.pop(key, None)
+
+        lookup = self._unresolved.get(key)
+        if lookup is None or lookup.is_expired:
+            if len(self._unresolved) >= self._evict_at:
+                self._evict()
+            lookup = self._unresolved[key] = SchemaLookup(what, operation, missing_seconds, store)
+        raise lookup.poll()
+
+    def has_capacity(self, key: Hashable) -> bool:
+        """Whether a speculative lookup of `key` stays within the limit."""
+        return key in self._unresolved or len(self._unresolved) < MAX_UNRESOLVED
+
+    def _evict(self) -> None:
+        for key, lookup in list(self._unresolved.items()):
+            if lookup.is_expired or (lookup.refusal is not None and len(self._unresolved) > MAX_UNRESOLVED // 2):
+                self._unresolved.pop(key, None)
+        # Evicting a lookup that a partition waits for would restart its missing_ms.
+        self._evict_at = max(MAX_UNRESOLVED, 2 * len(self._unresolved))

@@ -1,0 +1,166 @@
+"""Converts between plain values and the application's classes: pydantic models, msgspec Structs and dataclasses."""
+from __future__ import annotations
+
+import base64
+import dataclasses
+import datetime
+import decimal
+import enum
+import json
+import typing
+import uuid
+from typing import Any, Callable, Dict, List, Mapping, Optional
+
+from kiel import libraries, settings
+from kiel.exc import ConfigurationError
+
+MAX_ERROR_CHARACTERS = 500
+
+
+class FieldError(ValueError):
+    """A value is invalid at ``path``, a list of field names, map keys and array indexes."""
+
+    def __init__(self, reason: str, *path: Any) -> None:
+        super().__init__(reason)
+        self.path = list(path)
+
+    def __str__(self) -> str:
+        return (f"field {'.'.join(map(str, self.path))}: " if self.path else "") + self.args[0]
+
+
+def inside(step: Any, error: Exception) -> FieldError:
+    """Return `error` as a FieldError whose path starts with `step`."""
+    if isinstance(error, FieldError):
+        return FieldError(error.args[0], step, *error.path)
+    return FieldError(str(error), step)
+
+
+def explain(error: Any) -> str:
+    """Describe a codec's or model's error in one printable line."""
+    if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
+        text = "; ".join(str(FieldError(each["msg"], *each["loc"])) for each in error.errors()[:5])
+    else:
+        text = str(error) or type(error).__name__
+    text = text[:MAX_ERROR_CHARACTERS]
+    return text if text.isprintable() else repr(text)[1:-1]
+
+
+class Model:
+    """The conversions for one model, by its own library. ``classes`` lists the model classes that it contains."""
+
+    from_json: Callable[[bytes], Any]
+    from_plain: Callable[[Any], Any]
+    to_json: Callable[[Any], bytes]
+    to_jsonable: Callable[[Any], Any]
+
+    def __init__(self, model: Any) -> None:
+        self.name = getattr(model, "__name__", None) or str(model)
+        self.classes: List[type] = []
+        self._type = model
+        self._collect(model)
+        if not self.classes:
+            given = model.__name__ if isinstance(model, type) else settings.describe(model)
+            raise ConfigurationError(f"model must be a pydantic 2 model, a msgspec Struct or a dataclass, not {given}")
+        try:
+            if any(hasattr(each, "__pydantic_validator__") for each in self.classes):
+                self._use_pydantic()
+            else:
+                self._use_msgspec()
+        except (TypeError, NameError, RuntimeError) as error:
+            raise ConfigurationError(f"cannot use {self.name} as a model: {error}") from error
+
+    def _collect(self, kind: Any) -> None:
+        nested = list(typing.get_args(kind))
+        kind = typing.get_origin(kind) or kind
+        if isinstance(kind, type) and kind not in self.classes and _attributes(kind) is not None:
+            self.classes.append(kind)
+            fields = getattr(kind, "model_fields", None)
+            try:
+                hints = typing.get_type_hints(kind) if fields is None else {k: v.annotation for k, v in fields.items()}
+            except (NameError, TypeError) as error:
+                raise ConfigurationError(f"cannot resolve the annotations of {kind.__name__}: {error}") from error
+            nested += hints.values()
+        for each in nested:
+            self._collect(each)
+
+    def _use_pydantic(self) -> None:
+        with libraries.required("pydantic"):
+            from pydantic import TypeAdapter
+            from pydantic_core import to_jsonable_python
+        adapter = TypeAdapter(self._type)
+        # This raises for undefined annotations, which would otherwise make every record a bad one.
+        self.from_json, self.from_plain = adapter.validator.validate_json, adapter.validator.validate_python
+        self.to_json = lambda value: adapter.serializer.to_json(value, by_alias=True, round_trip=True, warnings="error")
+        self.to_jsonable = to_jsonable_python
+
+    def _use_msgspec(self) -> None:
+        with libraries.required("msgspec"):
+            import msgspec
+        try:
+            self.from_json = msgspec.json.Decoder(self._type).decode
+        except TypeError:
+            if not all(map(dataclasses.is_dataclass, self.classes)):
+                raise
+            # msgspec does not support unions of dataclasses.
+            return self._use_pydantic()
+        self.from_plain = lambda value: msgspec.convert(value, self._type, str_keys=True)
+        self.to_json, self.to_jsonable = msgspec.json.Encoder().encode, msgspec.to_builtins
+
+    def instance(self, value: Any) -> Any:
+        """Return an instance unchanged, and validate and convert anything else."""
+        return value if type(value) is self._type else self.from_plain(value)
+
+
+def _attributes(kind: Any) -> Optional[Dict[str, str]]:
+    """Return {serialized name: attribute} for a model class, or None for another class."""
+    if hasattr(kind, "model_fields"):
+        return {field.serialization_alias or name: name for name, field in kind.model_fields.items()}
+    if hasattr(kind, "__struct_fields__"):
+        return dict(zip(kind.__struct_encode_fields__, kind.__struct_fields__))
+    if dataclasses.is_dataclass(kind):
+        return {field.name: field.name for field in dataclasses.fields(kind)}
+    return None
+
+
+_attribute_cache: Dict[type, Optional[Dict[str, str]]] = {}
+
+
+def fields_of(value: Any) -> Optional[Mapping[str, Any]]:
+    """Return the fields of a model instance or mapping, or None. Nested instances keep their classes."""
+    kind = type(value)
+    if kind not in _attribute_cache:
+        _attribute_cache[kind] = _attributes(kind)
+    attributes = _attribute_cache[kind]
+    if attributes is None:
+        return value if isinstance(value, Mapping) else None
+    return {name: getattr(value, attribute) for name, attribute in attributes.items()}
+
+
+def estimate_size(value: Any) -> int:
+    """Estimate the encoded size of a value whose schema is unknown."""
+    if isinstance(value, (str, bytes, bytearray)):
+        return 1 + len(value)
+    if isinstance(value, (list, tuple, set, frozenset)):
+        return 1 + sum(map(estimate_size, value))
+    fields = fields_of(value)
+    return 4 if fields is None else estimate_size(list(fields.values()))
+
+
+def jsonable(value: Any) -> Any:
+    """The ``default`` function of a JSON encoder, for models and Avro's logical types."""
+    if isinstance(value, (datetime.date, datetime.time)):
+        return value.isoformat()
+    if isinstance(value, (decimal.Decimal, uuid.UUID)):
+        return str(value)
+    if isinstance(value, bytes):
+        return base64.b64encode(value).decode()
+    if isinstance(value, enum.Enum):
+        return value.value
+    fields = fields_of(value)
+    if fields is None:
+        raise TypeError(f"JSON cannot represent a {type(value).__name__}")
+    return dict(fields)
+
+
+def display_json(value: Any) -> bytes:
+    return json.dumps(value, default=jsonable, ensure_ascii=False).encode("utf-8", "backslashreplace")

@@ -1,0 +1,174 @@
+"""The Schema Registry client."""
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+import ssl
+import uuid
+from typing import Any, Awaitable, Callable, Dict, Hashable, NamedTuple, Optional, Sequence, Tuple, Union
+from urllib.parse import quote
+
+from kiel import clock, settings
+from kiel.exc import SchemaError, SchemaMismatchError
+from kiel.schemas.lookups import LookupCache, NotRegistered, UnknownSchemaId
+from kiel.schemas.transport import RegistryTransport
+from kiel.serde import NotReady
+
+log = logging.getLogger(__name__)
+
+# The minimum interval between warnings about unknown ids
+WARNING_SECONDS = 600.0
+
+SchemaId = Union[int, uuid.UUID]
+
+
+class SchemaReference(NamedTuple):
+    name: str
+    subject: str
+    version: int
+
+
+class SchemaSource(NamedTuple):
+    """A schema to register. Its ``imports`` are (name, SchemaSource), and are registered first, under their names."""
+
+    kind: str
+    text: str
+    references: Tuple[SchemaReference, ...] = ()
+    imports: Tuple[Tuple[str, Any], ...] = ()
+
+
+class ResolvedSchema(NamedTuple):
+    """A schema with the (name, text) of all direct and indirect references, nearest first."""
+
+    kind: str
+    text: str
+    referenced: Tuple[Tuple[str, str], ...] = ()
+
+
+class Registry:
+    """A Confluent-compatible Schema Registry. Formats and clients can share it, and it needs no ``close()``.
+
+    :param url: the base URL, which may have a path, or a list of URLs for failover
+    :param auth: (user, password), or a function or coroutine that returns a bearer token. It is called again when the
+        registry rejects the token
+    :param ssl_options: a dict or an SSLContext, as for a client. The default trusts the system's CA certificates
+    :param missing_ms: how long a consumer retries an unknown schema id before its records count as bad; None is forever
+    """
+
+    def __init__(
+        self,
+        url: Union[str, Sequence[str]],
+        auth: Union[Tuple[str, str], Callable[[], Union[str, Awaitable[str]]], None] = None,
+        ssl_options: Union[bool, Dict[str, Any], ssl.SSLContext, None] = None,
+        missing_ms: Optional[float] = 10000,
+    ) -> None:
+        missing_seconds = math.inf if missing_ms is None else settings.number("missing_ms", missing_ms) / 1000
+        self._store = SchemaStore(RegistryTransport(url, auth, ssl_options), missing_seconds)
+
+
+class SchemaStore:
+    """The formats' view of a Registry. Each method returns a cached result, or requests it and raises NotReady."""
+
+    def __init__(self, transport: RegistryTransport, missing_seconds: float) -> None:
+        self._transport, self._missing_seconds, self._cache = transport, missing_seconds, LookupCache()
+        self._versions: Dict[Tuple[str, int], Dict[str, Any]] = {}
+        self._imported: Dict[Tuple[str, str], int] = {}
+        self._warn_at = -math.inf
+
+    def by_id(self, schema_id: SchemaId) -> ResolvedSchema:
+        async def fetch(url: str) -> ResolvedSchema:
+            path = f"/schemas/{'ids' if isinstance(schema_id, int) else 'guids'}/{schema_id}"
+            try:
+                answer = await self._transport.request(url, path, {"schema": str})
+            except NotRegistered as error:
+                if self._missing_seconds == math.inf and clock.now() >= self._warn_at:
+                    self._warn_at = clock.now() + WARNING_SECONDS
+                    log.warning("waiting for schema id %s (missing_ms=None): %s", schema_id, error)
+                raise UnknownSchemaId(str(error)) from None
+            return await self._resolve(url, _source(answer))
+
+        return self._get(schema_id, f"schema id {schema_id}", fetch, self._missing_seconds)
+
+    def prefetch(self, schema_id: SchemaId) -> None:
+        """Request a schema early. Any error is raised when its record is decoded."""
+        if self._cache.has_capacity(schema_id):
+            with contextlib.suppress(NotReady, SchemaError, SchemaMismatchError):
+                self.by_id(schema_id)
+
+    def latest(self, subject: str) -> Tuple[int, ResolvedSchema]:
+        async def fetch(url: str) -> Tuple[int, ResolvedSchema]:
+            answer = await self._transport.request(url, _path(subject, "/versions/latest"), {"id": int, "schema": str})
+            return answer["id"], await self._resolve(url, _source(answer))
+
+        return self._get(subject, f"the latest schema of subject {subject}", fetch)
+
+    def resolved(self, source: SchemaSource) -> ResolvedSchema:
+        if not source.references:
+            return ResolvedSchema(source.kind, source.text)
+        return self._get(source, "the schema's references", lambda url: self._resolve(url, source))
+
+    def id_of(self, subject: str, source: SchemaSource, register: bool) -> int:
+        async def fetch(url: str) -> int:
+            body = await self._body(url, source, register)
+            return (await (self._register if register else self._find)(url, subject, body))["id"]
+
+        return self._get((subject, source, register), f"the schema's id in subject {subject}", fetch)
+
+    def _get(self, key: Hashable, what: str, fetch: Callable[[str], Awaitable[Any]], missing_seconds: float = 0) -> Any:
+        urls, first = self._transport.urls, self._transport.preferred
+        return self._cache.get(key, what, lambda failures: fetch(urls[(first + failures) % len(urls)]), missing_seconds)
+
+    async def _resolve(self, url: str, source: SchemaSource) -> ResolvedSchema:
+        texts: Dict[SchemaReference, str] = {}
+        queue = list(source.references)
+        for reference in queue:
+            if reference in texts:
+                continue
+            key = reference.subject, reference.version
+            if key not in self._versions:
+                # Old records may depend on a soft-deleted version.
+                path = _path(reference.subject, f"/versions/{reference.version:d}?deleted=true")
+                self._versions[key] = await self._transport.request(url, path, {"schema": str})
+            found = _source(self._versions[key])
+            texts[reference] = found.text
+            queue.extend(found.references)
+        return ResolvedSchema(source.kind, source.text, tuple((each.name, text) for each, text in texts.items()))
+
+    async def _body(self, url: str, source: SchemaSource, register: bool) -> Dict[str, Any]:
+        references = list(source.references)
+        for name, imported in source.imports:
+            if (name, imported.text) not in self._imported:
+                request = await self._body(url, imported, register)
+                if register:
+                    await self._register(url, name, request)
+                self._imported[name, imported.text] = (await self._find(url, name, request))["version"]
+            references.append(SchemaReference(name, name, self._imported[name, imported.text]))
+        # Registries that support only Avro reject the other fields.
+        body: Dict[str, Any] = {"schema": source.text}
+        if source.kind != "AVRO":
+            body["schemaType"] = source.kind
+        if references:
+            body["references"] = [each._asdict() for each in references]
+        return body
+
+    async def _register(self, url: str, subject: str, body: Dict[str, Any]) -> Dict[str, Any]:
+        return await self._transport.request(url, _path(subject, "/versions"), {"id": int}, body)
+
+    async def _find(self, url: str, subject: str, body: Dict[str, Any]) -> Dict[str, Any]:
+        expected: Dict[str, type] = {"id": int, "version": int}
+        try:
+            return await self._transport.request(url, _path(subject, ""), expected, body)
+        except NotRegistered:
+            # The registered text may differ only in whitespace.
+            return await self._transport.request(url, _path(subject, "?normalize=true"), expected, body)
+
+
+def _path(subject: str, rest: str) -> str:
+    return "/subjects/" + quote(subject, safe="") + rest
+
+
+def _source(answer: Dict[str, Any]) -> SchemaSource:
+    listed = answer.get("references") or ()
+    references = tuple(SchemaReference(each["name"], each["subject"], each["version"]) for each in listed)
+    return SchemaSource(answer.get("schemaType") or "AVRO", answer["schema"], references)

@@ -1,0 +1,147 @@
+"""HTTP requests to a Schema Registry: authentication, TLS and the classification of failures."""
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+import logging
+import re
+import threading
+from typing import Any, Dict, List, Optional, Set
+from urllib.parse import urlsplit
+
+from tornado.simple_httpclient import SimpleAsyncHTTPClient
+
+from kiel import callbacks, futures, settings
+from kiel.connection import tls
+from kiel.exc import ConfigurationError, SchemaError
+from kiel.schemas.lookups import NotRegistered, RegistryUnavailable
+
+log = logging.getLogger(__name__)
+
+CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
+TIMEOUT_SECONDS = 10.0
+MAX_CONCURRENT_REQUESTS = 4
+MAX_RESPONSE_BYTES = 16 * 1024 * 1024
+NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
+
+
+class RegistryTransport:
+    """Sends single requests, without retries. ``preferred`` is the index of the URL that last succeeded."""
+
+    def __init__(self, url: Any, auth: Any, ssl_options: Any) -> None:
+        self.urls, self.preferred = _parse_urls(url), 0
+        uses_tls = any(urlsplit(each).scheme == "https" for each in self.urls)
+        if ssl_options is not None and not uses_tls:
+            raise ConfigurationError("TLS options require a registry URL that starts with https://")
+        self._context = tls.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
+        self._token_provider = auth if callable(auth) else None
+        self._authorization = None if auth is None or callable(auth) else _basic(auth)
+        self._local = threading.local()
+        self._failures = 0
+        self._logged_levels: Set[int] = set()
+
+    async def request(self, url: str, path: str, expected: Dict[str, type], body: Any = None) -> Dict[str, Any]:
+        """GET `path`, or POST `body` to it. Return a response that has the `expected` fields."""
+        async with self._slots():
+            response = await self._fetch(url, path, body)
+        status, answer = response.code, _parse_object(response.body)
+        if status == 200 and all(isinstance(answer.get(name), kind) for name, kind in expected.items()):
+            self._succeeded(url)
+            return answer
+        if status in (401, 403):
+            if self._token_provider is not None:
+                self._authorization = None
+            raise self._failed(url, f"denied access (HTTP {status}); check the credentials", logging.ERROR)
+        message = repr(str(answer.get("message"))[:1000])
+        if status == 404 and answer.get("error_code") in NOT_FOUND_CODES:
+            raise NotRegistered(f"the registry at {url} answered {message}; check that it is the right registry")
+        if status in (409, 422) and body is not None and "error_code" in answer:
+            reason = "incompatible" if status == 409 else "invalid"
+            raise SchemaError(f"the registry at {url} rejected the schema for {path} as {reason}: {message}")
+        if status >= 500 or status == 429:
+            raise self._failed(url, f"answered HTTP {status}")
+        raise self._failed(url, f"sent an unexpected response (HTTP {status}); check the URL and its path")
+
+    def _slots(self) -> asyncio.Semaphore:
+        """Return the current event loop's request limit. A module-level Registry can outlive an event loop."""
+        local, loop = self._local, asyncio.get_running_loop()
+        if getattr(local, "loop", None) is not loop:
+            local.loop, local.slots = loop, asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        return local.slots
+
+    async def _fetch(self, url: str, path: str, body: Any) -> Any:
+        headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Content-Type": CONTENT_TYPE}
+        authorization = self._authorization = self._authorization or await self._bearer(url)
+        if authorization is not None:
+            headers["Authorization"] = authorization
+        # The shared client would queue these requests behind the application's.
+        client = SimpleAsyncHTTPClient(force_instance=True, max_body_size=MAX_RESPONSE_BYTES)
+        try:
+            with contextlib.closing(client):
+                context = self._context and await tls.current(self._context)
+                fetching = client.fetch(
+                    url + path, method="GET" if body is None else "POST", body=body and json.dumps(body),
+                    headers=headers, ssl_options=context, connect_timeout=TIMEOUT_SECONDS,
+                    request_timeout=TIMEOUT_SECONDS, follow_redirects=False, raise_error=False,
+                )  # fmt: skip
+                return await futures.shielded(fetching)
+        except Exception as error:  # Tornado raises socket, TLS, HTTP and decompression errors.
+            raise self._failed(url, f"is unreachable ({type(error).__name__}: {error})") from None
+
+    async def _bearer(self, url: str) -> Optional[str]:
+        if self._token_provider is None:
+            return None
+        try:
+            token = self._token_provider()
+            if callbacks.is_awaitable(token):
+                token = await futures.within(TIMEOUT_SECONDS, callbacks.as_future(token))
+        except Exception as error:  # The application's error message may contain a secret.
+            raise self._failed(url, f"needs a token, but auth() raised {type(error).__name__}", logging.ERROR) from None
+        if not isinstance(token, str) or not re.fullmatch(r"[!-~]+", token):
+            text = f"needs a token without whitespace, but auth() returned {settings.describe(token)}"
+            raise self._failed(url, text, logging.ERROR)
+        return f"Bearer {token}"
+
+    def _failed(self, url: str, what: str, level: int = logging.WARNING) -> RegistryUnavailable:
+        error = RegistryUnavailable(f"the registry at {url} {what}")
+        self._failures += 1
+        if level not in self._logged_levels:
+            self._logged_levels.add(level)
+            log.log(level, "%s; retrying with backoff", error)
+        return error
+
+    def _succeeded(self, url: str) -> None:
+        if self._failures:
+            log.info("the registry at %s is available after %d failed requests", url, self._failures)
+        self.preferred, self._failures = self.urls.index(url), 0
+        self._logged_levels.clear()
+
+
+def _parse_object(body: bytes) -> Dict[str, Any]:
+    """Return a JSON object, or an empty one for any other body."""
+    try:
+        parsed = json.loads(body)
+    except (ValueError, RecursionError):
+        return {}
+    return parsed if isinstance(parsed, dict) else {}
+
+
+def _parse_urls(given: Any) -> List[str]:
+    urls = given.split(",") if isinstance(given, str) else given
+    if not (isinstance(urls, (list, tuple)) and urls and all(isinstance(each, str) for each in urls)):
+        raise ConfigurationError(f"the registry URL must be a string or a list of them, not {settings.describe(given)}")
+    if any("@" in each for each in urls):
+        raise ConfigurationError("the registry URL must not contain credentials; pass them separately")
+    urls = [each.strip().rstrip("/") for each in urls]
+    if not all(re.fullmatch(r"https?://([\w.-]+|\[[\da-fA-F:.]+\])(:\d{1,5})?(/[^\s?#]*)?", each) for each in urls):
+        raise ConfigurationError("the registry URL must have the form http[s]://HOST[:PORT][/PATH]")
+    return urls
+
+
+def _basic(auth: Any) -> str:
+    if not isinstance(auth, (tuple, list)) or len(auth) != 2:
+        raise ConfigurationError("auth must be (user, password), or a function that returns a bearer token")
+    pair = settings.secret("the registry user", auth[0]) + ":" + settings.secret("the registry password", auth[1])
+    return "Basic " + base64.b64encode(pair.encode()).decode()

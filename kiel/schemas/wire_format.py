@@ -1,0 +1,63 @@
+"""Confluent's wire format: the schema id in a prefix or a header, and Protobuf message indexes."""
+from __future__ import annotations
+
+import struct
+import uuid
+from typing import Any, Sequence, Tuple, Union
+
+PREFIX_BYTES = 5
+# Indexed by is_key
+ID_HEADERS = ("__value_schema_id", "__key_schema_id")
+
+
+def prefix(schema_id: int) -> bytes:
+    return struct.pack(">bi", 0, schema_id)
+
+
+def locate(data: bytes, headers: Any, is_key: bool) -> Tuple[bytes, int]:
+    """Return (the encoded schema id, where the rest of `data` starts). The last id header takes precedence."""
+    for name, value in reversed(headers or ()):
+        if name == ID_HEADERS[is_key] and value:
+            return value[: 17 if value[0] else PREFIX_BYTES], 0
+    return data[:PREFIX_BYTES], PREFIX_BYTES
+
+
+def parse_id(encoded: bytes) -> Union[int, uuid.UUID]:
+    """Return the id or GUID that `locate` found, or raise ValueError."""
+    if len(encoded) == 17 and encoded[0] == 1:
+        return uuid.UUID(bytes=encoded[1:])
+    if len(encoded) != PREFIX_BYTES or encoded[0] != 0 or encoded[1] >= 0x80:
+        raise ValueError("it has no valid schema id, so it was not written by a Schema Registry serializer")
+    return int.from_bytes(encoded[1:], "big")
+
+
+def read_zigzag(data: bytes, position: int) -> Tuple[int, int]:
+    """Return (a zigzag varint, the position after it), or raise ValueError."""
+    number = 0
+    for index, byte in enumerate(data[position : position + 10]):
+        number |= (byte & 0x7F) << 7 * index
+        if byte < 0x80:
+            return (number >> 1) ^ -(number & 1), position + index + 1
+    raise ValueError("an integer is truncated or too long")
+
+
+def message_indexes(path: Sequence[int]) -> bytes:
+    """Encode the path of a Protobuf message in its file."""
+    encoded = bytearray()
+    for number in [0] if list(path) == [0] else [len(path), *path]:
+        number <<= 1
+        while number >= 0x80:
+            encoded.append(number & 0x7F | 0x80)
+            number >>= 7
+        encoded.append(number)
+    return bytes(encoded)
+
+
+def skip_message_indexes(data: bytes, position: int) -> int:
+    """Return where the Protobuf payload starts."""
+    count, position = read_zigzag(data, position)
+    if not 0 <= count <= 100:  # Protobuf's own nesting limit
+        raise ValueError("its Protobuf message indexes are invalid")
+    for _ in range(count):
+        _, position = read_zigzag(data, position)
+    return position

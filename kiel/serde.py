@@ -1,0 +1,89 @@
+"""The interface between the clients and the formats in ``kiel.schemas``.
+
+Encoding and decoding are synchronous. A format that lacks a schema says so, and the client decides how to wait.
+"""
+from tornado import gen
+
+from kiel import clock, futures
+from kiel.exc import DeadlineError, Retry
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Iterable, Optional, Tuple  # noqa: F401
+
+
+class NotReady(Retry):
+    """A schema is not available yet. Call again when ``future`` resolves, or after ``after_ms``.
+
+    The Future is shared and never fails. ``attempts`` counts the failed requests so far.
+    """
+
+    def __init__(self, message, future, after_ms, attempts):
+        # type: (str, Any, float, int) -> None
+        super(NotReady, self).__init__(message, after_ms)
+        self.future, self.attempts = future, attempts
+
+
+class Deferred(object):
+    """A key or value of about ``size`` bytes that awaits its schema id. ``encode()`` returns it or raises NotReady."""
+
+    __slots__ = ("size", "encode")
+
+    def __init__(self, size, encode):
+        # type: (int, Callable[[], bytes]) -> None
+        self.size, self.encode = size, encode
+
+
+class Serde(object):
+    """A serializer and deserializer that depends on a record's topic and headers. It never receives None."""
+
+    def __call__(self, data):
+        # type: (bytes) -> Any
+        """Decode a value without its record, like a deserializer function."""
+        return self.decoder(None, False)(data)
+
+    def encode(self, value, topic, is_key):
+        # type: (Any, str, bool) -> Any
+        """Return bytes or a Deferred. Later changes to `value` affect neither."""
+        raise NotImplementedError
+
+    def decoder(self, topic, is_key):
+        # type: (Optional[str], bool) -> Callable[..., Any]
+        """Return ``decode(data, headers=None)``. It raises NotReady, SchemaError, or another error for a bad record."""
+        raise NotImplementedError
+
+    def prefetch(self, upcoming, is_key):
+        # type: (Iterable[Tuple[Optional[bytes], Any]], bool) -> None
+        """Request the schemas of the upcoming (data, headers), so that the waits for them overlap."""
+
+    def to_json(self, value):
+        # type: (Any) -> bytes
+        """Render a decoded value as JSON, for display."""
+        raise NotImplementedError
+
+
+def encoded(data):
+    # type: (Any) -> Any
+    """Return the bytes of a Deferred, or anything else unchanged."""
+    return data.encode() if type(data) is Deferred else data
+
+
+def placeholder(data):
+    # type: (Any) -> Any
+    """Return bytes of a Deferred's size, or anything else unchanged."""
+    return b"\0" * data.size if type(data) is Deferred else data
+
+
+@gen.coroutine
+def when_ready(function, timeout_ms):
+    # type: (Callable[[], Any], float) -> Any
+    """Return the result of `function` once it stops raising NotReady, or raise DeadlineError."""
+    deadline = clock.now() + timeout_ms / 1000.0
+    while True:
+        try:
+            raise gen.Return(function())
+        except NotReady as error:
+            waiting = error
+        try:
+            yield futures.within(deadline - clock.now(), waiting.future)
+        except gen.TimeoutError:
+            raise DeadlineError("timed out after %d ms while %s" % (timeout_ms, waiting))
