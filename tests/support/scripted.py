@@ -101,6 +101,7 @@ KAFKA_4_4 = {
     "offset_for_leader_epoch": (2, 4), "sasl_handshake": (0, 1), "sasl_authenticate": (0, 2),
     "create_topics": (2, 7), "delete_topics": (1, 6), "elect_leaders": (0, 2), "add_partitions_to_txn": (0, 5),
     "add_offsets_to_txn": (0, 4), "end_txn": (0, 5), "txn_offset_commit": (0, 6),
+    "consumer_group_heartbeat": (0, 1),
 }
 KAFKA_2_0 = {
     "produce": (0, 6), "fetch": (0, 8), "offset": (0, 3), "metadata": (0, 6), "api_versions": (0, 2),

@@ -4,7 +4,7 @@ from tornado.concurrent import Future
 from kiel import futures
 from kiel.protocol import describe_groups, heartbeat, join_group, leave_group, sync_group
 from kiel.testing.apis.groups import group_error
-from kiel.testing.state.classic_group import STABLE
+from kiel.testing.state.classic_group import STABLE, ClassicGroup
 from kiel.testing.state.errors import codes
 
 if False:  # Python 2.7 has no typing module.
@@ -25,16 +25,20 @@ def _deferred(response_class, **defaults):
     return future, lambda **fields: futures.resolve(future, response_class(**dict(defaults, **fields)))
 
 
-def _request_error(broker, request, error):
-    # type: (BrokerNode, Any, InjectedError) -> int
+def _request_error(broker, request, error, wrong_type=codes.UNKNOWN_MEMBER_ID):
+    # type: (BrokerNode, Any, InjectedError, int) -> int
     if not request.group_id:
         return codes.INVALID_GROUP_ID
-    return group_error(broker, request.group_id, error.code, request.member_id)
+    is_classic = isinstance(broker.cluster.group(request.group_id, create=False), ClassicGroup)
+    return group_error(broker, request.group_id, error.code, request.member_id) or (0 if is_classic else wrong_type)
 
 
 def handle_join_group(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    request, code = call.body, _request_error(broker, call.body, error)
+    cluster, request = broker.cluster, call.body
+    if request.group_id in cluster.groups and not error.code:
+        cluster.convert_empty_group(request.group_id, cluster.group_class(cluster.timers, cluster.rebalance_delay_ms))
+    code = _request_error(broker, request, error, codes.INCONSISTENT_GROUP_PROTOCOL)
     future, respond = _deferred(join_group.JoinGroupResponse, member_id=request.member_id)
     if code or not 0 < request.session_timeout_ms <= MAX_SESSION_TIMEOUT_MS:
         respond(error_code=code or codes.INVALID_SESSION_TIMEOUT)
@@ -64,7 +68,7 @@ def handle_heartbeat(broker, call, error):
 
 def handle_leave_group(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    request, code = call.body, _request_error(broker, call.body, error)
+    request, code = call.body, _request_error(broker, call.body, error, wrong_type=0)
     group = broker.cluster.group(request.group_id, create=False)
     if call.version < 3:
         return leave_group.LeaveGroupResponse(error_code=code or group.leave(request.member_id, None))
@@ -91,7 +95,7 @@ def handle_describe_groups(broker, call, error):
 def _describe(broker, name, version, injected):
     # type: (BrokerNode, str, int, int) -> Any
     group, code = broker.cluster.groups.get(name), group_error(broker, name, injected)
-    if code or group is None:
+    if code or not isinstance(group, ClassicGroup):
         code = code or (codes.GROUP_ID_NOT_FOUND if version >= 6 else 0)
         return describe_groups.DescribedGroup(error_code=code, group_id=name, group_state=u"Dead")
     is_stable = group.state == STABLE

@@ -23,9 +23,17 @@ PARTITION_ERRORS = codes.UNKNOWN_TOPIC_OR_PARTITION, codes.TOPIC_AUTHORIZATION_F
 def _member_error(broker, request, error, transactional):
     # type: (BrokerNode, Any, InjectedError, bool) -> int
     group = broker.cluster.group(request.group_id, create=False)
-    return group_error(broker, request.group_id, error.request_code, request.member_id) or group.commit_error(
-        request.member_id, request.generation_id_or_member_epoch, request.group_instance_id, transactional
+    member_id, epoch, ids = request.member_id, request.generation_id_or_member_epoch, broker.cluster.topic_ids
+    code = group_error(broker, request.group_id, error.request_code, member_id)
+    code = code or group.commit_error(member_id, epoch, request.group_instance_id, transactional)
+    partitions = (
+        (ids.get(topic.name) or getattr(topic, "topic_id", None), each.partition_index)
+        for topic in request.topics
+        for each in topic.partitions
     )
+    if not code and group.is_stale(member_id, epoch, partitions):
+        return codes.ILLEGAL_GENERATION if transactional else codes.STALE_MEMBER_EPOCH
+    return code
 
 
 def _accept(cluster, topic, partitions, request_code, error, accepted):

@@ -74,15 +74,9 @@ class ClassicGroup(CoordinatedGroup):
 
     # Validation
 
-    def _static_member(self, instance_id):
-        # type: (Optional[str]) -> str
-        """Return the member id that holds a group instance id, or an empty string."""
-        holders = (key for key, member in self.members.items() if member.instance_id == instance_id)
-        return u"" if instance_id is None else next(holders, u"")
-
     def _member_error(self, member_id, generation, instance_id):
         # type: (str, int, Optional[str]) -> int
-        if self._static_member(instance_id) not in (u"", member_id):
+        if self.static_member(instance_id) not in (u"", member_id):
             return codes.FENCED_INSTANCE_ID
         if member_id not in self.members:
             return codes.UNKNOWN_MEMBER_ID
@@ -124,7 +118,7 @@ class ClassicGroup(CoordinatedGroup):
             return respond(error_code=codes.MEMBER_ID_REQUIRED, member_id=member_id)
         self._issued_ids.discard(member_id)
         self.protocol_type = request.protocol_type
-        member, replaced_id = JoinedMember(request, client_id), self._static_member(request.group_instance_id)
+        member, replaced_id = JoinedMember(request, client_id), self.static_member(request.group_instance_id)
         if replaced_id and not request.member_id:
             fields = self._replace(replaced_id, member_id, member, version)
         else:
@@ -189,7 +183,7 @@ class ClassicGroup(CoordinatedGroup):
         if member_id in self._issued_ids:
             self._issued_ids.remove(member_id)
             return 0
-        member_id = member_id or self._static_member(instance_id)
+        member_id = member_id or self.static_member(instance_id)
         code = self._member_error(member_id, self.generation, instance_id)
         if not code:
             self.remove(member_id)

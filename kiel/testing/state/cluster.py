@@ -83,6 +83,7 @@ class ClusterState(object):
         self.read_replicas = {}  # type: Dict[str, int]  # {consumer's rack: broker id} (KIP-392)
         self.coordinators = {}  # type: Dict[Tuple[int, str], int]  # {(key type, key): broker id}
         self.groups = {}  # type: Dict[str, Any]
+        self.group_configs = {}  # type: Dict[str, Dict[str, str]]
         self.transactional_ids = {}  # type: Dict[str, TransactionalId]
         self.next_producer_id = 1000
         self.changed = locks.Condition()  # wakes long-poll fetches
@@ -110,6 +111,14 @@ class ClusterState(object):
         if create:
             self.groups[name] = group
         return group
+
+    def convert_empty_group(self, name, new):
+        # type: (str, Any) -> None
+        """Store `new` if the group is unknown, or is an empty consumer group of the other protocol. Keep offsets."""
+        old = self.groups.setdefault(name, new)
+        if not old.members and {old.group_type, new.group_type} == {u"classic", u"consumer"}:
+            new.offsets, new.epochs, new.pending_offsets = old.offsets, old.epochs, old.pending_offsets
+            self.groups[name] = new
 
     def transactional(self, name):
         # type: (str) -> TransactionalId

@@ -2,8 +2,10 @@
 
 A group protocol is a subclass with its own membership state machine, plus a module in ``apis`` for its requests.
 """
+from kiel.testing.state.errors import codes
+
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional, Tuple  # noqa: F401
+    from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401
 
     TP = Tuple[str, int]
     Offsets = Dict[TP, Tuple[int, str, int]]  # offset, metadata, leader epoch
@@ -32,6 +34,17 @@ class CoordinatedGroup(object):
         """Return the error code for a commit by this member, or 0."""
         raise NotImplementedError
 
+    def is_stale(self, member_id, epoch, partitions):
+        # type: (str, int, Iterable[Tuple[bytes, int]]) -> bool
+        """Whether a member epoch is invalid for a commit of these (topic id, partition) pairs."""
+        return False
+
+    def static_member(self, instance_id):
+        # type: (Optional[str]) -> str
+        """Return the member id that holds a group instance id, or an empty string."""
+        holders = (key for key, member in self.members.items() if member.instance_id == instance_id)
+        return u"" if instance_id is None else next(holders, u"")
+
     def is_subscribed(self, topic):
         # type: (str) -> bool
         raise NotImplementedError
@@ -40,6 +53,14 @@ class CoordinatedGroup(object):
         # type: (str) -> None
         """Remove a member, if present, and reassign its partitions."""
         raise NotImplementedError
+
+    def leave(self, member_id, instance_id):
+        # type: (str, Optional[str]) -> int
+        """Apply LeaveGroup, which administrators send to groups of any protocol. Return the error code."""
+        member_id = member_id or self.static_member(instance_id)
+        code = 0 if member_id in self.members else codes.UNKNOWN_MEMBER_ID
+        self.remove(member_id)
+        return code
 
     def commit(self, offsets):
         # type: (Offsets) -> None

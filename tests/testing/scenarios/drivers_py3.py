@@ -14,6 +14,7 @@ TIMEOUT = 60
 
 class KielDriver(contextlib.AsyncExitStack):
     errors = kiel.KielError
+    group_protocol = "classic"
 
     def __init__(self, cluster, topic):
         super().__init__()
@@ -40,6 +41,7 @@ class KielDriver(contextlib.AsyncExitStack):
         consumer = kiel.ManagedConsumer(
             self.brokers, group, [self.topic], deserializer=bytes, autocommit=False, auto_offset_reset="earliest",
             isolation_level="read_committed", heartbeat_interval_ms=100, max_wait_time=50,
+            group_protocol=self.group_protocol,
         )
         self.consumer = await self.enter_async_context(consumer)
 
@@ -74,6 +76,7 @@ class KielDriver(contextlib.AsyncExitStack):
 
 class ConfluentDriver(contextlib.AsyncExitStack):
     errors = confluent_kafka.KafkaException
+    group_options = {"heartbeat.interval.ms": 100}
 
     def __init__(self, cluster, topic):
         super().__init__()
@@ -111,7 +114,7 @@ class ConfluentDriver(contextlib.AsyncExitStack):
     async def subscribe(self, group):
         options = {
             "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest",
-            "heartbeat.interval.ms": 100, "fetch.wait.max.ms": 50,
+            "fetch.wait.max.ms": 50, **self.group_options,
         }
         self.consumer = confluent_kafka.Consumer({**self.config, **options})
         self.callback(self.consumer.close)
@@ -149,6 +152,14 @@ class ConfluentDriver(contextlib.AsyncExitStack):
 
     async def topics(self):
         return self.admin.list_topics(timeout=TIMEOUT).topics
+
+
+class KielKip848Driver(KielDriver):
+    group_protocol = "consumer"
+
+
+class ConfluentKip848Driver(ConfluentDriver):
+    group_options = {"group.protocol": "consumer"}
 
 
 class AiokafkaDriver(contextlib.AsyncExitStack):

@@ -5,10 +5,18 @@ import os
 import pytest
 
 import kiel
-from tests.testing.scenarios.drivers_py3 import AiokafkaDriver, ConfluentDriver, KielDriver
+from tests.testing.scenarios.drivers_py3 import (
+    AiokafkaDriver,
+    ConfluentDriver,
+    ConfluentKip848Driver,
+    KielDriver,
+    KielKip848Driver,
+)
 from tests.testing.scenarios.support_py3 import asynchronous, eventually
 
-pytestmark = pytest.mark.parametrize("driver", [KielDriver, ConfluentDriver, AiokafkaDriver])
+DRIVERS = [KielDriver, ConfluentDriver, AiokafkaDriver]
+each_client = pytest.mark.parametrize("driver", DRIVERS)
+each_group_protocol = pytest.mark.parametrize("driver", DRIVERS + [KielKip848Driver, ConfluentKip848Driver])
 
 
 async def receive(client, count):
@@ -18,6 +26,7 @@ async def receive(client, count):
     return records
 
 
+@each_client
 @asynchronous
 async def test_round_trip_timestamp_lookup_and_restart(cluster, topic, group, driver):
     records = [(b"a" * 500, b"key", 1000, [("trace", b"1")]), (None, b"key", 3000, []), (b"c", None, 2000, [])]
@@ -34,6 +43,7 @@ async def test_round_trip_timestamp_lookup_and_restart(cluster, topic, group, dr
         assert await receive(client, 1) == [(b"later", None, 4000, [])]
 
 
+@each_group_protocol
 @asynchronous
 async def test_transactions_are_atomic_with_their_offsets(cluster, topic, group, driver):
     cluster.produce_many(topic, [1, 2])
@@ -55,6 +65,7 @@ async def test_transactions_are_atomic_with_their_offsets(cluster, topic, group,
     assert cluster.values(topic, isolation_level="read_uncommitted") == [1, 2, 3, 4, 5]
 
 
+@each_client
 @asynchronous
 async def test_new_producer_fences_the_old_one(cluster, topic, driver, logbook):
     name = cluster.unique_name("writer")
@@ -71,6 +82,7 @@ async def test_new_producer_fences_the_old_one(cluster, topic, driver, logbook):
     logbook.allow(name)
 
 
+@each_group_protocol
 @asynchronous
 async def test_members_split_and_take_over_partitions(cluster, topic, group, driver):
     async def rebalanced(members, expected):
@@ -91,6 +103,7 @@ async def test_members_split_and_take_over_partitions(cluster, topic, group, dri
         await rebalanced([first], [[0, 1]])
 
 
+@each_client
 @asynchronous
 async def test_topic_lifecycle_and_size_limit(cluster, driver, logbook):
     topic = cluster.unique_name("small")
