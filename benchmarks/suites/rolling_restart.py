@@ -1,0 +1,103 @@
+"""How long a rolling restart stalls the partitions of a KIP-848 group."""
+import asyncio
+import contextlib
+import itertools
+import statistics
+import tempfile
+import time
+import uuid
+
+from benchmarks.suites.rebalance import row
+from tests.support import admin, group_log
+from tests.support.group_trial import Flow, MemberProcess, Standing
+
+TITLE = "Rolling restart with KIP-848"
+DESCRIPTION = (
+    "A kiel group and a confluent-kafka group of ten members each consume 500 records/s from 30 partitions, with "
+    "default client and broker timings. Every 2.5 s one member of each is replaced. A stall is the time between two "
+    "batches of a partition; a record arrives about every 60 ms."
+)
+
+MEMBERS, PARTITIONS, RESTART_SECONDS = 10, 30, 2.5
+CLIENTS = {
+    "kiel": (
+        "tests.support.group_member",
+        {"protocol": None, "options": {"group_protocol": "consumer", "auto_offset_reset": "earliest"}},
+    ),
+    "confluent-kafka": (
+        "tests.support.librdkafka_member",
+        {"options": {"group.protocol": "consumer", "auto.offset.reset": "earliest"}},
+    ),
+}
+
+
+class RestartedGroup(contextlib.ExitStack):
+    def __init__(self, client, brokers, topic, flow):
+        super().__init__()
+        self._program, settings = CLIENTS[client]
+        self._settings = dict(settings, brokers=brokers, topic=topic, group="%s-%s" % (topic, client))
+        self._directory = self.enter_context(tempfile.TemporaryDirectory())
+        self._flow, self._members, self._events, self._standing = flow, [], [], Standing()
+
+    def _start_member(self):
+        self._members.append(MemberProcess(self._directory, "m%d" % len(self._members), self._settings, self._program))
+        self.callback(self._members[-1].close)
+
+    async def _settle(self, count):
+        names, since = [member.name for member in self._members[-count:]], time.time()
+        while not self._standing.is_settled(names, PARTITIONS, since, self._flow.ends, range(PARTITIONS)):
+            await asyncio.sleep(0.1)
+            for event in itertools.chain.from_iterable(member.news() for member in self._members):
+                self._events.append(event)
+                self._standing.follow(event)
+
+    async def start(self, count):
+        for _ in range(count):
+            self._start_member()
+        await self._settle(count)
+
+    async def restart(self):
+        """Replace every member. Return the stalls of moved partitions and of retained ones, in seconds."""
+        began, old = time.time(), list(self._members)
+        for member in old:
+            member.terminate()
+            self._start_member()
+            await asyncio.sleep(RESTART_SECONDS)
+        await self._settle(len(old))
+        tenures, previous, moved, retained = group_log.tenures(self._events), {}, [], []
+        for batch in group_log.handlings(self._events):
+            before, previous[batch.partition] = previous.get(batch.partition, began), batch.time
+            if batch.time > began:
+                has_moved = any(before < tenure.began <= batch.time for tenure in tenures[batch.partition])
+                (moved if has_moved else retained).append(batch.time - before)
+        return moved, retained
+
+
+async def restart_groups(brokers, topic, clients, members):
+    flow = Flow(brokers, topic)
+    flow.partitions = PARTITIONS
+    flowing = flow.run()
+    with contextlib.ExitStack() as stack:
+        groups = [stack.enter_context(RestartedGroup(client, brokers, topic, flow)) for client in clients]
+        await asyncio.gather(*[group.start(members) for group in groups])
+        results = await asyncio.gather(*[group.restart() for group in groups])
+    flow.running = False
+    await flowing
+    return dict(zip(clients, results))
+
+
+def measure(port, smoke):
+    topic = "restart-" + uuid.uuid4().hex
+    admin.create_topic(port, topic, PARTITIONS, 1, {})
+    clients, members = (["kiel"], 1) if smoke else (list(CLIENTS), MEMBERS)
+    results = asyncio.run(asyncio.wait_for(restart_groups(["127.0.0.1:%d" % port], topic, clients, members), 240))
+    admin.delete_topic(port, topic)
+    rows = []
+    for client, (moved, retained) in results.items():
+        has_goals = client == "kiel" and not smoke
+        for name, summarize in ("mean", statistics.mean), ("longest", max):
+            goal = {"at_most": round(1000 * summarize(results["confluent-kafka"][0]) / 2)} if has_goals else {}
+            rows.append(row("%s: %s stall of moved partitions" % (client, name), summarize(moved), **goal))
+        goal = {"at_most": 500} if has_goals else {}
+        rows.append(row("%s: longest stall of retained partitions" % client, max(retained, default=0), **goal))
+    return rows

@@ -1,0 +1,196 @@
+"""The KIP-848 state machine, without sockets or clocks."""
+import random
+
+import pytest
+
+from kiel.exc import BrokerConnectionError, RebalanceError
+from kiel.groups import actions, events
+from kiel.groups.consumer.membership import RELEASE_SECONDS, HeartbeatMembership
+from kiel.groups.consumer.transitions import TRANSITIONS
+from kiel.groups.machine import Settings
+from kiel.protocol import errors
+
+SETTINGS = Settings(
+    group="g", topics=["t"], cooperative=True, static=False, session_timeout=30, heartbeat_interval=3,
+    rebalance_check=0.2, max_poll_interval=300, max_retries=3, retry_backoff=lambda attempt: 0.5,
+    rebalance_backoff=lambda attempt: 2, coordinator_timeout=20,
+)  # fmt: skip
+DISCONNECTED = BrokerConnectionError("broker 1", "read", "the broker closed the connection")
+ID, NEW_ID = b"id", b"new id"
+
+
+def error(name):
+    return errors.exception(errors.named(name).code)
+
+
+class MachineDriver(object):
+    def __init__(self):
+        self.machine, self.now, self.actions = HeartbeatMembership(SETTINGS, "me"), 0, []
+        for event in events.TopicsNamed({ID: "t"}), events.Start(), events.ApplicationBack():
+            self.post(event)
+
+    def post(self, event):
+        self.actions += self.machine.handle(self.now, event)
+
+    def all(self, kind):
+        return [action for action in self.actions if type(action) is kind]
+
+    def request(self):
+        """Advance to the next heartbeat or leave, and return it."""
+        while True:
+            requests = [each for each in self.machine.outstanding if not isinstance(each, actions.Revoke)]
+            if not requests:
+                self.now = self.machine.deadline
+                self.post(events.Tick())
+            elif isinstance(requests[0], actions.FindCoordinator):
+                self.post(events.CoordinatorFound(requests[0].attempt, 1))
+            else:
+                return requests[0]
+
+    def answer(self, partitions=None, epoch=1, interval=5, topic_id=ID):
+        assignment = None if partitions is None else {topic_id: frozenset(partitions)}
+        self.post(events.GroupHeartbeatAnswered(self.request().attempt, epoch, interval, assignment))
+
+    def fail(self, cause):
+        self.post(events.Failed(self.request().attempt, cause))
+
+    def finish_revocation(self):
+        revoke = self.all(actions.Revoke)[-1]
+        self.post(events.Revoked(revoke.attempt))
+        return {partition for _, partition in revoke.partitions}
+
+
+@pytest.fixture
+def member():
+    driver = MachineDriver()
+    driver.answer([0, 1, 2])
+    driver.answer()
+    return driver
+
+
+def test_revocation_waits_for_the_batch_and_is_then_reported(member):
+    member.post(events.ApplicationTook())
+    member.answer([0, 1])
+    assert member.machine.giving_up == {("t", 2)} and not member.all(actions.Revoke)
+    member.fail(DISCONNECTED)
+    assert member.request().owned == {ID: {0, 1, 2}}
+    member.answer([0, 1])
+    member.post(events.ApplicationBack())
+    assert member.finish_revocation() == {2}
+    assert member.actions[-1].owned == {ID: {0, 1}}
+
+
+def test_assignment_during_revocation_is_reconciled_next(member):
+    member.answer([0, 1])
+    member.answer([0, 2, 3])
+    assert [member.finish_revocation(), member.finish_revocation()] == [{2}, {1}]
+    assert member.all(actions.Adopt)[-1] == ({("t", 2), ("t", 3)}, {("t", 0)})
+
+
+def test_recreated_topic_is_revoked_before_its_successor_starts(member):
+    member.post(events.TopicsNamed({NEW_ID: "t"}))
+    member.answer([0], topic_id=NEW_ID)
+    assert len(member.all(actions.Adopt)) == 1
+    assert member.finish_revocation() == {0, 1, 2}
+    assert member.machine.owned == {("t", 0)} and member.request().owned == {NEW_ID: {0}}
+
+
+@pytest.mark.parametrize("age, interval, expected", [(1, 5, 0.2), (70, 5, 3), (70, 1, 1)])
+def test_shortest_heartbeat_interval_applies(member, age, interval, expected):
+    while member.now < age:
+        member.answer(interval=interval)
+    assert member.machine.deadline - member.now == pytest.approx(expected)
+
+
+def test_silence_suspends_delivery_but_loses_nothing(member):
+    while member.now < 100:
+        member.fail(DISCONNECTED)
+    assert member.machine.is_in_doubt and member.request().epoch == 1
+    member.answer([0, 1, 2])
+    assert not member.machine.is_in_doubt and not member.all(actions.Revoke)
+
+
+@pytest.mark.parametrize("name", ["UNKNOWN_MEMBER_ID", "FENCED_MEMBER_EPOCH", "GROUP_ID_NOT_FOUND"])
+def test_lost_membership_rejoins_but_completes_a_leave(member, name):
+    member.fail(error(name))
+    assert member.all(actions.Revoke)[-1].lost and member.request()[1:] == ("me", 0, ["t"], {})
+    member.post(events.Leave())
+    member.fail(error(name))
+    assert member.machine.state == "left" and not member.all(actions.Tell)
+
+
+@pytest.mark.parametrize("name", ["FENCED_INSTANCE_ID", "GROUP_MAX_SIZE_REACHED", "TOPIC_AUTHORIZATION_FAILED"])
+def test_permanent_error_is_raised_and_not_retried(member, name):
+    member.fail(error(name))
+    assert member.actions[-1].error.name == name and member.machine.deadline is None
+
+
+def test_stale_commit_hastens_the_heartbeat(member):
+    member.now += 0.15
+    member.post(events.CommitFailed(1, error("STALE_MEMBER_EPOCH")))
+    assert member.machine.outstanding and len(member.machine.owned) == 3
+
+
+@pytest.mark.parametrize("name, seconds", [("UNRELEASED_INSTANCE_ID", RELEASE_SECONDS), ("NOT_COORDINATOR", 20)])
+def test_first_join_waits_before_it_raises(name, seconds):
+    member = MachineDriver()
+    while not member.all(actions.Tell):
+        member.fail(error(name))
+    assert seconds <= member.now < seconds + 7 and name in str(member.machine.error)
+    assert isinstance(member.machine.error, RebalanceError) == (name == "NOT_COORDINATOR")
+
+
+FAILURES = [DISCONNECTED] * 3 + [
+    error(name)
+    for name in (
+        "COORDINATOR_LOAD_IN_PROGRESS UNKNOWN_MEMBER_ID FENCED_MEMBER_EPOCH GROUP_ID_NOT_FOUND UNRELEASED_INSTANCE_ID "
+        "FENCED_INSTANCE_ID REBALANCE_IN_PROGRESS STALE_MEMBER_EPOCH INVALID_REQUEST"
+    ).split()
+]
+
+
+def random_event(chance, machine):
+    if machine.outstanding and chance.random() < 0.6:
+        action = chance.choice(machine.outstanding)
+        if isinstance(action, actions.Revoke):
+            return events.Revoked(action.attempt)
+        if chance.random() < 0.2:
+            return events.Failed(action.attempt, chance.choice(FAILURES))
+        if isinstance(action, actions.SendGroupHeartbeat):
+            assignment = {chance.choice([ID, ID, NEW_ID]): frozenset(chance.sample(range(4), 2))}
+            return events.GroupHeartbeatAnswered(action.attempt, 1, 5, chance.choice([None, assignment]))
+        is_leave = isinstance(action, actions.SendLeave)
+        return events.Left(action.attempt) if is_leave else events.CoordinatorFound(action.attempt, 1)
+    return chance.choice([
+        events.Tick(), events.Tick(), events.ApplicationBack(), events.ApplicationTook(),
+        events.SubscriptionChanged(["t"]), events.TopicsNamed({chance.choice([ID, NEW_ID]): "t"}),
+        events.CommitFailed(1, chance.choice(FAILURES)),
+    ])  # fmt: skip
+
+
+def test_random_events_keep_the_invariants():
+    """A member reports all that it consumes, never adopts a partition twice, and always finishes leaving."""
+    states = {"idle"}
+    for seed in range(300):
+        chance, machine, now, consumed = random.Random(seed), MachineDriver().machine, 0, set()
+        for step in range(400):
+            now += chance.choice([0, 0.1, 0.1, 1, 1, 3, 200])
+            event = events.Leave() if step == 60 else random_event(chance, machine)
+            if isinstance(event, events.Revoked):
+                consumed -= machine.outstanding[-1].partitions
+            for action in machine.handle(now, event):
+                if isinstance(action, actions.Adopt):
+                    assert not consumed & action.added
+                    consumed |= action.added
+                elif isinstance(action, actions.Revoke) and action.lost:
+                    consumed -= action.partitions
+                elif isinstance(action, actions.SendGroupHeartbeat) and action.owned is not None:
+                    assert consumed <= {("t", each) for partitions in action.owned.values() for each in partitions}
+                elif isinstance(action, actions.SendLeave):
+                    assert not consumed
+            assert machine.giving_up <= consumed == machine.owned
+            states.add(machine.state)
+            if machine.state == "left":
+                break
+        assert machine.state == "left", seed
+    assert states == {state for state, _ in TRANSITIONS} | {"left"}

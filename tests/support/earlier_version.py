@@ -1,0 +1,20 @@
+"""An earlier version of kiel, for tests in which old and new members share a group."""
+import sys
+
+import pytest
+
+from tests.support import commands, process
+
+COMMIT = "7f657d3"
+
+
+def export(directory):
+    """Write that commit's package and test programs to `directory`, and return the directory."""
+    paths = ["kiel", "tests/__init__.py", "tests/support"]
+    try:
+        archive = process.run(["git", "archive", COMMIT] + paths, cwd=commands.ROOT)
+    except (process.ProcessError, OSError) as error:
+        pytest.skip("commit %s is not in this clone: %s" % (COMMIT, error))
+    process.run(["tar", "x"], archive, cwd=directory)
+    assert directory.encode() in process.run([sys.executable, "-c", "import kiel; print(kiel)"], cwd=directory)
+    return directory
