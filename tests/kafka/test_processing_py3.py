@@ -2,19 +2,15 @@
 import asyncio
 import collections
 import re
-import sys
 import time
 
 import pytest
 
 import kiel
 from kiel.processing import retry_consumer
-from tests.support import commands, process
+from tests.support import earlier_version
 from tests.support.processor import is_bad
 from tests.support.processors import PARTITIONS, RECORDS, Members, fill, kill_until_done, overtaken
-
-EARLIER = "7f657d3"
-MEMBER = ["kiel", "tests/__init__.py", "tests/support/__init__.py", "tests/support/processor.py"]
 
 
 async def committed(brokers, group, topic):
@@ -167,15 +163,7 @@ class MixedMembers(Members):
 
 @pytest.fixture(scope="module")
 def earlier(tmp_path_factory):
-    """A directory with the kiel of commit EARLIER."""
-    try:
-        archive = process.run(["git", "archive", EARLIER, *MEMBER], cwd=commands.ROOT)
-    except (process.ProcessError, OSError) as error:
-        pytest.skip("commit %s is not in this clone: %s" % (EARLIER, error))
-    directory = str(tmp_path_factory.mktemp("earlier"))
-    process.run(["tar", "x"], archive, cwd=directory)
-    assert directory.encode() in process.run([sys.executable, "-c", "import kiel; print(kiel)"], cwd=directory)
-    return directory
+    return earlier_version.export(str(tmp_path_factory.mktemp("earlier")))
 
 
 @pytest.mark.slow
