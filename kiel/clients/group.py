@@ -226,6 +226,7 @@ class GroupConsumer(CommittingConsumer):
         dead_letter_topic=None,
         circuit_breaker_threshold=20,
         circuit_breaker_max_open_ms=None,
+        key_serializer=None,
     ):
         """Call `handler` for each Record, concurrently, and commit only finished records (Python 3.8 and later).
 
@@ -267,6 +268,7 @@ class GroupConsumer(CommittingConsumer):
         :param circuit_breaker_threshold: after this many distinct records fail in a row, failures use no attempts until
             a record succeeds. None disables the circuit breaker
         :param circuit_breaker_max_open_ms: how long that may last; unlimited by default
+        :param key_serializer: like `serializer`, for the keys of returned messages
         """
         if six.PY2:
             raise UsageError("process() requires Python 3.8 or later")
@@ -295,7 +297,7 @@ class GroupConsumer(CommittingConsumer):
             raise ConfigurationError(text % MOST_COMMIT_INTERVAL_MS)
         self._processing = processing.Processing(
             self, self._group, self._any.ask, options.check_handler(handler, executor), chosen, transactional_id,
-            settings.function("serializer", serializer),
+            settings.function("serializer", serializer), settings.function("key_serializer", key_serializer),
         )  # fmt: skip
         self._processing_failed = None
         running = gen.convert_yielded(self._processing.run(self._client_settings()))
