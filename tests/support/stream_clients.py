@@ -105,7 +105,8 @@ class Page:
             self.last = fields["id"]
             if fields.get("event") == "missed":
                 self.missed += int(data)
-                self.has_gap |= data == "0"
+            elif fields.get("event") == "gap":
+                self.has_gap = True
             elif "event" not in fields:
                 self.data.append(data)
 

@@ -166,7 +166,7 @@ def test_gap_is_reported_once_without_other_users_count(transport, options, meth
             site = Site(stream, **methods)
             page = transport(site, "0")
             await page.until(1)
-            assert (page.data, page.missed, page.has_gap) == (["100"], 0, True)
+            assert (page.data, page.missed, page.has_gap) == (["100"], 1, True)
             again = transport(site, page.last)
             append([200])
             await again.until(1)

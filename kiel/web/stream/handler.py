@@ -242,23 +242,30 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         `missed` is None if the number is unknown. `mark` is the event id before the entries; it is used if records
         were missed or there are no entries.
         """
+        # Pages test or add up the count, so 0 would hide a gap from them.
+        count = 1 if missed is None else missed
         if self._is_upgraded:
             last = entries[-1].mark if entries else mark
-            if last == self._last and not entries and missed == 0:
+            if last == self._last and not entries and not count:
                 self.ping()
                 return futures.resolved(None)
             self._last = last
-            message = {"records": [entry.text for entry in entries], "missed": missed or 0, "last": last}
+            message = {"records": [entry.text for entry in entries], "missed": count, "last": last}
             return self.write_message(json.dumps(dict(message, gap=True) if missed is None else message))
-        events = [entry.event for entry in entries]
-        if missed != 0:
-            events.insert(0, b"id: %s\nevent: missed\ndata: %d\n\n" % (mark.encode("ascii"), missed or 0))
-        # Browsers do not pass an event without data to the page.
-        self.write(b"".join(events) or b"id: %s\nevent: position\ndata: {}\n\n" % mark.encode("ascii"))
+        events = [_named_event("missed", mark, str(count))] if count else []
+        if missed is None:
+            events.append(_named_event("gap", mark))
+        events += [entry.event for entry in entries]
+        self.write(b"".join(events) or _named_event("position", mark))
         return self.flush()
 
 
 _ACCEPT_ALL, _NO_OPTIONS = TopicStreamHandler.accepts, web.RequestHandler.options
+
+
+def _named_event(name: str, mark: str, data: str = "{}") -> bytes:
+    """Encode a server-sent event that bypasses ``onmessage``. Without data, no listener would receive it."""
+    return ("id: %s\nevent: %s\ndata: %s\n\n" % (mark, name, data)).encode("ascii")
 
 
 def _verdict(name: str, result: Any) -> bool:
