@@ -49,6 +49,13 @@ def test_each_client_gets_its_own_settings(load):
     kiel.Producer(**load(text + "partitioner=consistent_random\ncompression.codec=gzip", kiel.Producer))
 
 
+def test_pipelining_and_group_protocol_properties(load):
+    text = "max.in.flight.requests.per.connection=1\ngroup.protocol=CONSUMER\ngroup.remote.assignor=range\n"
+    assert kiel.Producer("localhost", **load(text, kiel.Producer)).max_in_flight_requests == 1
+    consumer = kiel.ManagedConsumer("localhost", "g", ["t"], **load(text, kiel.ManagedConsumer))
+    assert (consumer.group_protocol, consumer.server_assignor) == ("consumer", "range")
+
+
 def test_pem_stores_and_inline_certificates(load, tmpdir):
     Authority(str(tmpdir), "ca").issue("client", password=PASSWORD.encode("ascii"))
     ca, client = (tmpdir.join(name).read().strip().replace("\n", " \\\n  ") for name in ("ca.pem", "client.pem"))
