@@ -255,15 +255,6 @@ async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: 
         await asyncio.sleep(POLL_SECONDS)
 
 
-async def _close(client: Any, end: float) -> None:
-    name = type(client).__name__
-    try:
-        await client.close(timeout_ms=max(0.0, end - clock.now()) * 1000)
-        log.info("%s: closed", name)
-    except KielError as error:
-        log.warning("%s: closed with an error: %s", name, error)
-
-
 class _Signals:
     """Waits for a signal or another reason to shut down."""
 
