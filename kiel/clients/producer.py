@@ -36,6 +36,7 @@ from kiel.producing.sticky_partitioner import StickyPartitioner
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
+from kiel.serde import Deferred, placeholder
 
 log = logging.getLogger(__name__)
 
@@ -87,6 +88,8 @@ class Producer(Client):
     :param transaction_timeout_ms: how long a transaction may stay open before it is aborted
     :param max_in_flight_requests: maximum unacknowledged produce requests per broker. A partition uses up to five of
         them with idempotence and one without, so every value preserves order
+    :param key_serializer: like `serializer`, for keys. Partitioners receive the serialized key. Both accept the formats
+        of :doc:`kiel.schemas </schemas>`
     """
 
     def __init__(
@@ -111,10 +114,12 @@ class Producer(Client):
         transactional_id=None,
         transaction_timeout_ms=60000,
         max_in_flight_requests=5,
+        key_serializer=None,
         **client_settings
     ):
         super(Producer, self).__init__(brokers, **client_settings)
         self.serializer = settings.function("serializer", serializer) or to_json
+        self.key_serializer = settings.function("key_serializer", key_serializer)
         self.key_maker = settings.function("key_maker", key_maker)
         by_key = partitioning.keyed
         if isinstance(partitioner, six.string_types):
@@ -441,7 +446,12 @@ class Producer(Client):
                 key = key_maker(message)
                 if type(key) not in _PLAIN_KEYS:
                     callbacks.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
-            value = self._serialize(message)
+            value = self._serialize(message, topic)
+            if key is not None and self.key_serializer is not None:
+                key = serialized(key, self.key_serializer, topic, True)
+            deferred = None
+            if type(value) is Deferred or (key is not None and type(key) is Deferred):
+                deferred, key, value = (key, value), placeholder(key), placeholder(value)
             partitioner_key = key
             if key is not None and type(key) is not bytes:
                 key, partitioner_key = partitioning.encode_key(key)
@@ -461,7 +471,9 @@ class Producer(Client):
         if waiter.__class__ is Traced:
             # (No record is refused for its span.)
             cost = max(cost, min(cost + waiter.span_bytes, self.buffer_bytes))
-        is_plain = key is None and partition is None and headers is None
+        if deferred is not None:
+            key, value = deferred[0] if type(deferred[0]) is Deferred else key, deferred[1]
+        is_plain = key is None and partition is None and headers is None and deferred is None
         if not (is_plain and self._intake.join(waiter, topic, timestamp, value, size, cost)):
             self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key)
 
@@ -470,10 +482,10 @@ class Producer(Client):
         traced = waiter.begin(self.client_id, topic, key, value, headers)
         return traced if records.record_size(key, value, traced) <= self.max_request_bytes else headers
 
-    def _serialize(self, message):
+    def _serialize(self, message, topic):
         if message is None or self.serializer is bytes and type(message) is bytes:
             return message
-        return serialized(message, self.serializer)
+        return serialized(message, self.serializer, topic)
 
     def handle_produce_response(self, response):
         """Acknowledge, fail or retry each batch of the request."""

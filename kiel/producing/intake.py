@@ -4,10 +4,12 @@ import collections
 import six
 from tornado import gen
 
-from kiel import callbacks, clock, constants
-from kiel.exc import DeadlineError, KielError, RecordTooLargeError
+from kiel import callbacks, clock, constants, futures
+from kiel.exc import DeadlineError, KielError, RecordTooLargeError, SchemaError, SchemaMismatchError
 from kiel.producing import batching
 from kiel.producing.sticky_partitioner import StickyState
+from kiel.protocol import records
+from kiel.serde import Deferred, NotReady, encoded
 
 
 class TopicState(object):
@@ -43,6 +45,7 @@ class Intake(object):
     """A record goes to the accumulator at once if its topic is known and there is room.
 
     Else it waits in a line: its topic's until that is known, then the one for room, so that the order of calls is kept.
+    A record without its schema id waits in its topic's line too, and later ones wait behind it.
     ``sender`` is the producer's Sender. ``topics`` is {name: TopicState}, and ``waiting_bytes`` the size of the queue.
 
     :param client: the producer
@@ -58,13 +61,14 @@ class Intake(object):
         self._client, self._tasks, self._accumulator = client, tasks, accumulator
         self._turns, self._outcomes, self._by_key = turns, outcomes, by_key
         self._line = collections.deque()
+        self._lookup_wakeup = futures.Bell()
         outcomes.on_told.append(self.admit_line)
 
     def join(self, waiter, topic, timestamp, value, size, cost):
         """Have a record follow the one before it into the same batch, as most do; gives whether it could."""
         known = self.topics.get(topic)
         if (
-            known is None or known.turn.batch is None or self._line
+            known is None or known.turn.batch is None or self._line or known.line
             or size > self._client.max_request_bytes or not self._has_room(cost)
             or not self._accumulator.join(known.turn.batch, timestamp, value, size, cost, waiter)
         ):  # fmt: skip
@@ -84,7 +88,8 @@ class Intake(object):
         self._outcomes.unsent[generation] += 1
         known.used_at = now = clock.now()
         deadline = now + self._client.delivery_timeout_ms / 1000.0
-        if known.partitions is not None and not self._line and self._has_room(cost):
+        must_look_up = known.partitions is None or known.line or type(value) is Deferred or type(key) is Deferred
+        if not must_look_up and not self._line and self._has_room(cost):
             self._admit(
                 now, known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
                 partitioner_key,
@@ -94,7 +99,7 @@ class Intake(object):
             known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
         )  # fmt: skip
         self.waiting_bytes += cost
-        if known.partitions is not None:
+        if not must_look_up:
             self._line.append(entry)
         else:
             known.line.append(entry)
@@ -176,20 +181,67 @@ class Intake(object):
 
     @gen.coroutine
     def _look_up(self, topic):
-        """Find out the partitions of a topic for those who wait in its line."""
+        """Find the topic's partitions, and then the schema ids, for the records in its line."""
         while topic.line and not self.sender.is_over:
             deadline = topic.line[0].deadline
             try:
-                found = yield self._client.cluster.topic(topic.name, max(0, deadline - clock.now()) * 1000)
+                if topic.partitions is None:
+                    topic.note((yield self._client.cluster.topic(topic.name, max(0, deadline - clock.now()) * 1000)))
+                self._release(topic)
+            except NotReady as error:
+                yield self._wait_for_schema(topic, error)
             except KielError as error:
                 # Those who came later may have more time left.
                 self._fail_line(topic.line, error, deadline if batching.may_pass(error) else None)
             else:
-                topic.note(found)
-                self._line.extend(topic.line)
-                topic.line.clear()
-                self.admit_line()
+                if topic.line:
+                    yield gen.moment
         self._outcomes.progress.ring()
+
+    def _release(self, topic):
+        """Move records from the topic's line towards the accumulator for one slice, or until one raises NotReady."""
+        line, end = topic.line, clock.now() + constants.SLICE_SECONDS / 2
+        try:
+            while line:
+                if type(line[0].value) is not Deferred and type(line[0].key) is not Deferred:
+                    self._line.append(line.popleft())
+                elif clock.now() < end:
+                    self._encode_first(line)
+                else:
+                    break
+        finally:
+            self.admit_line()
+
+    def _encode_first(self, line):
+        """Replace the first record's Deferred key and value with bytes, fail the record, or raise NotReady."""
+        entry = line[0]
+        try:
+            key, value = encoded(entry.key), encoded(entry.value)
+            size = records.record_size(key, value, entry.headers)
+            cost = entry.cost + size - entry.size
+            if size > self._client.max_request_bytes or cost > self._client.buffer_bytes:
+                raise self._too_large(size, cost)
+        except (SchemaError, SchemaMismatchError, RecordTooLargeError) as error:
+            line.popleft()
+            self.waiting_bytes -= entry.cost
+            self._outcomes.count_off(entry.generation, 1)
+            is_record_at_fault = not isinstance(error, SchemaError)
+            self._outcomes.refuse([entry.waiter], entry.topic.name, entry.partition, error, is_record_at_fault)
+            self._outcomes.progress.ring()
+            return
+        self.waiting_bytes += cost - entry.cost
+        partitioner_key = entry.partitioner_key if key is entry.key else key
+        line[0] = entry._replace(key=key, value=value, size=size, cost=cost, partitioner_key=partitioner_key)
+
+    def _wait_for_schema(self, topic, error):
+        """Fail overdue records, and return a Future that resolves when the others should try again."""
+        self._fail_line(topic.line, DeadlineError("delivery_timeout_ms expired while %s" % error), clock.now())
+        error.future.remove_done_callback(self._wake_lookups)
+        error.future.add_done_callback(self._wake_lookups)
+        return self._lookup_wakeup.wait(topic.line[0].deadline - clock.now() if topic.line else 0)
+
+    def _wake_lookups(self, _=None):
+        self._lookup_wakeup.ring()
 
     def admit_line(self):
         """Put those who waited into the accumulator, for as long as a slice; the sender's next round goes on."""
@@ -271,3 +323,4 @@ class Intake(object):
         for topic in six.itervalues(self.topics):
             self._fail_line(topic.line, error)
         self._fail_line(self._line, error)
+        self._wake_lookups()

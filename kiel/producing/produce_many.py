@@ -8,6 +8,7 @@ from tornado import gen
 
 from kiel import clock, constants
 from kiel.protocol import records
+from kiel.serde import Deferred, placeholder
 
 
 def is_sized(messages):
@@ -96,7 +97,13 @@ class ProduceMany(object):
             for message in itertools.islice(messages, most):
                 tally.taken += 1
                 try:
-                    value = message if is_raw and type(message) is bytes else self._serialize(message)
+                    if is_raw and type(message) is bytes:
+                        value = message
+                    else:
+                        value = self._serialize(message, topic.name)
+                        if type(value) is Deferred:
+                            last = value, size_of(None, placeholder(value), None)
+                            break
                     size = size_of(None, value, None)
                 except Exception as error:  # serializer is the application's: any error may come
                     self._outcomes.refuse([tally], topic.name, partition, error, True)

@@ -5,6 +5,7 @@ Callers drive the retries: a lookup makes another attempt only if somebody still
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 from typing import Any, Awaitable, Callable, Dict, Hashable, Optional
 
@@ -46,19 +47,24 @@ class SchemaLookup:
     def __init__(self, what: str, operation: Operation, missing_seconds: float, store: Callable[[Any], None]) -> None:
         self._what, self._operation, self._missing_left, self._store = what, operation, missing_seconds, store
         self._began = self._failed_at = self._retry_at = self._used_at = clock.now()
-        self._attempts = 0
+        self._attempts, self._expires_at = 0, math.inf
         self._error: Optional[Exception] = None
         self._wait: Optional[asyncio.Future[None]] = None
         self.refusal: Optional[KielError] = None
 
     @property
     def is_expired(self) -> bool:
-        """Whether it was refused or abandoned long ago."""
-        return clock.now() - self._used_at > REFUSAL_SECONDS and (self._wait is None or self._wait.done())
+        """Whether its refusal is out of date. That time starts when it is first raised, so slow callers see it too."""
+        return clock.now() > self._expires_at
+
+    @property
+    def is_abandoned(self) -> bool:
+        return clock.now() - self._used_at > REFUSAL_SECONDS
 
     def poll(self) -> KielError:
         """Start an attempt if one is due, and return the error for the caller to raise."""
         if self.refusal is not None:
+            self._expires_at = min(self._expires_at, clock.now() + REFUSAL_SECONDS)
             # A shared exception would accumulate tracebacks.
             return type(self.refusal)(str(self.refusal))
         try:
@@ -134,7 +140,7 @@ class LookupCache:
 
     def _evict(self) -> None:
         for key, lookup in list(self._unresolved.items()):
-            if lookup.is_expired or (lookup.refusal is not None and len(self._unresolved) > MAX_UNRESOLVED // 2):
+            if lookup.is_abandoned or (lookup.refusal is not None and len(self._unresolved) > MAX_UNRESOLVED // 2):
                 self._unresolved.pop(key, None)
         # Evicting a lookup that a partition waits for would restart its missing_ms.
         self._evict_at = max(MAX_UNRESOLVED, 2 * len(self._unresolved))

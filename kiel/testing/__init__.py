@@ -1,4 +1,5 @@
-"""An in-memory Kafka cluster and a pytest fixture, for testing applications."""
+"""An in-memory Kafka cluster and Schema Registry with pytest fixtures, for testing applications."""
 from kiel.testing.embedded import EmbeddedCluster, SeenRequest
+from kiel.testing.registry import EmbeddedRegistry
 
-__all__ = ["EmbeddedCluster", "SeenRequest"]
+__all__ = ["EmbeddedCluster", "EmbeddedRegistry", "SeenRequest"]

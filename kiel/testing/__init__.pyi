@@ -6,6 +6,7 @@ from typing import Any, Literal, NamedTuple
 from typing_extensions import Self
 
 from kiel import Record
+from kiel.testing.registry import EmbeddedRegistry as EmbeddedRegistry
 
 # A request's class, the name of its API, or that one's key.
 _Api = type[Any] | str | int
@@ -44,6 +45,7 @@ class EmbeddedCluster:
         timestamp: int | datetime | None = None,
         headers: Any = None,
         serializer: Callable[[Any], Any] = ...,
+        key_serializer: Callable[[Any], Any] | None = None,
     ) -> None: ...
     def produce_many(
         self,
@@ -52,10 +54,12 @@ class EmbeddedCluster:
         key: Callable[[Any], Any] | None = None,
         partition: int | None = None,
         serializer: Callable[[Any], Any] = ...,
+        key_serializer: Callable[[Any], Any] | None = None,
     ) -> None: ...
     def records(
-        self, topic: str, deserializer: Callable[[bytes], Any] = ..., isolation_level: _Isolation = "read_committed"
-    ) -> list[Record[Any]]: ...
+        self, topic: str, deserializer: Callable[[bytes], Any] = ..., isolation_level: _Isolation = "read_committed",
+        key_deserializer: Callable[[bytes], Any] | None = None,
+    ) -> list[Record[Any, Any]]: ...
     def values(
         self, topic: str, deserializer: Callable[[bytes], Any] = ..., isolation_level: _Isolation = "read_committed"
     ) -> list[Any]: ...

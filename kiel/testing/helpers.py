@@ -9,13 +9,13 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import callbacks, clock, futures, settings
+from kiel import callbacks, clock, futures, serde, settings
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.serializing import serialized
 from kiel.clients.times import milliseconds
-from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, UsageError
+from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner
-from kiel.testing.executors import InlineExecutor
+from kiel.testing.executors import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
 if False:  # Python 2.7 has no typing module.
@@ -23,6 +23,7 @@ if False:  # Python 2.7 has no typing module.
 
     Row = Tuple[int, Optional[bytes], Optional[bytes], Any]  # timestamp, key, value, headers
 
+REGISTRY_TIMEOUT_MS = 30000
 POLL_SECONDS = 0.02
 MAX_INT32 = 2 ** 31 - 1
 
@@ -121,24 +122,27 @@ class ClusterHelpers(object):
 
     # Records
 
-    def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None, serializer=to_json):
-        # type: (str, Any, Any, Optional[int], Any, Any, Callable[[Any], Any]) -> None
+    def produce(
+        self, topic, message, key=None, partition=None, timestamp=None, headers=None, serializer=to_json,
+        key_serializer=None,
+    ):  # fmt: skip
+        # type: (str, Any, Any, Optional[int], Any, Any, Callable[[Any], Any], Any) -> None
         """Append a record. The arguments are those of :meth:`kiel.Producer.produce`.
 
         A missing topic is created with four partitions. A record without a key or partition goes to partition 0.
         """
         settings.function("serializer", serializer)
-        self._append(topic, partition, [_encode(message, key, timestamp, headers, serializer)])
+        self._append(topic, partition, [_encode(topic, message, key, timestamp, headers, serializer, key_serializer)])
 
-    def produce_many(self, topic, messages, key=None, partition=None, serializer=to_json):
-        # type: (str, Iterable[Any], Optional[Callable[[Any], Any]], Optional[int], Callable[[Any], Any]) -> None
+    def produce_many(self, topic, messages, key=None, partition=None, serializer=to_json, key_serializer=None):
+        # type: (str, Iterable[Any], Optional[Callable[[Any], Any]], Optional[int], Callable[[Any], Any], Any) -> None
         """Append a record for each message, as ``produce()`` does. ``key(message)`` returns its key."""
         settings.function("serializer", serializer)
         if key is not None:
             settings.function("key", key)
         if isinstance(messages, (bytes, six.text_type, dict)) or not hasattr(messages, "__iter__"):
             raise ConfigurationError("messages must be a list or another iterable; use produce() for one message")
-        rows = [_encode(message, key(message) if key else None, None, None, serializer) for message in messages]
+        rows = [_encode(topic, each, key and key(each), None, None, serializer, key_serializer) for each in messages]
         self._append(topic, partition, rows)
 
     def _append(self, topic, partition, rows):
@@ -152,8 +156,8 @@ class ClusterHelpers(object):
             by_partition[partitions[0] if row[1] is None else partitioner.keyed(row[1], partitions)].append(row)
         self._call(lambda store: store.append(topic, by_partition))
 
-    def records(self, topic, deserializer=from_json, isolation_level="read_committed"):
-        # type: (str, Callable[[bytes], Any], str) -> List[Any]
+    def records(self, topic, deserializer=from_json, isolation_level="read_committed", key_deserializer=None):
+        # type: (str, Callable[[bytes], Any], str, Any) -> List[Any]
         """Return every :class:`~kiel.Record` of a topic, ordered by partition and offset.
 
         :param deserializer: decodes each value; JSON by default, and ``bytes`` for raw values
@@ -164,7 +168,7 @@ class ClusterHelpers(object):
         settings.function("deserializer", deserializer)
         settings.one_of("isolation_level", isolation_level, ("read_committed", "read_uncommitted"))
         found = self._call(lambda store: store.read(topic, isolation_level))
-        return [_decode(record, deserializer) for record in found]
+        return _deserialize(_deserialize(found, deserializer, False), key_deserializer, True)
 
     def values(self, topic, deserializer=from_json, isolation_level="read_committed"):
         # type: (str, Callable[[bytes], Any], str) -> List[Any]
@@ -229,28 +233,62 @@ class CatchUpWait(object):
         raise gen.Return(True)
 
 
-def _encode(message, key, timestamp, headers, serializer):
-    # type: (Any, Any, Any, Any, Callable[[Any], Any]) -> Row
+def _encode(topic, message, key, timestamp, headers, serializer, key_serializer):
+    # type: (str, Any, Any, Any, Any, Callable[[Any], Any], Any) -> Row
     callbacks.refuse_awaitable("key", key)
     pairs = headers.items() if isinstance(headers, dict) else headers or ()
     try:
+        if key is not None and key_serializer is not None:
+            key = _serialize(key, key_serializer, topic, True)
         return (
             int(time.time() * 1000) if timestamp is None else milliseconds(timestamp),
             None if key is None else partitioner.encode_key(key)[0],
-            None if message is None else serialized(message, serializer),
+            None if message is None else _serialize(message, serializer, topic, False),
             [(six.ensure_text(name), partitioner.to_bytes(value, "a header")) for name, value in pairs] or None,
         )
     except (TypeError, ValueError) as error:
         raise ConfigurationError("cannot encode the record: %s" % error)
 
 
-def _decode(record, deserializer):
-    # type: (Any, Callable[[bytes], Any]) -> Any
-    if record.value is None or deserializer is bytes:
-        return record
+def _serialize(value, serializer, topic, is_key):
+    # type: (Any, Callable[[Any], Any], str, bool) -> Any
+    data = serialized(value, serializer, topic, is_key)
+    return _blocking(data.encode) if isinstance(data, serde.Deferred) else data
+
+
+def _deserialize(records, deserializer, is_key):
+    # type: (List[Any], Any, bool) -> List[Any]
+    """Return the records with their keys or values deserialized."""
+    field, name = ("key", "key_deserializer") if is_key else ("value", "deserializer")
+    is_serde, done = isinstance(deserializer, serde.Serde), []  # type: bool, List[Any]
+
+    def decode(record, data):
+        # type: (Any, bytes) -> Any
+        try:
+            return deserializer.decoder(record.topic, is_key)(data, record.headers) if is_serde else deserializer(data)
+        except (serde.NotReady, SchemaError):
+            raise
+        except Exception as error:
+            raise DeserializationError(record, error)
+
+    def resume():
+        # type: () -> List[Any]
+        for record in records[len(done) :]:
+            data = getattr(record, field)
+            result = None if data is None else callbacks.refuse_awaitable(name, decode(record, data))
+            done.append(record._replace(**{field: result}))
+        return done
+
+    if deserializer is None or deserializer is bytes:
+        return records
+    return _blocking(resume) if is_serde else resume()
+
+
+def _blocking(function):
+    # type: (Callable[[], Any]) -> Any
+    """Return the result of a format's `function`, waiting for its registry on another event loop."""
+    thread = LoopThread()
     try:
-        value = deserializer(record.value)
-    except Exception as error:
-        raise DeserializationError(record, error)
-    callbacks.refuse_awaitable("deserializer", value)
-    return record._replace(value=value)
+        return thread.submit(serde.when_ready, function, REGISTRY_TIMEOUT_MS).result()
+    finally:
+        thread.stop()

@@ -1,4 +1,4 @@
-"""The fixture ``kiel_cluster``, which pytest finds by itself where kiel is installed."""
+"""The fixtures ``kiel_cluster`` and ``kiel_registry``, which pytest finds by itself where kiel is installed."""
 import pytest
 
 
@@ -38,3 +38,12 @@ def kiel_cluster(request):
         if needed > len(cluster.brokers):
             pytest.skip("the test needs %d brokers, but the cluster has %d" % (needed, len(cluster.brokers)))
         yield cluster
+
+
+@pytest.fixture
+def kiel_registry():
+    """A new EmbeddedRegistry."""
+    from kiel.testing import EmbeddedRegistry
+
+    with EmbeddedRegistry() as registry:
+        yield registry

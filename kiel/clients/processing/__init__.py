@@ -63,7 +63,7 @@ class Processing(Processor):
     def __init__(
         self, consumer: Any, group: Any, take: Callable[[int], Any], handler: Any, chosen: Options,
         transactional_id: Optional[str], serializer: Optional[Callable[[Any], Any]],
-        key_serializer: Optional[Callable[[Any], Any]] = None,
+        key_serializer: Optional[Callable[[Any], Any]],
     ) -> None:  # fmt: skip
         self._transactional_id = transactional_id
         self._serializer, self._key_serializer = serializer or to_json, key_serializer

@@ -1,0 +1,158 @@
+"""CPU time of the registry formats, against the bare codecs and confluent-kafka's deserializers."""
+import asyncio
+import cProfile
+import io
+import json
+import os
+import time
+import uuid
+from functools import partial
+from typing import Any, Callable, Dict, List, NamedTuple
+
+import kiel
+from kiel.clients.json_values import from_json, to_json
+from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
+from kiel.testing import EmbeddedRegistry
+
+TITLE = "Schema Registry formats"
+DESCRIPTION = (
+    "CPU time per record of eight fields with the schema cached, as the best of several alternating rounds. A client "
+    "with a format may use 1.1 times the CPU of one with the bare codec and validator as a function, plus 0.7 µs. "
+    "The speedup is over confluent-kafka's deserializers. "
+    "The last figure counts calls into the schema code while default JSON clients produce and consume."
+)
+VALUE = {
+    "id": 123456789, "customer": "Ada Lovelace", "item": "desk lamp", "quantity": 3, "price": 24.5, "paid": True,
+    "country": "GB", "created": 1714996800000,
+}  # fmt: skip
+
+
+class FormatCase(NamedTuple):
+    form: Any
+    value: Any
+    write: Callable[[Any], bytes]
+    read: Callable[[bytes], Any]
+    confluent: Callable[..., Any]
+
+
+def field_types(*names: str) -> Dict[str, str]:
+    return {key: names[[int, str, float, bool].index(type(each))] for key, each in VALUE.items()}
+
+
+def cases(url: str) -> Dict[str, FormatCase]:
+    import fastavro
+    import jsonschema_rs
+    from confluent_kafka.schema_registry import SchemaRegistryClient, avro, json_schema, protobuf
+
+    from tests.support.schemas import message_class, proto_fields, record
+
+    registry, peer = Registry(url), SchemaRegistryClient({"url": url})
+    by_topic = {"subject.name.strategy.type": "TOPIC"}
+    avro_schema = record("Order", **field_types("long", "string", "double", "boolean"))
+    properties = {key: {"type": each} for key, each in field_types("integer", "string", "number", "boolean").items()}
+    schema = {"type": "object", "properties": properties, "required": list(VALUE)}
+    fields = proto_fields(**field_types("int64", "string", "double", "bool"))
+    order = message_class("shop.Order", 'name: "order.proto" message_type { name: "Order" %s }' % fields)
+    parsed, validate = fastavro.parse_schema(avro_schema), jsonschema_rs.Draft7Validator(schema).validate
+
+    def write_avro(value: Any) -> bytes:
+        fastavro.validate(value, parsed)
+        stream = io.BytesIO()
+        fastavro.schemaless_writer(stream, parsed, value)
+        return stream.getvalue()
+
+    def read_json(data: bytes) -> Any:
+        value = from_json(data)
+        validate(value)
+        return value
+
+    return {
+        "Avro": FormatCase(
+            Avro(registry, avro_schema), VALUE, write_avro,
+            lambda data: fastavro.schemaless_reader(io.BytesIO(data), parsed),
+            avro.AvroDeserializer(peer, conf=by_topic),
+        ),
+        "Protobuf": FormatCase(
+            Protobuf(registry, order), order(**VALUE), order.SerializeToString, order.FromString,
+            protobuf.ProtobufDeserializer(order, by_topic),
+        ),
+        "JSON Schema": FormatCase(
+            JsonSchema(registry, schema), VALUE, lambda value: validate(value) or to_json(value), read_json,
+            json_schema.JSONDeserializer(json.dumps(schema), schema_registry_client=peer, conf=by_topic),
+        ),
+    }  # fmt: skip
+
+
+async def best(rounds: int, count: int, *runs: Callable[[int], Any]) -> List[float]:
+    """Return each run's lowest CPU time per record, in microseconds."""
+    times: List[List[float]] = [[] for _ in runs]
+    for _ in range(rounds):
+        for samples, run in zip(times, runs):
+            began = time.thread_time()
+            await run(count)
+            samples.append((time.thread_time() - began) / count * 1e6)
+    return list(map(min, times))
+
+
+async def call(function: Callable[..., Any], data: bytes, context: Any, count: int) -> None:
+    for _ in range(count):
+        function(data, context)
+
+
+async def produce(producer: Any, topic: str, value: Any, count: int) -> None:
+    await producer.produce_many(topic, [value] * count)
+
+
+async def consume(consumer: Any, topic: str, count: int) -> None:
+    while count:
+        count -= len(await consumer.consume(topic, consumer.BEGINNING, min(count, 1000)))
+
+
+async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count: int) -> List[Dict[str, Any]]:
+    from confluent_kafka.serialization import SerializationContext
+
+    topics = await create_topics(brokers, 2)
+    producers = [kiel.Producer(brokers, each) for each in (case.form, case.write)]
+    consumers = [kiel.SingleConsumer(brokers, deserializer=each, on_error="raise") for each in (case.form, case.read)]
+    await asyncio.gather(*[each.connect() for each in producers + consumers])
+    writing = await best(rounds, count, *[partial(produce, *each, case.value) for each in zip(producers, topics)])
+    reading = await best(rounds, count, *[partial(consume, *each) for each in zip(consumers, topics)])
+    await asyncio.gather(*[each.close() for each in producers + consumers])
+    data, context = case.form.encode(case.value, topics[0], False), SerializationContext(topics[0], "value")
+    assert case.form(data) == case.confluent(data, context) == case.value
+    decode = case.form.decoder(topics[0], False)
+    decoders = partial(call, decode, data, None), partial(call, case.confluent, data, context)
+    ours, theirs = await best(rounds, count // 10, *decoders)
+    rows = [{"label": f"{name}: decoding speedup", "value": theirs / ours, "unit": "times", "at_least": 3}]
+    for client, (with_format, bare) in ("consumer", reading), ("producer", writing):
+        limit = round(1.1 * bare + 0.7, 2)
+        rows.append({"label": f"{name}: {client}, bare codec", "value": bare, "unit": "µs"})
+        rows.append({"label": f"{name}: {client}, format", "value": with_format, "unit": "µs", "at_most": limit})
+    return rows
+
+
+async def create_topics(brokers: str, count: int) -> List[str]:
+    topics = ["schemas-" + uuid.uuid4().hex for _ in range(count)]
+    async with kiel.Admin(brokers) as admin:
+        await admin.create_topics(topics, 1)
+    return topics
+
+
+async def schema_calls_without_formats(brokers: str, count: int) -> int:
+    (topic,) = await create_topics(brokers, 1)
+    async with kiel.Producer(brokers) as producer, kiel.SingleConsumer(brokers) as consumer:
+        with cProfile.Profile() as profile:
+            await produce(producer, topic, VALUE, count)
+            await consume(consumer, topic, count)
+    paths = os.path.dirname(kiel.schemas.__file__), kiel.serde.__file__
+    return sum(each.callcount for each in profile.getstats() if getattr(each.code, "co_filename", "").startswith(paths))
+
+
+def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+    brokers, rows = f"127.0.0.1:{port}", []
+    rounds, count = (2, 100) if smoke else (15, 10000)
+    with EmbeddedRegistry() as registry:
+        for name, case in cases(registry.url).items():
+            rows += asyncio.run(compare(brokers, name, case, rounds, count))
+    calls = asyncio.run(schema_calls_without_formats(brokers, count))
+    return rows + [{"label": "schema code in clients without formats", "value": calls, "unit": "calls", "at_most": 0}]

@@ -1,0 +1,174 @@
+"""Avro validation, unions, references and schema resolution."""
+import datetime
+import decimal
+import io
+import json
+import re
+import time
+import uuid
+
+import fastavro
+import hypothesis
+import pytest
+from hypothesis import strategies
+
+import kiel
+from kiel.schemas import Avro
+from kiel.schemas.avro import reading, writing
+from kiel.schemas.avro.schema import AvroSchema
+from kiel.schemas.registry import ResolvedSchema
+from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, record
+
+EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
+MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": 2}
+STATE = {"type": "enum", "name": "State", "symbols": ["NEW", "PAID"]}
+EVENTS = [record("shop.Sale", id="int"), record("shop.Refund", id="int")]
+CHAIN = record("Link", next=["null", "Link"])
+
+
+def array(items):
+    return {"type": "array", "items": items}
+
+
+def compiled(schema):
+    return schema and AvroSchema(ResolvedSchema("AVRO", json.dumps(schema)))
+
+
+def write(schema, value):
+    return writing.compile_writer(compiled(schema))(value)
+
+
+def read(schema, data, reader=None):
+    return reading.compile_reader(compiled(schema), compiled(reader))(data)
+
+
+@pytest.mark.parametrize("schema, value", [
+    ("long", -2 ** 63), ("float", 1.5), ("boolean", False), ("string", "é"), (STATE, "PAID"), (TIMESTAMP, EPOCH),
+    (MONEY, decimal.Decimal("-123.45")), ({"type": "fixed", "name": "Pair", "size": 2}, b"ab"),
+    ({"type": "string", "logicalType": "uuid"}, uuid.UUID(int=7)),
+    ({"type": "int", "logicalType": "date"}, EPOCH.date()),
+    ({"type": "long", "logicalType": "time-micros"}, datetime.time(1, 2, 3, 4)),
+    ({"type": "long", "logicalType": "local-timestamp-millis"}, datetime.datetime(2020, 1, 2, 3)),
+    ({"type": "map", "values": array(["null", "bytes"])}, {"a": [None, b"x"]}), (["float", "double"], 0.1),
+    (["int", "long"], 2 ** 40), (["null", TIMESTAMP], EPOCH), (["null", array("int")], [1]), (["null", STATE], "NEW"),
+    (CHAIN, {"next": {"next": None}}), (array("null"), [None] * 5),
+])  # fmt: skip
+def test_encoding_matches_fastavro(schema, value):
+    expected = io.BytesIO()
+    fastavro.schemaless_writer(expected, schema, value)
+    assert write(schema, value) == expected.getvalue()
+    assert read(schema, expected.getvalue()) == value
+    reading.PayloadScanner(expected.getvalue()).scan(compiled(schema).root, compiled(schema).root)
+
+
+@pytest.mark.parametrize("schema, value, message", [
+    (ORDER, {"id": 1, "ntoe": "x"}, "x.ntoe: shop.Order has no such field"), (ORDER, {}, "x.id: it is missing"),
+    ("int", 1.9, "x: expected int, not float"), ("int", True, "x: expected int"), ("int", 2 ** 40, "x: the number"),
+    ("boolean", "false", "x: expected boolean"), ("float", 1e300, "x: "), (STATE, "OLD", "x: expected one of NEW"),
+    (MONEY, decimal.Decimal("1.234"), "x: expected a decimal"), (array("string"), "ab", "x: expected array"),
+    (array(["null", ORDER]), [None, {"id": "1"}], "x.1.id: expected int"),
+    (["int", "string"], [], "x: expected int or"),
+])  # fmt: skip
+def test_invalid_value_names_field_and_subject(registry, schema, value, message):
+    with pytest.raises(kiel.SchemaMismatchError, match=re.escape("subject orders-value: field " + message)):
+        Avro(registry, record("Outer", x=schema)).encode({"x": value}, "orders", False)
+
+
+def test_naive_datetime_is_utc(monkeypatch):
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("TZ", "JST-9")
+            time.tzset()
+            assert write(TIMESTAMP, datetime.datetime(1970, 1, 1)) == b"\0"
+    finally:
+        time.tzset()
+
+
+@pytest.mark.parametrize("reader", [None, EVENTS[::-1]])
+def test_union_of_identical_records_keeps_branch(reader):
+    data = write(EVENTS, ("shop.Refund", {"id": 3}))
+    assert data == write(EVENTS, ("Refund", {"id": 3})) == b"\2\6"
+    value = read(EVENTS, data, reader)
+    assert (value, value.name) == ({"id": 3}, "shop.Refund")
+    assert write(EVENTS, value) == data
+
+
+@async_test
+async def test_diamond_references_in_top_level_union(kiel_registry, registry):
+    reader = Avro(registry)
+    # Both versions use the same names for different types.
+    for version, (kind, cents) in enumerate([("int", 5), ("string", "five")], 1):
+        kiel_registry.register("money", record("shop.Money", cents=kind))
+        for name in "shop.Sale", "shop.Refund":
+            kiel_registry.register(name, record(name, price="Money"), references={"shop.Money": ("money", version)})
+        references = {name: (name, version) for name in ("shop.Sale", "shop.Refund")}
+        value = {"price": {"cents": cents}}
+        data = await encode(Avro(registry, list(references), references=references), ("Refund", value))
+        assert data[5] == 2 and await decode(reader, data) == value
+    assert len([path for _, path in kiel_registry.requests() if "money" in path]) == 2
+
+
+def test_invalid_writer_default_is_ignored():
+    assert read(record("R", id=("int", "none")), b"\2") == {"id": 1}
+
+
+def test_reader_defaults_are_decoded_and_not_shared():
+    reader = record(
+        "R", id="long", at=(TIMESTAMP, 0), tags=(array("int"), []), raw=("bytes", "\xff"), price=(MONEY, "\x01"),
+        order=(ORDER, {"id": 1}),
+    )  # fmt: skip
+    read_old = reading.compile_reader(compiled(record("R", id="int")), compiled(reader))
+    read_old(b"\2")["tags"].append(1)
+    assert read_old(b"\2") == dict(
+        id=1, at=EPOCH, tags=[], raw=b"\xff", price=decimal.Decimal("0.01"), order={"id": 1, "note": None}
+    )
+
+
+def test_aliases_and_enum_default():
+    reader = dict(record("New", status=dict(STATE, symbols=["NEW"], default="NEW")), aliases=["Old"])
+    reader["fields"][0]["aliases"] = ["state"]
+    assert read(record("Old", state=STATE), b"\2", reader) == {"status": "NEW"}
+
+
+def test_named_type_moves_between_versions():
+    old = record("R", second=["null", ORDER], state=STATE)
+    new = record("R", first=(["null", ORDER, STATE], None), second=["null", "shop.Order"], state="State")
+    value = {"second": {"id": 1, "note": None}, "state": "PAID"}
+    assert read(old, write(old, value), new) == dict(value, first=None)
+    assert read(new, write(new, value), old) == value
+
+
+@pytest.mark.parametrize("schema, data, reader, message", [
+    (ORDER, b"\2\0\0", None, "bytes remain"), (ORDER, b"\2\2\x10a", None, "field note: the payload is truncated"),
+    (ORDER, b"\2\0", record("shop.Order", id="string"), "field id: the writer's int cannot be read as string"),
+    (ORDER, b"\2\0", record("shop.Order", total="int"), "total"),
+    (array("null"), b"\x80\x92\xf4\x01\0", None, "2000000 items are too many"),
+    (array(record("Empty")), b"\x80\x92\xf4\x01\0", None, "too many"),
+    pytest.param(CHAIN, b"\2" * 200000 + b"\0", None, "nested more than", id="deep"),
+])  # fmt: skip
+@async_test
+async def test_invalid_payload(kiel_registry, registry, schema, data, reader, message):
+    with pytest.raises(kiel.SchemaMismatchError, match=message):
+        await decode(Avro(registry, reader), framed(kiel_registry.register("s", schema), data))
+
+
+@hypothesis.given(strategies.binary(max_size=12))
+def test_any_payload_yields_value_or_error(data):
+    try:
+        assert set(read(record("R", a=array(array("null")), b=CHAIN), data)) == {"a", "b"}
+    except ValueError as error:
+        assert "field" in str(error) or "bytes remain" in str(error)
+
+
+@pytest.mark.parametrize("schema, value, payload", [(record("Empty"), {}, b""), ("bytes", b"raw", b"raw")])
+@async_test
+async def test_payload_without_length(registry, schema, value, payload):
+    assert await encode(Avro(registry, schema), value) == framed(1, payload)
+    assert await decode(Avro(registry), framed(1, payload)) == value
+
+
+@async_test
+async def test_large_schema_round_trip(kiel_registry, registry):
+    value = {f"field_{number}": number for number in range(300)}
+    kiel_registry.register("orders-value", record("Wide", **dict.fromkeys(value, "int")))
+    assert await decode(Avro(registry), await encode(Avro(registry), value)) == value

@@ -1,0 +1,219 @@
+"""Formats and key deserializers in consume(), process() and streams, with registry outages."""
+import asyncio
+import json
+import uuid
+
+import pytest
+
+import kiel
+from kiel.schemas import Avro, Registry
+from kiel.web import TopicStream
+from tests.support import stream_clients
+from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record
+from tests.support.waiting import until
+
+INT, LONG = 1, 2
+
+
+@pytest.fixture
+def append(kiel_cluster, kiel_registry):
+    """Appends small numbers with a schema id to the topic "orders"."""
+    kiel_cluster.create_topic("orders", 2)
+    kiel_registry.register("s", '"int"')
+    kiel_registry.register("s", '"long"')
+
+    def append(schema_id, *numbers, partition=0, **more):
+        for number in numbers:
+            data = framed(schema_id, bytes([2 * number]))
+            kiel_cluster.produce("orders", data, partition=partition, serializer=bytes, **more)
+
+    return append
+
+
+@pytest.fixture
+def outage(append, kiel_registry, registry, logbook):
+    """A format that has cached only INT when the registry goes down."""
+    form = Avro(registry)
+    asyncio.run(decode(form, framed(INT, b"\0")))
+    kiel_registry.down()
+    yield form
+    logbook.expect("unreachable")
+
+
+def member(cluster, deserializer, **options):
+    options.update(auto_offset_reset="earliest", max_wait_time=50)
+    return kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], deserializer, **options)
+
+
+def hold(consumer):
+    return consumer.health()["held"].get("orders", {}).get(0, {"attempts": 0})
+
+
+async def take(consumer, count, attempts=0):
+    """Consume until there are `count` values and partition 0 has been held for `attempts`."""
+    values = []
+    while len(values) < count or hold(consumer)["attempts"] < attempts:
+        values += await consumer.consume("orders")
+    return values
+
+
+@pytest.mark.parametrize("on_error", ["skip", "raise", lambda record, error: None])
+@async_test
+async def test_outage_holds_only_affected_partition(kiel_cluster, kiel_registry, append, outage, on_error):
+    for schema_id, number in (INT, 0), (LONG, 1), (INT, 2):
+        append(schema_id, number)
+    async with member(kiel_cluster, outage, on_error=on_error) as consumer:
+        assert await take(consumer, 1, attempts=3) == [0]
+        append(INT, 9, partition=1)
+        assert await take(consumer, 1) == [9]
+        await consumer.commit_offsets()
+        assert (await consumer.committed("orders"))[0] == consumer.position("orders", 0) == 1
+        assert "schema id 2" in hold(consumer)["error"] and consumer.paused("orders") == []
+        kiel_registry.up()
+        assert await take(consumer, 2) == [1, 2]
+        assert consumer.health()["held"] == {}
+
+
+@async_test
+async def test_outage_keeps_buffer_bounded(kiel_cluster, kiel_registry, append, outage):
+    for partition, schema_id in enumerate([LONG, INT]):
+        append(schema_id, *range(60), partition=partition, key=bytes(4000))
+    async with member(kiel_cluster, outage, max_bytes=16000, prefetch_bytes=32000) as consumer:
+        assert await take(consumer, 60, attempts=3) == list(range(60))
+        assert consumer._fetcher.readers["orders"][0].buffered <= 32000
+        kiel_registry.up()
+        assert await take(consumer, 60) == list(range(60))
+
+
+@async_test
+async def test_seek_ends_hold(kiel_cluster, append, outage):
+    append(LONG, 0)
+    append(INT, 1)
+    async with member(kiel_cluster, outage) as consumer:
+        await take(consumer, 0, attempts=1)
+        consumer.seek("orders", 0, 1)
+        assert await take(consumer, 1) == [1]
+    await until(lambda: not any("_attempt" in repr(task) for task in asyncio.all_tasks()))
+
+
+@pytest.mark.parametrize("use_process", [False, True])
+@async_test
+async def test_unknown_ids_of_batch_are_requested_together(kiel_cluster, kiel_registry, use_process, logbook):
+    kiel_cluster.produce_many("orders", [framed(each, b"\0") for each in range(1, 9)], serializer=bytes)
+    async with member(kiel_cluster, Avro(Registry(kiel_registry.url, missing_ms=None))) as consumer:
+        seen = []
+        running = consumer.process(seen.append, 1) if use_process else asyncio.ensure_future(take(consumer, 8))
+        await until(lambda: len(set(kiel_registry.requests())) == 8)
+        for number in range(8):
+            kiel_registry.register("s", {"type": "int", "doc": str(number)})
+        await until(lambda: len(seen) == 8 or running.done())
+    await running
+    logbook.allow("missing_ms=None")
+
+
+@async_test
+async def test_error_names_field_subject_and_record(kiel_cluster, kiel_registry, registry, append):
+    append(kiel_registry.register("s", ORDER), 1)
+    async with member(kiel_cluster, Avro(registry), on_error="raise") as consumer:
+        with pytest.raises(kiel.DeserializationError, match=r"orders\[0\] at offset 0.*orders-value: field note"):
+            await take(consumer, 1)
+
+
+@pytest.mark.parametrize("use_process", [False, True])
+@async_test
+async def test_uncompilable_schema_keeps_position(kiel_cluster, kiel_registry, registry, append, use_process, logbook):
+    append(kiel_registry.register("s", '"varchar"'), 1)
+    for _ in range(2):
+        async with member(kiel_cluster, Avro(registry)) as consumer:
+            with pytest.raises(kiel.SchemaError, match="cannot compile schema id 3"):
+                await (consumer.process(print) if use_process else take(consumer, 1))
+    logbook.allow("cannot compile")
+
+
+@pytest.mark.parametrize("with_keys", [False, True])
+@async_test
+async def test_guid_header_precedes_prefix(kiel_cluster, registry, append, with_keys):
+    headers = dict.fromkeys(["__value_schema_id", "__key_schema_id"], b"\1" + uuid.UUID(int=INT).bytes)
+    kiel_cluster.produce("orders", b"\0", b"\6", 0, headers=headers, serializer=bytes)
+    kiel_cluster.produce("orders", None, headers={"trace": "1"})
+    append(INT, 5, headers={"trace": "1"})
+    async with member(kiel_cluster, Avro(registry), key_deserializer=Avro(registry) if with_keys else None) as consumer:
+        assert await take(consumer, 3) == [0, None, 5]
+        consumer.seek("orders", 0, 0)
+        assert (await consumer.records("orders").__anext__()).key == (3 if with_keys else b"\6")
+
+
+@pytest.mark.parametrize("use_process", [False, True])
+@async_test
+async def test_close_cancels_async_key_deserializer(kiel_cluster, use_process):
+    events = []
+
+    async def stalled(data):
+        try:
+            events.append("started")
+            await asyncio.Event().wait()
+        finally:
+            events.append("ended")
+
+    kiel_cluster.produce("orders", 1, key="k")
+    async with member(kiel_cluster, None, key_deserializer=stalled) as consumer:
+        running = consumer.process(print) if use_process else asyncio.ensure_future(take(consumer, 1))
+        await until(lambda: events)
+    assert events == ["started", "ended"]
+    await asyncio.gather(running, return_exceptions=True)
+
+
+@async_test
+async def test_process_outage_uses_no_attempt_or_slot(kiel_cluster, kiel_registry, append, outage, logbook):
+    key, seen = framed(INT, b"\x0e"), []
+    append(LONG, 0, key=key)
+    append(INT, 1, key=key)
+    append(-1, 2, key=key)
+    async with member(kiel_cluster, outage, key_deserializer=outage) as consumer:
+        running = consumer.process(lambda each: seen.append((each.key, each.value)), 1, timeout_ms=10, max_attempts=1)
+        await until(lambda: hold(consumer)["attempts"] >= 4)
+        append(INT, 9, partition=1)
+        await until(lambda: seen)
+        kiel_registry.up()
+        await kiel_cluster.caught_up("billing", "orders")
+    await running
+    assert seen == [(None, 9), (7, 0), (7, 1)]
+    (dead,) = kiel_cluster.records("dlq.billing.orders", bytes)
+    assert (dead.key, dead.value) == (key, framed(-1, b"\4"))
+    logbook.expect("no valid schema id")
+
+
+@async_test
+async def test_process_output_waits_for_registry(kiel_cluster, kiel_registry, registry, append, outage):
+    append(INT, *range(20), key="same")
+    async with member(kiel_cluster, outage) as consumer:
+        running = consumer.process(
+            lambda each: kiel.Message("invoices", {"id": each.value}, "k"), timeout_ms=10, max_attempts=1,
+            transactional_id="billing-1", serializer=Avro(registry, ORDER), key_serializer=Avro(registry, "string"),
+        )  # fmt: skip
+        await until(lambda: len(kiel_registry.requests()) > 4)
+        kiel_registry.up()
+        await kiel_cluster.caught_up("billing", "orders")
+    await running
+    invoices = kiel_cluster.records("invoices", outage, key_deserializer=outage)
+    assert [(each.key, each.value["id"]) for each in invoices] == [("k", number) for number in range(20)]
+
+
+@pytest.mark.parametrize("during_connect", [False, True])
+def test_stream_outage_loses_nothing(kiel_cluster, kiel_registry, append, outage, during_connect):
+    async def scenario():
+        stream = TopicStream(kiel_cluster.brokers, "orders", deserializer=outage, key_deserializer=outage)
+        if not during_connect:
+            await stream.connect()
+        append(kiel_registry.register("s", record("Tick", at=TIMESTAMP)), 0, key=framed(LONG, b"\2"))
+        append(INT, 1, 2)
+        connecting = asyncio.ensure_future(stream.connect())
+        await until(lambda: hold(stream.client)["attempts"] >= 3)
+        kiel_registry.up()
+        await connecting
+        page = stream_clients.Page(stream_clients.Site(stream))
+        await until(lambda: len(page.data) == 3)
+        await stream.close()
+        return page.data
+
+    assert list(map(json.loads, stream_clients.run(scenario()))) == [{"at": "1970-01-01T00:00:00+00:00"}, 1, 2]

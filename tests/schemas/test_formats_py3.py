@@ -1,0 +1,164 @@
+"""Models, JSON Schema, Protobuf and the formats' arguments."""
+import dataclasses
+import datetime
+import enum
+import sys
+import uuid
+from typing import List, Optional, Union
+
+import msgspec
+import pydantic
+import pytest
+
+import kiel
+from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry, wire_format
+from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, nested_message, record
+
+NOON = datetime.datetime(2024, 5, 6, 12, tzinfo=datetime.timezone.utc)
+State = enum.Enum("State", {"NEW": "NEW"})
+JSON_ORDER = {"title": "Order", "properties": {"id": {"type": "integer"}, "at": {"type": "string"}}}
+
+
+def dataclass(name, **fields):
+    return dataclasses.make_dataclass(name, list(fields.items()))
+
+
+def struct(name, **fields):
+    return msgspec.defstruct(name, list(fields.items()), tag=True)
+
+
+def base_model(name, **fields):
+    return pydantic.create_model(name, **{key: (kind, ...) for key, kind in fields.items()})
+
+
+each_library = pytest.mark.parametrize("define", [dataclass, struct, base_model])
+
+
+@each_library
+@async_test
+async def test_nested_model_round_trip(registry, define):
+    line = define("Line", sku=uuid.UUID, state=State)
+    order = define("Order", at=datetime.datetime, lines=List[line], note=Optional[str])
+    lines = record("Line", sku="string", state={"type": "enum", "name": "State", "symbols": ["NEW"]})
+    schema = record("Order", at=TIMESTAMP, lines={"type": "array", "items": lines}, note=["null", "string"])
+    value = order(at=NOON, lines=[line(sku=uuid.UUID(int=1), state=State.NEW)], note=None)
+    for form in Json(order), Avro(registry, schema, order), JsonSchema(registry, JSON_ORDER, order):
+        assert await decode(form, await encode(form, value)) == value
+
+
+@each_library
+@async_test
+async def test_class_name_selects_union_branch(registry, define):
+    sale, refund = define("Sale", id=int), define("Refund", id=int)
+    event, union = define("Event", body=Union[sale, refund]), [record("a.Sale", id="int"), record("a.Refund", id="int")]
+    for form, value in (
+        (Avro(registry, record("Event", body=union), event), event(body=refund(id=1))),
+        (Avro(registry, union, Union[sale, refund]), refund(id=1)),
+    ):
+        data = await encode(form, value)
+        assert data[5:] == b"\2\2" and await decode(form, data) == value
+
+
+@each_library
+def test_model_rejects_value_in_both_directions(define):
+    order = define("Order", total=int)
+    form, changed = Json(order), order(total=1)
+    changed.total = "many"
+    with pytest.raises(kiel.SchemaMismatchError, match="model Order.*total"):
+        form(b'{"total": "many"}')
+    for value in {"total": "many"}, changed:
+        with pytest.raises(kiel.SchemaMismatchError, match="model Order"):
+            form.encode(value, "orders", False)
+
+
+@async_test
+async def test_field_aliases(registry):
+    aliased = pydantic.create_model("Order", order_id=(int, pydantic.Field(alias="orderId")))
+    renamed = msgspec.defstruct("Order", [("order_id", int)], rename="camel")
+    for value in aliased(orderId=1), renamed(1):
+        for form in Json(type(value)), Avro(registry, record("Order", orderId="int"), type(value)):
+            assert await decode(form, await encode(form, value)) == value
+
+
+@async_test
+async def test_json_schema_validates_both_directions(registry):
+    form = JsonSchema(registry, JSON_ORDER)
+    assert await encode(form, {"id": 1, "at": NOON}) == framed(1, b'{"id":1,"at":"2024-05-06T12:00:00+00:00"}')
+    for attempt in encode(form, {"id": "x"}), decode(JsonSchema(registry), framed(1, b'{"id": "x"}')):
+        with pytest.raises(kiel.SchemaMismatchError, match="subject orders-value: field id: "):
+            await attempt
+    with pytest.raises(kiel.SchemaMismatchError, match="has type JSON, not AVRO"):
+        await decode(Avro(registry), framed(1, b"{}"))
+
+
+def test_json_schema_defaults_to_draft_7(registry):
+    schema = {"prefixItems": [{"type": "string"}]}
+    JsonSchema(registry, schema).encode([1], "orders", False)
+    schema["$schema"] = "https://json-schema.org/draft/2020-12/schema"
+    with pytest.raises(kiel.SchemaMismatchError):
+        JsonSchema(registry, schema).encode([1], "orders", False)
+
+
+@pytest.mark.parametrize("name", ["order.json", "../common/order.json", "{url}/order.json"])
+@async_test
+async def test_json_references_are_never_downloaded(kiel_registry, registry, name):
+    name = name.format(url=kiel_registry.url + "/subjects")
+    with pytest.raises(kiel.SchemaError, match="registered references"):
+        JsonSchema(registry, {"$ref": name})
+    assert kiel_registry.requests() == []
+    kiel_registry.register("order", JSON_ORDER, "JSON")
+    form = JsonSchema(registry, {"items": {"$ref": name}}, references={name: ("order", 1)})
+    assert await decode(JsonSchema(registry), await encode(form, [{"id": 1}])) == [{"id": 1}]
+    with pytest.raises(kiel.SchemaMismatchError, match="field 0.id"):
+        await encode(form, [{"id": "x"}])
+
+
+@async_test
+async def test_nested_protobuf_message(kiel_registry, registry):
+    order = nested_message()
+    form = Protobuf(registry, order, subject="record")
+    assert form(framed(9, b"\4\2\2")) == order() and kiel_registry.requests() == []
+    assert await encode(form, order(id=1)) == framed(2, b"\4\2\2\x08\1")
+    assert kiel_registry.subjects() == {"shop/money.proto": [1], "shop.Events.Order": [2]}
+    header = "__value_schema_id", b"\1" + bytes(16) + b"\4\2\2"
+    assert await decode(form, b"\x08\1", [header]) == order(id=1)
+    assert form.to_json(order(id=1)) == b'{"id": 1}'
+    for data in b"", b"\x08\1", framed(1), framed(-1, b"\0"), framed(1, b"\1"), framed(1, b"\0\x08"):
+        with pytest.raises(kiel.SchemaMismatchError):
+            form(data)
+    with pytest.raises(kiel.SchemaMismatchError, match="expected a shop.Events.Order"):
+        await encode(form, {"id": 1})
+
+
+@pytest.mark.parametrize("path, data", [([0], b"\0"), ([1], b"\2\2"), ([0, 64], b"\4\0\x80\1")])
+def test_message_indexes(path, data):
+    assert wire_format.message_indexes(path) == data
+    assert wire_format.skip_message_indexes(data + b"\x08", 0) == len(data)
+
+
+@pytest.mark.parametrize("module, build", [("fastavro", Avro), ("jsonschema_rs", JsonSchema)])
+def test_missing_library_fails_at_construction(registry, monkeypatch, module, build):
+    monkeypatch.setitem(sys.modules, module, None)
+    with pytest.raises(kiel.MissingDependencyError, match="pip install"):
+        build(registry)
+
+
+def test_invalid_arguments(kiel_registry, registry):
+    for build, message in [
+        (lambda: Avro(kiel_registry.url), "must be a kiel.schemas.Registry"),
+        (lambda: Avro(registry, "order.avsc"), "JSON text"),
+        (lambda: Avro(registry, dataclass("Order")), "model="),
+        (lambda: Avro(registry, record("R", x="Unknown")), "Unknown is neither defined"),
+        (lambda: Avro(registry, "string", subject="record"), "with a name"),
+        (lambda: Avro(registry, ORDER, references=["money"]), "references must be"),
+        (lambda: Protobuf(registry, dict), "generated"),
+        (lambda: Json(object), "model must be"),
+        (lambda: Json(base_model("Order", line="Undefined")), "Order"),
+        (lambda: Registry("localhost:8081"), "must have the form"),
+        (lambda: Registry("http://user:hunter2@localhost"), "credentials"),
+        (lambda: Registry(kiel_registry.url, auth="hunter2"), "auth must be"),
+        (lambda: Registry(kiel_registry.url, ssl_options=True), "https"),
+    ]:
+        with pytest.raises(kiel.KielError, match=message) as caught:
+            build()
+        assert "hunter2" not in str(caught.value)

@@ -1,0 +1,188 @@
+"""The registry client: subjects, retries, authentication, TLS and failover."""
+import asyncio
+import json
+import logging
+import socket
+
+import pytest
+
+import kiel
+from kiel import clock
+from kiel.schemas import Avro, Registry, lookups, transport
+from kiel.serde import NotReady
+from kiel.testing import EmbeddedRegistry
+from tests.support.certificates import Authority, server_context
+from tests.support.schemas import ORDER, async_test, decode, encode, framed
+
+
+async def failure_after(attempts, form):
+    """Return the NotReady that schema id 1 raises after that many failed attempts."""
+    while True:
+        with pytest.raises(NotReady) as caught:
+            form(framed(1, b"\2"))
+        if caught.value.attempts >= attempts:
+            await caught.value.future
+            return str(caught.value)
+        await caught.value.future
+
+
+@async_test
+async def test_concurrent_callers_share_one_request(kiel_registry, registry):
+    kiel_registry.register("s", '"int"')
+    assert await asyncio.gather(*[decode(Avro(registry), framed(1, b"\2")) for _ in range(50)]) == [1] * 50
+    assert kiel_registry.requests() == [("GET", "/schemas/ids/1")]
+
+
+def test_schema_is_registered_per_subject_across_event_loops(kiel_registry, registry):
+    form = Avro(registry, ORDER)
+    for topic, is_key in ("a", False), ("b", False), ("a", True):
+        asyncio.run(encode(form, {"id": 1}, topic, is_key))
+    for strategy in "record", "topic-record":
+        asyncio.run(encode(Avro(registry, ORDER, subject=strategy), {"id": 1}, "a"))
+    assert list(kiel_registry.subjects()) == ["a-value", "b-value", "a-key", "shop.Order", "a-shop.Order"]
+
+
+@async_test
+async def test_ids_belong_to_one_registry(registry):
+    with EmbeddedRegistry() as other:
+        other.register("s", '"string"')
+        assert await encode(Avro(registry, "int"), 0) == framed(1, b"\0")
+        assert await encode(Avro(Registry(other.url), "int"), 0) == framed(2, b"\0")
+
+
+@pytest.mark.parametrize("indent, queries", [(2, [""]), (4, ["", "?normalize=true"])])
+@async_test
+async def test_lookup_sends_original_text_then_normalizes(kiel_registry, registry, indent, queries):
+    kiel_registry.register("orders-value", json.dumps(ORDER, indent=2))
+    form = Avro(registry, json.dumps(ORDER, indent=indent), register=False)
+    assert await encode(form, {"id": 1}) == framed(1, b"\2\0")
+    assert kiel_registry.requests() == [("POST", "/subjects/orders-value" + query) for query in queries]
+    with pytest.raises(kiel.SchemaError, match="subject other-value.*Subject not found"):
+        await encode(form, {"id": 1}, "other")
+
+
+@pytest.mark.parametrize("data", [b"", b"\0\0\0", b'{"id": 1}', framed(-5, b"\2")])
+def test_foreign_bytes_cause_no_request(kiel_registry, registry, data):
+    with pytest.raises(kiel.SchemaMismatchError, match="no valid schema id"):
+        Avro(registry)(data)
+    assert kiel_registry.requests() == []
+
+
+@async_test
+async def test_outage_is_retried_and_logged_once(kiel_registry, logbook):
+    kiel_registry.register("s", '"int"')
+    kiel_registry.push_errors([500, 503, 429, 404, 200, 302, 422])
+    assert await decode(Avro(Registry(kiel_registry.url, missing_ms=0)), framed(1, b"\2")) == 1
+    assert len(logbook.expect("retrying")) == 1
+
+
+@async_test
+async def test_wrong_path_is_an_outage(kiel_registry, logbook):
+    assert "check the URL" in await failure_after(2, Avro(Registry(kiel_registry.url + "/wrong", missing_ms=0)))
+    logbook.expect("HTTP 404")
+
+
+@async_test
+async def test_unknown_id_names_registry_and_is_remembered(kiel_registry, monkeypatch):
+    form = Avro(Registry(kiel_registry.url, missing_ms=20))
+    for _ in range(2):
+        with pytest.raises(kiel.SchemaMismatchError, match=f"schema id 1.*{kiel_registry.url}.*missing_ms=None"):
+            await decode(form, framed(1, b"\2"))
+        kiel_registry.register("s", '"int"')
+    assert len(kiel_registry.requests()) > 1
+    now = clock.now
+    monkeypatch.setattr(clock, "now", lambda: now() + lookups.REFUSAL_SECONDS + 1)
+    assert await decode(form, framed(1, b"\2")) == 1
+
+
+@async_test
+async def test_slow_caller_sees_refusal(kiel_registry, monkeypatch):
+    monkeypatch.setattr(lookups, "REFUSAL_SECONDS", 0)
+    with pytest.raises(kiel.SchemaMismatchError):
+        await decode(Avro(Registry(kiel_registry.url, missing_ms=20)), framed(1))
+
+
+@async_test
+async def test_missing_ms_none_waits_for_schema(kiel_registry, logbook):
+    form = Avro(Registry(kiel_registry.url, missing_ms=None))
+    assert "Schema not found" in await failure_after(4, form)
+    kiel_registry.register("s", '"int"')
+    assert await decode(form, framed(1, b"\2")) == 1
+    assert len(logbook.expect("schema id 1")) == 1
+
+
+@async_test
+async def test_refusal_cache_is_bounded(kiel_registry, monkeypatch):
+    monkeypatch.setattr(lookups, "MAX_UNRESOLVED", 4)
+    form = Avro(Registry(kiel_registry.url, missing_ms=0))
+    for schema_id in [*range(1, 11), 10, 1]:
+        with pytest.raises(kiel.SchemaMismatchError):
+            await decode(form, framed(schema_id))
+    assert len(kiel_registry.requests()) == 11
+
+
+@async_test
+async def test_missing_reference_is_not_a_bad_record(kiel_registry):
+    kiel_registry.register("s", ["Money"], references={"Money": ("money", 1)})
+    with pytest.raises(kiel.SchemaError):
+        await decode(Avro(Registry(kiel_registry.url, missing_ms=0)), framed(1))
+
+
+@async_test
+async def test_failover_keeps_working_url(kiel_registry, logbook):
+    with EmbeddedRegistry() as broken, socket.socket() as refusing:
+        broken.down()
+        refusing.bind(("127.0.0.1", 0))
+        form = Avro(Registry([broken.url, "http://%s:%d" % refusing.getsockname(), kiel_registry.url]), "int")
+        assert await decode(form, await encode(form, 1)) == 1
+        assert len(broken.requests()) == 1
+    logbook.expect("unreachable")
+
+
+@async_test
+async def test_silent_registry_times_out(monkeypatch, logbook):
+    monkeypatch.setattr(transport, "TIMEOUT_SECONDS", 0.1)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        assert "Timeout" in await failure_after(1, Avro(Registry("http://%s:%d" % silent.getsockname())))
+    logbook.expect("unreachable")
+
+
+@async_test
+async def test_basic_authentication(logbook, caplog):
+    with EmbeddedRegistry(auth=("ada", "pä:ss")) as server:
+        assert await encode(Avro(Registry(server.url, ("ada", "pä:ss")), "int"), 1) == framed(1, b"\2")
+        text = await failure_after(2, Avro(Registry(server.url, ("ada", "hunter2"))))
+    assert "hunter2" not in text + caplog.text
+    assert [each.levelno for each in logbook.records] == [logging.ERROR]
+    logbook.expect("HTTP 401")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@async_test
+async def test_bearer_token_is_cached_until_rejected(logbook, caplog, is_async):
+    results = [OSError("hunter2"), "hunter2\n", "expired", "fresh"]
+
+    def token():
+        if isinstance(results[0], Exception):
+            raise results.pop(0)
+        return results.pop(0)
+
+    async def async_token():
+        return token()
+
+    with EmbeddedRegistry(auth="fresh") as server:
+        form = Avro(Registry(server.url, async_token if is_async else token), "int")
+        assert await decode(form, await encode(form, 1)) == 1
+    logbook.expect("auth() raised OSError")
+    assert "hunter2" not in caplog.text
+
+
+@async_test
+async def test_mutual_tls_verifies_server(tmp_path, logbook):
+    authority = Authority(str(tmp_path))
+    options = {"ca_certs": authority.path, "certfile": authority.issue("client")}
+    with EmbeddedRegistry(ssl_options=server_context(authority.issue("registry"), authority)) as server:
+        assert "CERTIFICATE_VERIFY_FAILED" in await failure_after(1, Avro(Registry(server.url)))
+        assert await encode(Avro(Registry(server.url, ssl_options=options), "int"), 1) == framed(1, b"\2")
+    logbook.expect("unreachable")
+    logbook.allow_tls_failures()

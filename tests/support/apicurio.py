@@ -1,0 +1,47 @@
+"""A real Apicurio Registry from Maven Central, in memory (Python 3)."""
+import contextlib
+import glob
+import json
+import os
+import time
+import urllib.request
+
+from tests.support import cache, kafka, maven, process
+
+VERSION = "2.6.13.Final"
+JVM = ["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+START_SECONDS = 180
+
+
+def _download(directory):
+    artifact = "io.apicurio:apicurio-registry-app:%s:tar.gz:all" % VERSION
+    goal = maven.COPY.replace("copy-dependencies", "unpack")
+    with cache.locked(cache.path("lock")):
+        maven._maven([goal, "-Dartifact=" + artifact, "-DoutputDirectory=" + directory])
+
+
+def request(url, method="GET", body=None):
+    """Return the JSON response of a blocking request."""
+    message = urllib.request.Request(url, body and json.dumps(body).encode(), method=method)
+    message.add_header("Content-Type", "application/vnd.schemaregistry.v1+json")
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(message, timeout=60) as response:
+        return json.load(response)
+
+
+@contextlib.contextmanager
+def running():
+    """Start a registry, and yield the URL of its Confluent-compatible API."""
+    (jar,) = glob.glob(os.path.join(cache.entry("apicurio-" + VERSION, _download), "*-runner.jar"))
+    (port,) = kafka.free_ports(1)
+    url = "http://127.0.0.1:%d/apis/ccompat/v7" % port
+    with contextlib.closing(process.Server("kiel-apicurio-")) as server:
+        server.start([maven.java(), *JVM, "-Dquarkus.http.host=127.0.0.1", f"-Dquarkus.http.port={port}", "-jar", jar])
+        deadline = time.monotonic() + START_SECONDS
+        while True:
+            try:
+                request(url + "/subjects")
+                break
+            except OSError:
+                assert server.running and time.monotonic() < deadline, server.log()
+                time.sleep(0.2)
+        yield url
