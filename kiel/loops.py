@@ -29,6 +29,12 @@ else:
         return ioloop.IOLoop.current(instance=False)
 
 
+def ensure_current():
+    # type: () -> None
+    """Give this thread an event loop if it has none. Since Python 3.14, creating a Future no longer does that."""
+    ioloop.IOLoop.current()
+
+
 class LoopAffinity(object):
     """Records the event loop and thread that created it. ``loop`` is the IOLoop."""
 
@@ -36,7 +42,7 @@ class LoopAffinity(object):
         # type: () -> None
         self.loop = ioloop.IOLoop.current()
         # The loop may not be running yet.
-        self._running = self.loop.asyncio_loop if six.PY3 else self.loop
+        self._running = getattr(self.loop, "asyncio_loop", self.loop)  # type: Any
         self._thread = threading.current_thread()
 
     def is_here(self):
@@ -53,7 +59,7 @@ class LoopAffinity(object):
     def ask(self, call):
         # type: (Callable[[], Any]) -> Any
         """Run `call` on the owning loop, and return a Future of its outcome on the caller's loop."""
-        asked, here = Future(), ioloop.IOLoop.current()
+        asked, here = Future(), ioloop.IOLoop.current()  # type: Future[Any], ioloop.IOLoop
 
         def begin():
             # type: () -> None

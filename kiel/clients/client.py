@@ -106,6 +106,7 @@ class Client(object):
         :raises ZooKeeperError: a GroupedConsumer could not connect to ZooKeeper within `api_timeout_ms`. The consumer
             is closed and cannot be reused
         """
+        loops.ensure_current()
         asked, before = Future(), self._connecting
         if self.closing:
             asked.set_exception(ClosedError("this %s is closed; create a new one" % type(self).__name__))
@@ -242,6 +243,7 @@ class Client(object):
 
     def _at_home(self, call):
         """A Future of what `call` gives on the loop of this client."""
+        loops.ensure_current()
         if self._process is not None and self._process != process.current_id():
             # The sockets are copies; all else belongs to the parent.
             Client._abandon(self)

@@ -1,5 +1,6 @@
 """The life of a client under asyncio: connected again, on another loop, by ``async with``, or never closed."""
 import asyncio
+import contextlib
 import datetime
 import gc
 import os
@@ -10,7 +11,7 @@ import time
 import warnings
 
 import pytest
-from tornado import gen
+from tornado import gen, ioloop
 from tornado.ioloop import IOLoop
 
 from kiel import ManagedConsumer, Producer, SingleConsumer
@@ -305,3 +306,14 @@ def test_a_client_that_was_dropped_open_is_warned_of(cluster):
     assert [str(each.message) for each in caught if each.category is ResourceWarning and "Producer" in str(each)] == [
         "a Producer was garbage-collected without close()"
     ]
+
+
+def test_connect_before_any_event_loop_exists(cluster):
+    asyncio.set_event_loop(None)
+    client = Producer(cluster.brokers, **TIMES)
+    connecting = client.connect()
+    with contextlib.closing(ioloop.IOLoop.current()) as loop:
+        loop.run_sync(lambda: connecting)
+        assert loop.run_sync(lambda: client.produce("events", 1)).offset == 0
+        loop.run_sync(client.close)
+    asyncio.set_event_loop(None)
