@@ -3,6 +3,7 @@ import asyncio
 import contextlib
 import tempfile
 import time
+from typing import Any, Dict, List
 
 from tornado import ioloop
 
@@ -26,22 +27,24 @@ SESSION_MS = 2000
 TIMEOUTS = {"session_timeout_ms": SESSION_MS, "heartbeat_interval_ms": 1000}
 CONFIG = {"group.min.session.timeout.ms": 1000, "broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 500}
 
+Row = Dict[str, Any]
 
-def row(label, seconds, **goal):
+
+def row(label: str, seconds: float, **goal: Any) -> Row:
     return dict(goal, label=label, value=1000 * seconds, unit="ms")
 
 
-def longest_gap(times):
+def longest_gap(times: List[float]) -> float:
     return max(later - earlier for earlier, later in zip(times, times[1:]))
 
 
-async def membership_changes(servers, name, options):
+async def membership_changes(servers: KafkaServers, name: str, options: Any) -> List[Row]:
     with tempfile.TemporaryDirectory() as directory:
         with contextlib.closing(Trial.on_new_topic(servers, directory, SEED, **options)) as trial:
             await trial.run(**SHORT)
     events, stalls = trial.events, trial.standstills()
 
-    def longest(round_, partitions=None):
+    def longest(round_: Any, partitions: Any = None) -> float:
         return group_log.seconds(group_log.longest(group_log.of_round(stalls, round_), partitions))
 
     by_kind = {each.kind: longest(each) for each in trial.rounds}
@@ -57,7 +60,7 @@ async def membership_changes(servers, name, options):
     return rows
 
 
-async def zookeeper_outage(servers, zookeeper):
+async def zookeeper_outage(servers: KafkaServers, zookeeper: ZooKeeperServer) -> List[Row]:
     servers.create_topic("outage")
     app = App(await grouped_member_of(servers, zookeeper, "outage", ["outage"], zk_session_timeout_ms=1000), "outage")
     ticks = []
@@ -77,7 +80,7 @@ async def zookeeper_outage(servers, zookeeper):
     ]
 
 
-async def coordinator_failure(servers, directory):
+async def coordinator_failure(servers: KafkaServers, directory: str) -> List[Row]:
     """Kill the broker that coordinates both a kiel group and a librdkafka group."""
     servers.create_topic("failover", PARTITIONS, 3, {"message.timestamp.type": "LogAppendTime"})
     victim = admin.coordinator_of(servers.port(1), "kiel")
@@ -87,12 +90,12 @@ async def coordinator_failure(servers, directory):
     ours = dict(common, group="kiel", protocol=None, options={"auto_offset_reset": "earliest"})
     theirs = dict(common, group=other, options={"auto.offset.reset": "earliest"})
     flow = Flow(servers.bootstrap, "failover")
-    logs = {
+    logs: Dict[MemberProcess, List[Any]] = {
         MemberProcess(directory, "kiel", ours): [],
         MemberProcess(directory, "librdkafka", theirs, "tests.support.librdkafka_member"): [],
     }
 
-    async def catch_up():
+    async def catch_up() -> None:
         """Wait until both groups have handled a record that was appended from now on, in every partition."""
         now = time.time()
         await until(lambda: sum(flow.appended[end] > now for end in flow.ends.items()) == PARTITIONS)
@@ -114,7 +117,7 @@ async def coordinator_failure(servers, directory):
         for member in logs:
             member.close()
 
-    def stall(events):
+    def stall(events: List[Any]) -> float:
         times = [[killed] for _ in range(PARTITIONS)]
         for each in group_log.handlings(events):
             times[each.partition].append(max(killed, each.time))
@@ -127,7 +130,7 @@ async def coordinator_failure(servers, directory):
     ]
 
 
-def measure(port, smoke):
+def measure(port: int, smoke: bool) -> List[Row]:
     """Return the result rows. The suite kills a broker, so it starts its own cluster and ignores `port`."""
     with ZooKeeperServer() as zookeeper, KafkaServers(brokers=1 if smoke else 3, config=CONFIG) as servers:
         groups = {

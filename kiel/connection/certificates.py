@@ -104,7 +104,7 @@ class CertificateLoader(object):
 
     def _build(self):
         # type: () -> ssl.SSLContext
-        options = {key: self._options[key] for key in ("ciphers", "ssl_version") if key in self._options}
+        options = {key: value for key, value in self._options.items() if key in ("ciphers", "ssl_version")}  # type: Any
         # Python 2.7 has no client-only protocol.
         options.setdefault("ssl_version", getattr(ssl, "PROTOCOL_TLS_CLIENT", ssl.PROTOCOL_SSLv23))
         context = netutil.ssl_options_to_context(options)

@@ -38,7 +38,8 @@ class BrokerStream(iostream.IOStream):
         """Call `on_data` with the bytes that `buffer` reads, and `on_close` once with a StreamClosedError."""
         self._receive_buffer, self._on_data, self._on_close = buffer, on_data, on_close
         # This read stays pending until the stream closes. It keeps IOStream polling, also while a write is blocked.
-        self.read_bytes(1).add_done_callback(lambda ended: self._report_close(ended.exception()))
+        reading = self.read_bytes(1)  # type: Any
+        reading.add_done_callback(lambda ended: self._report_close(ended.exception()))
         self.resume_reading()
 
     def pause_reading(self):

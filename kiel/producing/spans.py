@@ -15,7 +15,7 @@ if False:  # type checking only: Python 2.7 has no typing module
 SPAN_BYTES = 3500
 
 
-class Traced(Future):
+class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time only from Python 3.9.
     """The Future of a traced record.
 
     ``are_headers_optional`` means that it has only trace headers, which are dropped for a message format without

@@ -25,10 +25,10 @@ class AssignedConsumer(BaseConsumer):
     def is_connected(self) -> bool:
         return bool(self._is_connected)
 
-    async def determine_offsets(self, topic: str, start: Any = None) -> None:
+    async def determine_offsets(self, topic: str, start: Any = None) -> None:  # type: ignore[override]
         """Do nothing: ``assign`` sets the offsets."""
 
-    async def _prepare(self, topic: str, start: Any, deadline: float) -> None:
+    async def _prepare(self, topic: str, start: Any, deadline: float) -> None:  # type: ignore[override]
         """Do nothing: ``assign`` sets up the partitions."""
 
     async def extents(self, tps: Iterable[TP]) -> Dict[TP, Tuple[int, int]]:

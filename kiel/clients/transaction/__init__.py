@@ -105,7 +105,8 @@ class Transaction(object):
             self._state = "aborted"
             raise TransactionAbortedError(_BEGIN_CANCELLED)
         self._slot.transaction, self._state = self, "beginning"
-        self._ended = ended = Future()
+        ended = Future()  # type: Future[Any]
+        self._ended = ended
         try:
             yield self._open()
         finally:

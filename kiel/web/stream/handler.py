@@ -231,7 +231,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     def cut_off(self) -> None:
         """Disconnect a stalled browser without waiting for pending writes."""
         if not self._finished:
-            self.request.connection.close()
+            self.request.connection.close()  # type: ignore[union-attr]  # an HTTP1Connection
         self.end()
 
     # -- sending
