@@ -26,6 +26,8 @@ ORIGIN_FIELDS = "topic", "partition", "offset"
 ERROR_TYPE, ERROR_MESSAGE = KIEL + "error.type", KAFKA + "message"
 # The headers from which `kiel replay` derives the retry topic. The template is present if the group has its own.
 GROUP, RETRY_TEMPLATE = KAFKA + "group", KIEL + "retry.topic"
+# Present if the record came from a share group
+SHARE_DELIVERIES = KIEL + "share.delivery.count"
 
 
 def headers_of(record: Any, names: TopicNames, attempts: int, error: BaseException, is_short: bool) -> List[Any]:
@@ -43,6 +45,7 @@ def headers_of(record: Any, names: TopicNames, attempts: int, error: BaseExcepti
         KIEL + "timestamp": str(int(time.time() * 1000)),
         KIEL + "record.timestamp": str(record.timestamp),
         RETRY_TEMPLATE: names.retry_template,
+        SHARE_DELIVERIES: str(record.delivery_count) if hasattr(record, "delivery_count") else None,
     }
     made: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in fields]
     return made + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
@@ -82,6 +85,13 @@ class DeadLetters:
             check_distinct(named)
         elif not set(topics).isdisjoint(name for name, _ in named):
             raise ConfigurationError("group %s would consume its own dead letters; %s" % (self._names.group, RENAME))
+
+    async def prepare_existing(self, topics: List[str]) -> None:
+        """Report a dead-letter topic that cannot be created now, not when the first record fails."""
+        self._topics.admin.check()
+        self.check_names(topics)
+        existing = set(await self._topics.admin.list())
+        await self.prepare([topic for topic in topics if topic in existing])
 
     async def prepare(self, topics: List[str]) -> None:
         """Create the missing dead-letter topics for these source topics."""

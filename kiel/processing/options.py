@@ -32,7 +32,6 @@ class Options(NamedTuple):
     batch_size: Optional[int]
     batch_wait: float
     on_event: Optional[Callable[[events.ProcessingEvent], Any]]
-    drain: float
     executor: Optional[concurrent.futures.Executor]
     rate: Optional[float]
     names: TopicNames
@@ -43,8 +42,8 @@ class Options(NamedTuple):
 def validate(
     consumer: Any, concurrency: int, ordering: str, timeout_ms: float, max_attempts: int, backoff_ms: float,
     backoff_max_ms: float, dont_retry: Any, on_failure: Any, retry_later_ms: Any, batch_size: Optional[int],
-    batch_wait_ms: float, on_event: Any, executor: Any, rate: Any, retry_topic: Any, dead_letter_topic: Any,
-    threshold: Any, max_open_ms: Any,
+    batch_wait_ms: float, on_event: Any, executor: Any, max_records_per_second: Any, retry_topic: Any,
+    dead_letter_topic: Any, circuit_breaker_threshold: Any, circuit_breaker_max_open_ms: Any,
 ) -> Options:  # fmt: skip
     """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
     settings.number("backoff_ms", backoff_ms, 1)
@@ -52,6 +51,7 @@ def validate(
     kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
     if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
         raise ConfigurationError("dont_retry must be an exception class, or a tuple or list of them")
+    rate, threshold, max_open_ms = max_records_per_second, circuit_breaker_threshold, circuit_breaker_max_open_ms
     return Options(
         settings.whole("concurrency", concurrency, 1),
         settings.one_of("ordering", ordering, ORDERINGS),
@@ -64,7 +64,6 @@ def validate(
         None if batch_size is None else settings.whole("batch_size", batch_size, 1),
         settings.number("batch_wait_ms", batch_wait_ms, 0) / 1000.0,
         settings.function("on_event", on_event),
-        consumer.rebalance_drain_ms / 1000.0,
         _executor(executor),
         None if rate is None else settings.number("max_records_per_second", rate, 0.0001),
         TopicNames(

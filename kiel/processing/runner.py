@@ -1,47 +1,26 @@
-"""Carries out the OffsetTracker's decisions on the event loop: handlers, failures and commits."""
+"""Runs ``process()`` for a consumer group: adds offset commits, rebalances, retry topics and transactions."""
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
-import logging
 import operator
-import time
 from typing import Any, Callable, Dict, List, Optional
 
-from kiel import clock, futures
+from kiel import clock
 from kiel.consuming.deserializing import RecordDeserializer
-from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry, SchemaError
-from kiel.processing import events
-from kiel.processing.batches import Batches
-from kiel.processing.callback_results import RefusedResultError
-from kiel.processing.circuit_breaker import CircuitBreaker
+from kiel.processing.base_runner import BaseRunner, new_schedule
 from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.deserialization import Deserialization
-from kiel.processing.events import describe, summarize
-from kiel.processing.failure_policy import FailurePolicy
-from kiel.processing.handlers import Handlers
-from kiel.processing.messages import NotSentError, to_messages, with_schema_ids
+from kiel.processing.messages import to_messages, with_schema_ids
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.outbox import TransactionalOutput
-from kiel.processing.partition import RUNNING, TO_FOLLOW, TP, Task
+from kiel.processing.partition import TP, Task
 from kiel.processing.rebalancer import Rebalancer
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_feeder import RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
-from kiel.processing.schedule import Schedule
-from kiel.processing.spans import Spans, in_trace_of
-
-log = logging.getLogger(__name__)
-
-# These are not the record's fault, so they stop process() instead of failing the record.
-FATAL_ERRORS = (NotSentError, RefusedResultError, SchemaError)
-
-# How often handler timeouts are checked
-CHECK_SECONDS = 0.5
 
 # The buffer holds this many records, or twice as many as can run if that is more. One partition gets at most half.
 MIN_BUFFERED_RECORDS = 1000
@@ -55,7 +34,7 @@ _KEY_FUNCTIONS: Dict[str, Callable[[Any], Any]] = {
 }  # fmt: skip
 
 
-class Runner:
+class Runner(BaseRunner):
     """Connects and runs the components of one ``process()`` call.
 
     :param consumer: the group consumer
@@ -72,39 +51,24 @@ class Runner:
         handler: Callable[..., Any], options: Options, dead_letters: Optional[DeadLetters],
         retries: RetryTopics, reader: Any, transactions: Optional[TransactionalOutput] = None,
     ) -> None:  # fmt: skip
-        self._consumer, self._group, self._options, self._retries = consumer, group, options, retries
         active = options.concurrency * (options.batch_size or 1)
         limit = max(MIN_BUFFERED_RECORDS, 2 * active)
-        breaker = CircuitBreaker(options.backoff, options.breaker_threshold, options.breaker_max_open)
-        schedule = Schedule(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
         # Transactions must commit every finished record, and a partition that is one key has no others to let pass.
         can_defer = transactions is None and options.ordering == "key"
         buffer = RecordBuffer(limit, min(1.0, PARKED_RECORD_BYTES * limit / consumer.prefetch_bytes), can_defer)
-        self._tracker = tracker = OffsetTracker(
-            active, options.max_attempts, schedule, is_exact=transactions is not None, buffer=buffer
+        tracker = OffsetTracker(
+            active, options.max_attempts, new_schedule(options), is_exact=transactions is not None, buffer=buffer
+        )  # fmt: skip
+        super().__init__(
+            consumer, tracker, deserialize, group.assignment.fetcher.holds, handler, options, dead_letters, retries,
+            self._send if transactions is not None else None,
         )  # fmt: skip
         self._key_of = _KEY_FUNCTIONS[options.ordering]
-        self._breaker_log = events.BreakerLog(group.name, breaker)
-        self._batches = None
-        if options.batch_size is not None:
-            is_by_partition = options.ordering == "partition"
-            self._batches = Batches(tracker, options.batch_size, options.batch_wait, is_by_partition)
-        self._reporter = events.Reporter(options.on_event, consumer._durations, self._start_soon)
         self._committer, self._outbox = Committer(consumer, group, tracker), None
         if transactions is not None:
             self._serialize, self._topics = transactions.serialize, transactions.topics
             self._outbox = transactions.outbox(tracker, lambda: committer.hurry(), self._stop)
             self._committer = committer = TransactionalCommitter(consumer, group, tracker, self._outbox)
-        self._deserialization = Deserialization(deserialize, group.assignment.fetcher.holds, tracker, self._start_soon)
-        self._handlers = Handlers(
-            handler, self._batches is not None, self._deserialization, options.timeout,
-            Spans(group.name, consumer.client_id, self._batches is not None), self._ended,
-            self._send if transactions is not None else None, options.executor,
-        )  # fmt: skip
-        self._failure_policy = FailurePolicy(
-            group.name, options.on_failure, dead_letters, retries, options.backoff, self._reporter,
-            self._failure_handled, self._note_retry, self._stop,
-        )  # fmt: skip
         self._retry_consumer = RetryConsumer(
             retries, reader, group, tracker, limit, lambda tp: self.rebalancer.is_owned(tp), self._add_original,
             lambda tps: self.rebalancer.abandon(tps),
@@ -115,14 +79,8 @@ class Runner:
         )  # fmt: skip
         self.rebalancer: Rebalancer = Rebalancer(
             group, tracker, self.feeder, self._retry_consumer, self._handlers, self._failure_policy, self._committer,
-            options.drain, self._start_soon, self._stop,
+            consumer.rebalance_drain_ms / 1000.0, self._start_soon, self._stop,
         )  # fmt: skip
-        self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
-        # It may fail before `run` awaits it.
-        self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
-        self._timer: Optional[asyncio.TimerHandle] = None
-        self._due: Optional[float] = None  # when the timer fires
-        self._is_to_start = self._is_over = False
 
     async def run(self, connect: Callable[[], Any]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
@@ -138,19 +96,13 @@ class Runner:
                 self._retry_consumer.run,
             )
             jobs += [asyncio.ensure_future(each()) for each in work]
-            ended, _ = await asyncio.wait([self._stopped, *jobs], return_when=asyncio.FIRST_COMPLETED)
-            for each in ended:
-                each.result()
+            await self._until_stopped(jobs)
             # The consumer is closing. It revokes its partitions, which waits for the handlers.
             while self._tracker.sources() and not self._consumer.cluster.stopped:
                 await asyncio.sleep(0.02)
         finally:
-            self._is_over = True
             jobs += self.rebalancer.close()
-            for job in jobs:
-                job.cancel()
-            if self._timer is not None:
-                self._timer.cancel()
+            self._halt(jobs)
             async with contextlib.AsyncExitStack() as cleanup:
                 # These run in reverse order, each of them even if process() is cancelled during an earlier step.
                 cleanup.push_async_callback(self._reporter.close)
@@ -177,13 +129,6 @@ class Runner:
         # Handlers that are still running can no longer change any state.
         self.rebalancer.drop(self._tracker.of(self._tracker.sources()))
 
-    def _stop(self, error: BaseException) -> None:
-        """Make ``run`` raise `error`."""
-        if not self._stopped.done():
-            # A Future cannot hold a StopIteration.
-            is_taken = not isinstance(error, StopIteration)
-            self._stopped.set_exception(error if is_taken else RuntimeError("the handler raised %r" % error))
-
     # -- handlers
 
     async def _send(self, tasks: List[Task], result: Any) -> None:
@@ -192,129 +137,18 @@ class Runner:
         messages = await with_schema_ids(to_messages(result, self._serialize))
         await self._topics.with_compression_fallback(self._outbox.send, {task.partition for task in tasks}, messages)
 
-    def _start_soon(self) -> None:
-        """Schedule one `_start` call for everything that finishes in this event-loop iteration."""
-        if not self._is_to_start:
-            self._is_to_start = True
-            # One handler's context variables must not leak into the next handler.
-            self._loop.call_soon(self._start, context=self._context)
-
     def _start(self) -> None:
-        """Start all runnable records, and resume the partitions that have buffer space."""
-        self._is_to_start = False
-        if self._is_over:
-            return
-        if self._reporter.is_backlogged:
+        super()._start()
+        if self._tracker.has_changes and not self._is_over:
             self._committer.wake()
-            return
+
+    def _start_runnable(self) -> None:
+        """Also resume the partitions that have buffer space."""
         self._retry_consumer.resume_ready()
-        now = clock.now()
-        for task in self._tracker.take(now):
-            if task.state != RUNNING:
-                self._bypass_handler(task)
-            elif self._batches is not None:
-                self._batches.add(task, now)
-            else:
-                self._handlers.start([task])
+        super()._start_runnable()
         self.feeder.resume_ready()
-        due = self._tracker.next_due()
-        if self._batches is not None:
-            slots = self._options.concurrency - len(self._handlers)
-            for tasks in self._batches.take(now, slots):
-                self._handlers.start(tasks)
-                slots -= 1
-            full_at = self._batches.next_due() if slots else None
-            due = min((each for each in (due, full_at) if each is not None), default=None)
-        if self._tracker.has_changes:
-            self._committer.wake()
-        self._start_when(due, now)
-
-    def _start_when(self, due: Optional[float], now: float) -> None:
-        if due == self._due and (due is None or due > now):
-            return
-        if self._timer is not None:
-            self._timer.cancel()
-        self._due, self._timer = due, None if due is None else self._loop.call_later(max(0, due - now), self._start)
-
-    def _bypass_handler(self, task: Task) -> None:
-        """Pass a record directly to the failure policy."""
-        if task.state == TO_FOLLOW:
-            delay = task.partition.queues.delay_to_follow(task)
-            in_trace_of(task.record, self._failure_policy.begin, task, None, delay)
-        else:
-            error = KielError("retries exhausted: the record failed %d times before this assignment" % task.attempts)
-            in_trace_of(task.record, self._handle_failure, task, error)
-
-    def _ended(self, tasks: List[Task], error: Optional[BaseException], seconds: float) -> None:
-        is_attempt = error is None or not isinstance(error, (*FATAL_ERRORS, asyncio.CancelledError))
-        if is_attempt and not (tasks[0].partition.is_over and all(task.partition.is_over for task in tasks)):
-            self._reporter.time(tasks, seconds, error)
-        if error is None:
-            for task in tasks:
-                if not task.partition.is_over:
-                    self._reporter.emit(events.DONE, task, None, seconds)
-                self._tracker.done(task)
-        elif isinstance(error, FATAL_ERRORS):
-            self._tracker.cancelled(tasks)
-            self._stop(error)
-        elif isinstance(error, asyncio.CancelledError):
-            self._tracker.cancelled(tasks)
-        elif len(tasks) > 1:
-            text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
-            log.warning(text, self._group.name, len(tasks), describe(error))
-            summary = summarize(error)
-            for task in tasks:
-                task.error = summary
-            self._tracker.split(tasks, clock.now(), _pause_of(error))
-        else:
-            self._failed(tasks[0], error, seconds)
-        self._start_soon()
-
-    def _failed(self, task: Task, error: BaseException, seconds: float) -> None:
-        if task.partition.is_over:
-            return
-        is_final = isinstance(error, (Reject, DeserializationError) + self._options.dont_retry)
-        record, task.error = task.record, summarize(error)
-        is_exhausted = self._tracker.failed(task, clock.now(), _pause_of(error), is_final)
-        self._reporter.emit(
-            events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
-        )
-        if is_exhausted:
-            self._handle_failure(task, error, is_final)
-        elif not self._tracker.breaker.is_open:
-            text = "group %s: the handler failed for %s[%d] at offset %d; retrying: %s"
-            log.warning(text, self._group.name, record.topic, record.partition, record.offset, describe(error))
-        self._breaker_log.failed(error)
-
-    def _handle_failure(self, task: Task, error: BaseException, is_final: bool = False) -> None:
-        """Send the record to its next retry topic. Apply `on_failure` if there is none or the error `is_final`."""
-        delay = None if is_final else self._retries.next_delay(task.partition.delay)
-        self._failure_policy.begin(task, error, delay)
-
-    def _failure_handled(self, task: Task) -> None:
-        self._tracker.done(task)
-        self._start_soon()
-
-    async def _enforce_timeouts(self) -> None:
-        """Cancel overdue handlers. Raise KielError if stuck handlers occupy every concurrency slot."""
-        while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            self._handlers.check_timeouts()
-            stuck = self._handlers.stuck
-            for job in stuck:
-                for task in job.tasks:
-                    self._tracker.breaker.end_probe(task, clock.now())
-                self._start_soon()
-            if len(stuck) >= self._options.concurrency:
-                text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation; "
-                text += "give the calls they make a timeout, or raise timeout_ms"
-                raise KielError(text % (len(stuck), self._options.timeout))
 
     # -- retry topics
-
-    def _note_retry(self, task: Task, delay: int, offset: int) -> None:
-        if not task.partition.is_over:
-            self._tracker.note_retry(task.partition.source, task.key, delay, offset)
 
     def _add_original(self, tp: TP, offset: int, found: Original) -> None:
         """Add a record from a retry topic. `tp` and `offset` refer to that topic."""
@@ -324,33 +158,3 @@ class Runner:
             found.error,
         )  # fmt: skip
         self._start_soon()
-
-    def health(self) -> Dict[str, Any]:
-        """Return the status that docs/processing.rst describes, with the keys of INITIAL_HEALTH."""
-        counts = self._tracker.counts()
-        if self._batches is not None:
-            counts["running"] -= len(self._batches)
-            counts["waiting"] += len(self._batches)
-        stuck = [task.record for job in self._handlers.stuck for task in job.tasks]
-        return dict(
-            counts,
-            stuck=len(self._handlers.stuck),
-            stuck_at=["%s[%d] at %d" % (each.topic, each.partition, each.offset) for each in stuck if each is not None],
-            given_up=len(self._failure_policy),
-            is_outage=self._tracker.breaker.is_open,
-            held=self._deserialization.health(),
-            events=self._reporter.counts(),
-            partitions=events.partitions(self._tracker),
-        )
-
-
-# The status before processing has started
-INITIAL_HEALTH = dict(
-    dict.fromkeys(("running", "waiting", "retrying", "stuck", "given_up"), 0),
-    stuck_at=[], is_outage=False, held={}, events=dict.fromkeys(events.KINDS, 0), partitions={},
-)  # fmt: skip
-
-
-def _pause_of(error: BaseException) -> float:
-    """Return the minimum retry delay that the error requests, in seconds."""
-    return error.after_ms / 1000.0 if isinstance(error, Retry) else 0.0

@@ -11,6 +11,7 @@ from typing import Any, Tuple
 from kiel import Admin
 from kiel.cli.commands import offset_reset, output, running
 from kiel.clients.admin.groups import NOT_FOUND, GroupMember
+from kiel.clients.admin.results import Results, checked, successes
 from kiel.exc import BrokerError, UsageError
 
 # Clears the terminal and moves the cursor to the top.
@@ -18,7 +19,7 @@ CLEAR = "\x1b[H\x1b[2J"
 
 
 def add_to(commands: Any) -> None:
-    add = running.actions(commands, "groups", "list, describe and delete consumer groups, show lag, reset offsets")
+    add = running.actions(commands, "groups", "manage consumer groups and share groups, show lag, reset offsets")
 
     def action(name: str, work: Any, text: str, *arguments: Tuple[str, str]) -> argparse.ArgumentParser:
         made = add(name, work, text)
@@ -67,14 +68,17 @@ async def _describe(chosen: Any, admin: Admin) -> None:
 
 async def _lag(chosen: Any, admin: Admin) -> None:
     while True:
-        found = {}
+        results: Results = {}
         for name in chosen.groups or await admin.list_groups():
             try:
-                found[name] = await admin.lag(name)
+                results[name] = await admin.lag(name)
             except BrokerError as error:
                 # The group may have been deleted since it was listed, or be of a type that commits no offsets.
                 if chosen.groups or error.code != NOT_FOUND:
-                    raise
+                    results[name] = error
+        found = successes(results)
+        if not found:
+            checked(results)
         if chosen.watch and sys.stdout.isatty():
             output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
         rows = [
@@ -84,6 +88,7 @@ async def _lag(chosen: Any, admin: Admin) -> None:
             for number, each in parts.items()
         ]
         running.present(chosen, found, ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG"), rows)
+        checked(results)
         if not chosen.watch:
             return
         sys.stdout.flush()

@@ -9,8 +9,9 @@ from kiel.clients.admin.access import AccessAdmin, Acl
 from kiel.clients.admin.brokers import Broker, BrokerAdmin, ClusterDescription, Feature, Reassignment
 from kiel.clients.admin.configs import Config, ConfigAdmin
 from kiel.clients.admin.groups import Group, GroupListing, GroupMember
-from kiel.clients.admin.offsets import GroupLag, OffsetAdmin
+from kiel.clients.admin.offsets import GroupLag
 from kiel.clients.admin.quotas import DEFAULT_ENTITY, QuotaAdmin, QuotaEntity
+from kiel.clients.admin.share_groups import ShareGroupAdmin
 from kiel.clients.admin.topics import Topic, TopicPartition
 from kiel.clients.admin.transactions import TransactionAdmin, TransactionDescription, TransactionListing
 from kiel.zookeeper.observer import Observer
@@ -20,7 +21,7 @@ __all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition", "DEFAULT_E
 __all__ += ["TransactionDescription", "TransactionListing"]
 
 
-class Admin(OffsetAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, TransactionAdmin):
+class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, TransactionAdmin):
     """Manages topics, consumer groups, configs, ACLs, quotas and partition placement::
 
         async with kiel.Admin(["localhost:9092"]) as admin:

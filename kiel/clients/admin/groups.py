@@ -32,8 +32,8 @@ STATES = ("Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assig
 # The first LeaveGroup version with several members and a result for each.
 _BY_INSTANCE = 3
 
-# The protocol type of consumer groups.
-CONSUMERS = "consumer"
+# The protocol types of consumer groups and share groups.
+CONSUMERS, SHARE = "consumer", "share"
 
 # The prefix of the commit metadata that kiel's consumers write.
 COMMIT_METADATA_PREFIX = "committed by "
@@ -78,9 +78,10 @@ class Group(NamedTuple):
     members: List[GroupMember]
 
 
-class _StoredOffset(NamedTuple):
+class StoredOffset(NamedTuple):
     offset: int
     metadata: str
+    lag: Optional[int] = None  # reported for share groups
 
 
 class GroupAdmin(TopicAdmin):
@@ -160,26 +161,7 @@ class GroupAdmin(TopicAdmin):
 
     def handle_consumer_group_describe_response(self, response: Any) -> Dict[str, Any]:
         """Return {name: Group or BrokerError}."""
-        found: Dict[str, Any] = {}
-        for each in response.groups:
-            if each.error_code:
-                found[each.group_id] = error_of(each, each.group_id)
-                continue
-            members = [
-                GroupMember(
-                    member.member_id,
-                    member.client_id,
-                    member.client_host,
-                    member.instance_id,
-                    {part.topic_name: sorted(part.partitions) for part in member.assignment.topic_partitions},
-                )
-                for member in each.members
-            ]
-            state, protocol = each.group_state, each.assignor_name
-            found[each.group_id] = Group(
-                each.group_id, state, "consumer", CONSUMERS, protocol, response.broker_id, members
-            )
-        return found
+        return described_groups(response, CONSUMERS)
 
     async def delete_groups(self, groups: Union[str, Iterable[str]]) -> None:
         """Delete inactive consumer groups and their committed offsets. Requires Kafka 1.1.
@@ -209,6 +191,8 @@ class GroupAdmin(TopicAdmin):
         """
         deadline = self._deadline()
         described = checked(await self._describe_groups([settings.text("group", group)], deadline))[group]
+        if described.kind == SHARE:
+            raise UsageError("Kafka cannot remove the members of share group %s; stop them instead" % group)
         known = {name: each for each in described.members for name in (each.id, each.instance_id) if name}
         named = [each.id for each in described.members] if members is None else texts("members", members)
         unknown = {name: UsageError("group %s has no member %s" % (group, name)) for name in named if name not in known}
@@ -252,7 +236,7 @@ class GroupAdmin(TopicAdmin):
         return by_topic(checked({**failures(selected), **commits, **offsets}, primary))
 
     async def _committed(self, group: str, deadline: float, tps: Optional[List[TP]] = None) -> Results:
-        """Return {(topic, partition): _StoredOffset or BrokerError}. Raise an error that affects the whole group."""
+        """Return {(topic, partition): StoredOffset or BrokerError}. Raise an error that affects the whole group."""
         if tps == []:
             return {}
         asked = None
@@ -275,7 +259,7 @@ class GroupAdmin(TopicAdmin):
         group = response.group(name)
         found = {
             (topic.name, each.partition_index): partition_error(each, name, topic.name)
-            or _StoredOffset(each.committed_offset, each.metadata or "")
+            or StoredOffset(each.committed_offset, each.metadata or "")
             for topic in group.topics
             for each in topic.partitions
             if each.error_code or each.committed_offset >= 0
@@ -315,6 +299,28 @@ class GroupAdmin(TopicAdmin):
 
         described = await self._describe_groups([settings.text("group", name) for name in names], deadline)
         return dict(zip(described, await asyncio.gather(*[check(*item) for item in described.items()])))
+
+
+def described_groups(response: Any, kind: str) -> Dict[str, Any]:
+    """Read a ConsumerGroupDescribe or ShareGroupDescribe response."""
+    found: Dict[str, Any] = {}
+    for each in response.groups:
+        if each.error_code:
+            found[each.group_id] = error_of(each, each.group_id)
+            continue
+        members = [
+            GroupMember(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                getattr(member, "instance_id", None),
+                {part.topic_name: sorted(part.partitions) for part in member.assignment.topic_partitions},
+            )
+            for member in each.members
+        ]
+        state, protocol = each.group_state, each.assignor_name
+        found[each.group_id] = Group(each.group_id, state, kind, kind, protocol, response.broker_id, members)
+    return found
 
 
 def partition_error(reported: Any, group: str, topic: str) -> Optional[KielError]:

@@ -82,6 +82,9 @@ class OffsetAdmin(GroupAdmin):
         for tp in set(leaders).union(committed):
             offset, end = committed.get(tp), known_ends.get(tp)
             lags[tp] = GroupLag(offset, end, None if offset is None or end is None else max(0, end - offset))
+            if offset is not None and commits[tp].lag is not None:
+                # A share group may have finished records beyond its start offset.
+                lags[tp] = GroupLag(offset, end, commits[tp].lag)
         lags.update(failures(commits))
         if not _only_offline_partitions_failed(ends):
             lags.update(failures(ends))

@@ -15,6 +15,7 @@ from kiel.consuming.deserializing import RecordDeserializer
 from kiel.consuming.processor import Processor
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ClosedError, KielError, UnsupportedVersionError
+from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_topics import FailureTopics
@@ -23,7 +24,7 @@ from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.partition import TP, Commit
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.runner import INITIAL_HEALTH, Runner
+from kiel.processing.runner import Runner
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 
 log = logging.getLogger(__name__)
@@ -55,6 +56,18 @@ class OutputProducer(Producer):
 def failure_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
     """Return FailureTopics with unconnected clients."""
     return FailureTopics(OutputProducer(transactional_id, **client_settings), Admin(**client_settings))
+
+
+async def unless_closed(consumer: Any, work: Awaitable[None]) -> None:
+    """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
+    task = futures.keep_quiet(asyncio.ensure_future(work))
+    try:
+        while not (task.done() or consumer.closing):
+            await asyncio.wait([task], timeout=CLOSE_POLL_SECONDS)
+    finally:
+        task.cancel()
+    if not consumer.closing:
+        task.result()
 
 
 class Processing(Processor):
@@ -100,7 +113,7 @@ class Processing(Processor):
             retries.check_names()
             # Output derived from aborted input would break exactly-once processing.
             assignment.fetcher.set_read_committed(transactions is not None)
-            await self._unless_closed(self._prepare(topics, dead_letters))
+            await unless_closed(consumer, self._prepare(topics, dead_letters))
             if not consumer.closing:
                 await runner.run(self._connect)
         except ClosedError:
@@ -123,22 +136,7 @@ class Processing(Processor):
         if self._options.retry_later:
             topics.admin.check()
         if dead_letters is not None and not self._group.subscription.is_open:
-            topics.admin.check()
-            dead_letters.check_names(self._consumer.subscribed)
-            # Report a topic that cannot be created now, not when the first record fails.
-            existing = set(await topics.admin.list())
-            await dead_letters.prepare([topic for topic in self._consumer.subscribed if topic in existing])
-
-    async def _unless_closed(self, work: Awaitable[None]) -> None:
-        """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
-        task = futures.keep_quiet(asyncio.ensure_future(work))
-        try:
-            while not (task.done() or self._consumer.closing):
-                await asyncio.wait([task], timeout=CLOSE_POLL_SECONDS)
-        finally:
-            task.cancel()
-        if not self._consumer.closing:
-            task.result()
+            await dead_letters.prepare_existing(self._consumer.subscribed)
 
     async def _send_offsets(self, transaction: Any, made: Dict[TP, Commit], needed: Set[TP]) -> None:
         """Add the offsets and their metadata to the transaction, provided that `needed` are still owned."""

@@ -1,0 +1,310 @@
+"""ShareConsumer: a member of a share group (KIP-932)."""
+from __future__ import annotations
+
+import asyncio
+import collections
+import logging
+from typing import Any, Callable, Counter, Dict, List, Optional, Sequence, Tuple, Union
+
+from tornado import gen
+
+from kiel import clock, constants, settings
+from kiel.clients.client import Client
+from kiel.clients.group import PARTING_SECONDS, check_name
+from kiel.clients.json_values import from_json
+from kiel.clients.share import arguments
+from kiel.cluster import coordinator
+from kiel.consuming.consume_call import closed_error
+from kiel.consuming.deserializer_holds import Holds
+from kiel.coordination.subscription import Subscription
+from kiel.exc import CommitFailedError, ConfigurationError, DeadlineError, KielError, UsageError
+from kiel.metrics.durations import HANDLER
+from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
+from kiel.share.delivery import ShareDelivery
+from kiel.share.fetcher import ShareFetcher
+from kiel.share.ledger import ACCEPT, REJECT, RELEASE
+from kiel.share.member import ShareContext, check_broker
+from kiel.share.records import ShareRecord
+
+__all__ = ["ShareConsumer", "ShareRecord"]
+
+log = logging.getLogger(__name__)
+
+
+class ShareConsumer(Client):
+    """A worker in a share group. Members read the same partitions, and acknowledge each record individually.
+
+    Requires Python 3.8 and Kafka 4.2; ``connect()`` raises UnsupportedVersionError on older brokers.
+
+    :param group: the share group's id, which no consumer group may have
+    :param topics: a list of topics
+    :param deserializer: as for :class:`~kiel.clients.consumer.BaseConsumer`; the default parses JSON
+    :param max_records: the maximum number of records to acquire at a time
+    :param on_error: how ``consume`` handles a record that cannot be deserialized. "skip" rejects it. "raise" releases
+        it and raises DeserializationError. A callback (record, error) rejects it by returning, or releases it by
+        raising. After a transient error, the record stays locked and is retried instead
+    :param max_wait_time: milliseconds that ``consume`` waits for records
+    :param max_bytes: the fetch size per broker. A larger record batch is still delivered
+    :param max_poll_interval_ms: after this long without a ``consume`` call, the consumer releases its records and
+        leaves the group until the next call
+    :param rack: this consumer's rack, for the broker's assignor
+    :param max_decompressed_bytes: a record batch that decompresses to more than this raises CorruptRecordError
+    :param key_deserializer: converts keys from bytes
+
+    The other arguments are those of :class:`~kiel.clients.client.Client`.
+    """
+
+    def __init__(
+        self,
+        brokers: Union[str, Sequence[str]],
+        group: str,
+        topics: Sequence[str],
+        deserializer: Optional[Callable[[bytes], Any]] = None,
+        max_records: int = 500,
+        on_error: Union[str, Callable[..., Any]] = "skip",
+        max_wait_time: float = 1000,
+        max_bytes: int = 1024 * 1024,
+        max_poll_interval_ms: int = 300000,
+        rack: Optional[str] = None,
+        max_decompressed_bytes: int = MAX_DECOMPRESSED_BYTES,
+        key_deserializer: Optional[Callable[[bytes], Any]] = None,
+        **client_settings: Any,
+    ) -> None:
+        arguments.refuse_consumer_group_settings(client_settings)
+        super().__init__(brokers, **client_settings)
+        self.group_name: str = check_name("group", group)
+        if not isinstance(topics, (list, tuple, set, frozenset)) or not topics:
+            raise ConfigurationError("topics must be a non-empty list of names; share groups do not support patterns")
+        self._subscription = Subscription(topics)
+        self.deserializer = settings.function("deserializer", deserializer) or from_json
+        self.key_deserializer = settings.function("key_deserializer", key_deserializer)
+        self.max_records: int = settings.whole("max_records", max_records, 1, arguments.MAX_RECORDS)
+        self.on_error = on_error if callable(on_error) else settings.one_of("on_error", on_error, ("skip", "raise"))
+        self.max_wait_time = settings.number("max_wait_time", max_wait_time, 1)
+        self.max_bytes = settings.whole("max_bytes", max_bytes, 1, constants.MAX_FRAME_BYTES // 2)
+        self.max_poll_interval_ms = settings.whole("max_poll_interval_ms", max_poll_interval_ms, 1)
+        self.rack = None if rack is None else settings.text("rack", rack)
+        self.max_decompressed_bytes = settings.whole("max_decompressed_bytes", max_decompressed_bytes, 1)
+        self.skipped: Counter[str] = collections.Counter()
+        self._fetcher = ShareFetcher(self, self._tasks)
+        self._holds = Holds(self, self._tasks, None)
+        self._fetcher.receiver = self._delivery = ShareDelivery(self._fetcher, self._holds)
+        self._group = ShareContext(self._fetcher, self._subscription, self._delivery.abandon)
+        self._delivery.member = self._group.member
+        self._processing: Any = None
+        self._processing_failed: Optional[Tuple[Optional[BaseException], float]] = None
+        self._events: Counter[str] = collections.Counter()  # of earlier process() calls
+        self._has_started, self._close_seconds = False, 0.0
+
+    @property
+    def subscribed(self) -> List[str]:
+        """The subscribed topics, sorted."""
+        return list(self._subscription.topics)
+
+    @property
+    def allocation(self) -> Dict[str, List[int]]:
+        """The assignment, as {topic: [partitions]}. Other members may have the same partitions."""
+        found: Dict[str, List[int]] = {}
+        for topic, partition in sorted(self._group.assigned):
+            found.setdefault(topic, []).append(partition)
+        return found
+
+    # -- connecting and closing
+
+    def _before_first_metadata(self) -> None:
+        self._subscription.follow(self.cluster)
+
+    def _after_first_metadata(self) -> None:
+        check_broker(self.cluster.metadata_source)
+
+    @gen.coroutine
+    def _connect(self) -> Any:
+        yield super()._connect()
+        self.check_usable()
+        self.cluster.on_change.append(self._group.metadata_changed)
+        self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, list))
+        self._has_started = True
+        self._group.member.start()
+
+    def close(self, acknowledge: bool = False, timeout_ms: float = 30000) -> Any:  # type: ignore[override]
+        """Wait for running ``process()`` handlers, send the acknowledgements, and leave the group.
+
+        The rest of the current batch is released, or accepted if `acknowledge` is true.
+        """
+        return self._at_home(lambda: self._close(timeout_ms, acknowledge))
+
+    @gen.coroutine
+    def _close(self, timeout_ms: float, acknowledge: bool = False) -> Any:
+        settings.number("timeout_ms", timeout_ms)
+        if not self.closing:
+            self._close_seconds = timeout_ms / 1000.0
+            self._delivery.settle(ACCEPT if acknowledge else RELEASE)
+            self._delivery.fail(closed_error(self))
+            self._delivery.buffer.clear()
+        try:
+            yield super()._close(timeout_ms)
+        finally:
+            self._group.member.stop()
+            self._fetcher.stop()
+
+    @gen.coroutine
+    def wind_down(self) -> Any:
+        """Drain the handlers, release the remaining records, and leave the group."""
+        seconds, began = self._close_seconds, clock.now()
+        if self._processing is not None:
+            yield self._processing.drain(began + max(seconds / 2, seconds - PARTING_SECONDS))
+        if self._has_started:
+            yield self._fetcher.close(began + seconds)
+            yield self._group.member.leave()
+
+    # -- consuming
+
+    def consume(self, topic: Optional[str] = None, max_records: Optional[int] = None) -> asyncio.Future[List[Any]]:
+        """Accept the rest of the previous batch, and return a Future of the next values from any subscribed topic.
+
+        The list is empty if no record arrives within `max_wait_time`. If the call is cancelled, the next one delivers
+        its records.
+
+        :param topic: optional, and allowed only if it is the only subscribed topic
+        :param max_records: overrides the consumer's `max_records`
+        :raises UsageError: another call is in progress, or ``process()`` is running
+        """
+        return self._consume(topic, max_records, as_records=False)
+
+    def consume_records(
+        self, topic: Optional[str] = None, max_records: Optional[int] = None
+    ) -> asyncio.Future[List[ShareRecord]]:
+        """Like ``consume``, but return :class:`~kiel.ShareRecord` objects, which can be released or rejected."""
+        return self._consume(topic, max_records, as_records=True)
+
+    def _consume(self, topic: Optional[str], max_records: Optional[int], as_records: bool) -> asyncio.Future[Any]:
+        self.check_usable()
+        if not self._has_started:
+            raise UsageError("this ShareConsumer is not connected; await its connect() first")
+        self._check_idle()
+        if topic is not None:
+            self._subscription.check(topic)
+            if len(self._subscription.topics) > 1:
+                raise UsageError("a ShareConsumer returns the records of all its topics together; omit the topic")
+        if max_records is not None:
+            settings.whole("max_records", max_records, 1, arguments.MAX_RECORDS)
+        call: asyncio.Future[Any] = self._delivery.start(max_records or self.max_records, as_records)
+        return call
+
+    def _check_idle(self) -> None:
+        if self._processing is not None:
+            raise UsageError("process() is running on this consumer, and receives all its records")
+        if self._delivery.call is not None:
+            raise UsageError("a consume() is already in progress; await or cancel it first")
+
+    def acknowledge(self) -> None:
+        """Accept the records of the current batch that were not released or rejected."""
+        self._check_process()
+        self._delivery.settle(ACCEPT)
+
+    def give_back(self, handled: int = 0) -> None:
+        """Accept the first `handled` records of the current batch, and release the rest."""
+        self.check_usable()
+        self._delivery.settle(RELEASE, settings.whole("handled", handled))
+
+    def release(self, record: ShareRecord) -> None:
+        """Have a record of the current batch redelivered immediately, to any member, up to the delivery limit."""
+        self._settle(RELEASE, record)
+
+    def reject(self, record: ShareRecord) -> None:
+        """Discard a record of the current batch. It is never redelivered."""
+        self._settle(REJECT, record)
+
+    def _settle(self, kind: int, record: ShareRecord) -> None:
+        self.check_usable()
+        if self._processing is not None:
+            raise UsageError("process() acknowledges its records; raise kiel.Retry or kiel.Reject in the handler")
+        self._delivery.settle_record(kind, record)
+
+    async def commit(self) -> None:
+        """Wait until the brokers have stored the acknowledgements made so far. It does not accept the current batch.
+
+        :raises CommitFailedError: an acknowledgement has failed since the last call, so records may be redelivered
+        :raises DeadlineError: there was no result within `api_timeout_ms`
+        """
+        self.check_usable()
+        if not await self._fetcher.flush(clock.now() + self.api_timeout_ms / 1000.0):
+            text = "share group %s: acknowledgements were not confirmed within %d ms (api_timeout_ms)"
+            raise DeadlineError(text % (self.group_name, self.api_timeout_ms))
+        failed, self._fetcher.failed = self._fetcher.failed, {}
+        if failed:
+            reason = "acknowledgements failed (%s), so records may be redelivered" % next(iter(failed.values()))
+            raise CommitFailedError(self.group_name, set(failed), reason)
+
+    def process(self, handler: Callable[[Any], Any], concurrency: int = 100, **options: Any) -> asyncio.Future[None]:
+        """Call `handler` for each :class:`~kiel.ShareRecord`, concurrently, and accept the record when it returns.
+
+        The `options` are those of :meth:`ManagedConsumer.process`, except for `ordering`, `retry_later_ms`,
+        `retry_topic`, `transactional_id` and `serializer`. Retries run under a renewed lock, and `max_attempts` counts
+        within one delivery. Then `on_failure` applies: "dead-letter" writes the record to ``dlq.GROUP.TOPIC`` and
+        accepts it, "skip" and a callback reject it, and "raise" releases it.
+        """
+        from kiel.clients.share.processing import ShareProcessing
+
+        self._check_idle()
+        self._processing = ShareProcessing(self, handler, dict(options, concurrency=concurrency))
+        self._processing_failed = None
+        running = asyncio.ensure_future(self._processing.run())
+        running.add_done_callback(self._processed)
+        return running
+
+    def _processed(self, running: asyncio.Future[None]) -> None:
+        processing, self._processing = self._processing, None
+        self._events.update(processing.health()["events"])
+        if not running.cancelled() and running.exception() is not None:
+            self._processing_failed = running.exception(), clock.now()
+            log.error("share group %s: process() stopped with an error: %r", self.group_name, running.exception())
+
+    # -- monitoring
+
+    def health(self) -> Dict[str, Any]:
+        """Return this member's status, as :meth:`ManagedConsumer.health` does, with ``locks`` for ``partitions``.
+
+        ``locks`` is {topic: {partition: {"records", "oldest_offset", "oldest_ms"}}} for unacknowledged records.
+        """
+        member = self._group.member
+        found = dict(member.health(), is_member=member.has_share, assigned=self.allocation)
+        found.update(locks=self._fetcher.locks(), held=self._delivery.buffer.health())
+        if self._processing is not None:
+            found["processing"] = self._processing.health()
+            found["held"] = found["processing"]["held"]
+        return found
+
+    def metrics(self) -> Dict[str, Any]:
+        """Return the consumer's metrics. ``acknowledgements`` counts records by outcome."""
+        found: Dict[str, Any] = dict(super().metrics(), consumed={}, acknowledgements=dict(self._fetcher.outcomes))
+        for (topic, partition), counts in self._fetcher.consumed.items():
+            found["consumed"].setdefault(topic, {})[partition] = dict(counts)
+        group, is_member = self._group, self._group.member.has_share
+        found["group"] = dict(name=group.name, is_member=is_member, rebalances=group.rebalances, commits={})
+        running, events = 0, self._events.copy()
+        if self._processing is not None:
+            status = self._processing.health()
+            running = status["running"]
+            events.update(status["events"])
+        if events:
+            found["processing"] = dict(running=running, events=dict(events), handlers=self._durations.told(HANDLER))
+        return found
+
+    # -- responses
+
+    def handle_group_coordinator_response(self, response: Any) -> Any:
+        """Return the Coordinator, or the BrokerError."""
+        return coordinator.read(response)
+
+    def handle_share_group_heartbeat_response(self, response: Any) -> None:
+        """Renew the membership and apply the assignment."""
+        self._group.member.read(response)
+
+    def handle_share_fetch_response(self, response: Any) -> Optional[KielError]:
+        """Take the acquired records and the results of acknowledgements. Return a top-level error."""
+        return self._fetcher.links[response.broker_id].read(response)
+
+    def handle_share_acknowledge_response(self, response: Any) -> Optional[KielError]:
+        """Apply the results of acknowledgements. Return a top-level error."""
+        return self._fetcher.links[response.broker_id].read(response)

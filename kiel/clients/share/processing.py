@@ -1,0 +1,78 @@
+"""Attaches the engine of ``process()`` to a ShareConsumer."""
+from __future__ import annotations
+
+import inspect
+from typing import Any, Dict, Optional
+
+from kiel import futures
+from kiel.clients.group import GroupConsumer
+from kiel.clients.processing import failure_topics, unless_closed
+from kiel.clients.share.arguments import UNSUPPORTED_OPTIONS
+from kiel.exc import UnknownSettingError
+from kiel.processing import options
+from kiel.processing.base_runner import INITIAL_HEALTH
+from kiel.processing.dead_letters import DeadLetters
+from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.retry_topics import RetryTopics
+from kiel.processing.share_runner import ShareRunner
+from kiel.share.ledger import RELEASE
+
+
+def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
+    """Apply the defaults and checks of a consumer group's process()."""
+    parameters = inspect.signature(GroupConsumer.process).parameters.values()
+    values = {each.name: each.default for each in parameters if each.default is not each.empty}
+    known = sorted(values.keys() - UNSUPPORTED_OPTIONS.keys())
+    for name in sorted(given.keys() - known):
+        advice = UNSUPPORTED_OPTIONS.get(name, "it accepts " + ", ".join(known))
+        raise UnknownSettingError("a share group's process() has no argument %s; %s" % (name, advice))
+    del values["transactional_id"], values["serializer"], values["key_serializer"]
+    return options.validate(consumer, **{**values, **given, "ordering": "unordered"})
+
+
+class ShareProcessing:
+    """One call of process()."""
+
+    def __init__(self, consumer: Any, handler: Any, arguments: Dict[str, Any]) -> None:
+        self._consumer, self._options = consumer, _validate(consumer, arguments)
+        self._handler = options.check_handler(handler, self._options.executor)
+        self._runner: Optional[ShareRunner] = None
+
+    async def run(self) -> None:
+        """Process records until the consumer closes or a fatal error is raised."""
+        consumer, names = self._consumer, self._options.names
+        topics = failure_topics(consumer._client_settings())
+        dead_letters = DeadLetters(names, topics) if self._options.on_failure == options.DEAD_LETTER else None
+        try:
+            await unless_closed(consumer, self._prepare(topics, dead_letters))
+            if not consumer.closing:
+                await self._run(RetryTopics(names, topics, (), list), dead_letters)
+        finally:
+            await topics.close()
+
+    async def _prepare(self, topics: FailureTopics, dead_letters: Optional[DeadLetters]) -> None:
+        await self._consumer.connect()
+        if dead_letters is not None:
+            await topics.connect()
+            await dead_letters.prepare_existing(self._consumer.subscribed)
+
+    async def _run(self, retries: RetryTopics, dead_letters: Optional[DeadLetters]) -> None:
+        consumer = self._consumer
+        fetcher, delivery, member = consumer._fetcher, consumer._delivery, consumer._group.member
+        runner = ShareRunner(fetcher, member, consumer._holds, self._handler, self._options, dead_letters, retries)
+        self._runner = fetcher.receiver = runner
+        try:
+            delivery.settle(RELEASE)
+            runner.receive(delivery.buffer.clear())
+            await runner.run()
+        finally:
+            fetcher.receiver = delivery
+            fetcher.release_all()
+            member.application_went()
+
+    def drain(self, deadline: float) -> Any:
+        """Stop processing. Return a Future that resolves when the handlers have finished or been cancelled."""
+        return futures.resolved(None) if self._runner is None else self._runner.drain(deadline)
+
+    def health(self) -> Dict[str, Any]:
+        return dict(INITIAL_HEALTH) if self._runner is None else self._runner.health()

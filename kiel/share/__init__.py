@@ -1,0 +1,1 @@
+"""Share groups (KIP-932): acquiring, renewing and acknowledging individual records."""

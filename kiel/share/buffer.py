@@ -1,0 +1,162 @@
+"""Deserializes acquired records for ``consume()``. Its progress outlives a call, so a cancellation loses nothing."""
+from __future__ import annotations
+
+import collections
+import logging
+import math
+import time
+from typing import Any, Callable, Deque, Dict, List, Optional
+
+from kiel import callbacks, clock, constants
+from kiel.consuming.deserializer_holds import Holds, HoldStatus, report
+from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, deserialize, is_transient
+from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.exc import DeserializationError, SchemaError
+from kiel.serde import NotReady
+from kiel.share.ledger import REJECT, RELEASE
+from kiel.share.records import RecordSlice
+
+log = logging.getLogger(__name__)
+
+
+class RawSlice:
+    """Records that await the deserializer. The other attributes describe the first one.
+
+    ``running`` is the deserializer's awaitable or, once there is an ``error``, that of `on_error`.
+    """
+
+    def __init__(self, records: RecordSlice) -> None:
+        self.records, self.retry_at = records, -math.inf
+        self.running: Optional[RunningCallback] = None
+        self.error: Optional[DeserializationError] = None
+        self.hold: Optional[HoldStatus] = None
+
+    def take(self, count: int) -> RecordSlice:
+        if self.running is not None:
+            self.running.abandon()
+        if self.hold is not None:
+            self.hold.ended()
+        self.running = self.error = self.hold = None
+        return self.records.take(count)
+
+    @property
+    def due(self) -> float:
+        return math.inf if self.running is not None and not self.running.future.done() else self.retry_at
+
+
+class ShareBuffer:
+    """Holds the acquired records that have not been delivered. ``ready`` has the deserialized ones.
+
+    :param wake: called when an awaitable has finished
+    """
+
+    def __init__(self, holds: Holds, wake: Callable[[], None]) -> None:
+        self._client, self._holds, self._wake = holds.client, holds, wake
+        self._raw: List[RawSlice] = []
+        self._deserializer = RecordDeserializer(self._client.deserializer, self._client.key_deserializer)
+        self._warnings = TopicWarnings(log)
+        self.ready: Deque[RecordSlice] = collections.deque()
+
+    def __len__(self) -> int:
+        return sum(map(len, self.ready)) + sum(len(each.records) for each in self._raw)
+
+    def add(self, slices: List[RecordSlice]) -> None:
+        self._raw += map(RawSlice, slices)
+
+    def take(self, count: int) -> List[RecordSlice]:
+        """Remove and return up to `count` deserialized records."""
+        taken = []
+        while self.ready and count:
+            taken.append(self.ready.popleft() if len(self.ready[0]) <= count else self.ready[0].take(count))
+            count -= len(taken[-1])
+        return taken
+
+    def clear(self) -> List[RecordSlice]:
+        """Remove and return all records, with raw values."""
+        slices = [*self.ready, *[each.take(len(each.records)) for each in self._raw]]
+        self.ready.clear()
+        self._raw = []
+        for each in slices:
+            each.restore_raw_values()
+        return slices
+
+    @property
+    def is_working(self) -> bool:
+        """Whether more records are about to become ready."""
+        return any(each.hold is None for each in self._raw)
+
+    def prepare(self) -> float:
+        """Deserialize for one time slice, and return when to continue. Raises what `on_error` calls for."""
+        now, slice_end = clock.now(), time.monotonic() + constants.SLICE_SECONDS
+        self.ready = collections.deque(each for each in self.ready if not each.acquisition.is_lost)
+        has_time = True
+        for raw in self._raw:
+            if raw.records.acquisition.is_lost:
+                raw.take(len(raw.records))
+            while has_time and raw.records and raw.due <= now:
+                self._step(raw, slice_end)
+                has_time = time.monotonic() < slice_end
+        self._raw = [each for each in self._raw if each.records]
+        return min([each.due for each in self._raw], default=math.inf)
+
+    def _step(self, raw: RawSlice, slice_end: float) -> None:
+        decoder = self._deserializer
+        if raw.running is None and decoder.is_plain:
+            values, obstacle = deserialize(decoder.deserializer, raw.records.values, time.monotonic, slice_end)
+        elif raw.running is None:
+            values, obstacle = deserialize(decoder.record, raw.records.records(), time.monotonic, slice_end)
+        else:
+            (value, obstacle), raw.running = raw.running.outcome(), None
+            if raw.error is not None:
+                return self._discard(raw, obstacle)
+            values = [value] if obstacle is None else []
+        if values:
+            done = raw.take(len(values))
+            done.values = values if decoder.is_plain else [record.value for record in values]
+            done.keys = [] if decoder.is_plain else [record.key for record in values]
+            self.ready.append(done)
+        if isinstance(obstacle, Exception):
+            self._failed(raw, obstacle)
+        elif obstacle is not None:
+            self._run(raw, obstacle)
+
+    def _run(self, raw: RawSlice, awaitable: Any) -> None:
+        raw.running = RunningCallback(awaitable, self._holds.tasks)
+        raw.running.future.add_done_callback(lambda _: self._wake())
+
+    def _failed(self, raw: RawSlice, cause: Exception) -> None:
+        record, on_error = next(raw.records.records()), self._client.on_error
+        if isinstance(cause, SchemaError):
+            raise cause
+        if isinstance(cause, NotReady):
+            self._deserializer.prefetch(raw.records.records())
+        if is_transient(cause):
+            raw.hold = raw.hold or HoldStatus(self._holds, (record.topic, record.partition), record.offset)
+            raw.retry_at = clock.now() + raw.hold.failed(cause)
+            return
+        raw.error = DeserializationError(record, cause)
+        if on_error == "raise":
+            return self._discard(raw, raw.error)
+        if on_error == "skip":
+            self._warnings.warn(record.topic, '%s; the record is rejected (on_error="skip")', raw.error)
+            self._client.skipped[record.topic] += 1
+            return self._discard(raw, None)
+        try:
+            result = callbacks.refuse_generator("on_error", on_error(record, raw.error))
+        except Exception as failure:  # the callback may raise anything
+            return self._discard(raw, failure)
+        if callbacks.is_awaitable(result):
+            self._run(raw, result)
+        else:
+            self._discard(raw, None)
+
+    def _discard(self, raw: RawSlice, error: Optional[Exception]) -> None:
+        """Reject the first record, or release it and raise `error`."""
+        raw.take(1).acknowledge(REJECT if error is None else RELEASE)
+        if isinstance(error, StopIteration):  # which a Future cannot hold
+            raise RuntimeError("on_error raised StopIteration") from error
+        if error is not None:
+            raise error
+
+    def health(self) -> Dict[str, Any]:
+        return report(each.hold for each in reversed(self._raw) if each.hold is not None)

@@ -1,0 +1,168 @@
+"""Runs the ``consume()`` calls of a ShareConsumer, and tracks the delivered batch."""
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from typing import Any, Dict, List, Optional, Tuple
+
+from kiel import clock
+from kiel.consuming.delivery import AWAIT_SECONDS
+from kiel.consuming.deserializer_holds import Holds
+from kiel.consuming.handover import Handover
+from kiel.consuming.wait_policy import FETCHES, POSITIONS, WaitPolicy
+from kiel.exc import UsageError
+from kiel.share.buffer import ShareBuffer
+from kiel.share.fetcher import ShareFetcher
+from kiel.share.ledger import ACCEPT, RELEASE
+from kiel.share.records import RecordSlice
+
+log = logging.getLogger(__name__)
+
+
+class ShareDelivery:
+    """The Receiver for ``consume()``. ``call`` is the pending call's Future, and ``batch`` the delivered records.
+
+    ``returned_at`` is when the last call ended. While ``is_paused``, calls acquire and deliver nothing.
+    """
+
+    def __init__(self, fetcher: ShareFetcher, holds: Holds) -> None:
+        self._fetcher, self._client = fetcher, fetcher.client
+        self.buffer = ShareBuffer(holds, self._poll)
+        self.member: Any = None
+        self.call: Any = None
+        self.batch: List[RecordSlice] = []
+        self.is_paused, self.returned_at = False, math.inf
+        self._index: Optional[Dict[Tuple[Any, ...], RecordSlice]] = None
+        self._timer: Optional[asyncio.Handle] = None
+        self._limit, self._as_records, self._return_by = 0, False, math.inf
+
+    def start(self, limit: int, as_records: bool) -> Any:
+        """Accept the previous batch, and return a Future of the next one."""
+        self.settle(ACCEPT)
+        self.member.application_came()
+        self.call = call = Handover()
+        self.call.on_cancel = self._end
+        self._limit, self._as_records, self._return_by = limit, as_records, math.inf
+        self._wait = WaitPolicy(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
+        self._fetcher.wake()
+        # Always yielding to the event loop keeps acknowledgements and renewals flowing.
+        self._timer = asyncio.get_running_loop().call_soon(self._poll)
+        return call
+
+    @property
+    def absent_seconds(self) -> float:
+        """The time since the application last waited for records."""
+        is_absent = self.call is None and self._fetcher.receiver is self
+        return max(0.0, clock.now() - self.returned_at) if is_absent else 0.0
+
+    def _awaited(self) -> str:
+        """The first call's `max_wait_time` starts with the first fetch."""
+        return FETCHES if self._fetcher.has_fetched else POSITIONS
+
+    def demand(self) -> int:
+        if self.call is None or self.is_paused or self.buffer.ready or self.buffer.is_working:
+            return 0
+        return self._limit - len(self.buffer)
+
+    def receive(self, slices: List[RecordSlice]) -> None:
+        self.buffer.add(slices)
+        self._poll()
+
+    def _poll(self) -> None:
+        call = self.call
+        if call is None:
+            return
+        error = self._fetcher.take_error()
+        if error is not None:
+            return self.fail(error)
+        try:
+            due = math.inf if self.is_paused else self.buffer.prepare()
+        except Exception as failure:  # on_error may raise anything
+            return self.fail(failure)
+        if self.call is not call:  # A callback has closed the consumer.
+            return
+        now, remaining = clock.now(), self._wait.remaining()
+        if self.buffer.ready and not self.is_paused:
+            self._return_by = min(self._return_by, now + AWAIT_SECONDS)
+            remaining = min(remaining, self._return_by - now) if self.buffer.is_working else 0
+        if remaining <= 0:
+            return self._deliver()
+        self._cancel_timer()
+        self._timer = asyncio.get_running_loop().call_later(max(0, min(remaining, due - now)), self._poll)
+        self._fetcher.wake()
+
+    def _deliver(self) -> None:
+        call = self.call
+        result: List[Any] = []
+        self.batch = batch = self.buffer.take(0 if self.is_paused else self._limit)
+        for each in batch:
+            result += each.records() if self._as_records else each.values
+        self._count(1)
+
+        def give_back() -> None:
+            if self.batch is batch:
+                self._count(-1)
+                self.buffer.ready.extendleft(reversed(batch))
+                self.batch = []
+
+        call.give_back, self._index = give_back, None
+        self._end()
+        call.set_result(result)
+
+    def _count(self, sign: int) -> None:
+        for each in self.batch:
+            self._fetcher.consumed[each.acquisition.tp[:2]]["records"] += sign * len(each)
+
+    def fail(self, error: Exception) -> None:
+        """Make the pending call, if any, raise `error`."""
+        if self.call is not None:
+            self.call.set_exception(error)
+            self._end()
+
+    def _end(self) -> None:
+        self._cancel_timer()
+        self.call, self.returned_at = None, clock.now()
+        self.member.application_went()
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    # -- the delivered batch
+
+    def settle(self, kind: int, accepted: int = 0) -> None:
+        """End the batch: accept its first `accepted` records, and acknowledge the rest as `kind`."""
+        batch, self.batch, self._index = self.batch, [], None
+        for each in batch:
+            if accepted:
+                head = each.take(accepted)
+                head.acknowledge(ACCEPT)
+                accepted -= len(head)
+            each.acknowledge(kind)
+
+    def settle_record(self, kind: int, record: Any) -> None:
+        if self._index is None:
+            self._index = {
+                (*each.acquisition.tp[:2], each.offset(index), each.acquisition.delivery_count): each
+                for each in self.batch
+                for index in range(len(each))
+            }
+        key = tuple(getattr(record, name, None) for name in ("topic", "partition", "offset", "delivery_count"))
+        if key not in self._index:
+            raise UsageError(
+                "the record is not in the current batch, or was already acknowledged; pass release() and reject() a "
+                "ShareRecord from the latest consume_records()"
+            )
+        self._index.pop(key).acquisition.acknowledge(kind, record.offset, record.offset)
+
+    def abandon(self) -> None:
+        """Release everything, because the application has exceeded `max_poll_interval_ms`."""
+        held = [each for each in self.batch + self.buffer.clear() if not each.acquisition.is_lost]
+        for each in held:
+            lost = each.acquisition.ledger.detached(each.acquisition)
+            each.acknowledge(RELEASE)
+            each.acquisition = lost
+        if held:
+            text = "share group %s: released the unacknowledged records, because max_poll_interval_ms has passed"
+            log.warning(text, self._client.group_name)

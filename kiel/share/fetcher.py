@@ -1,0 +1,273 @@
+"""Divides the application's demand for records among the leaders, and schedules acknowledgements and renewals.
+
+Every fetch counts as a delivery attempt, so nothing is prefetched: the fetches in flight never request more records
+than the receiver could take when they were sent.
+"""
+from __future__ import annotations
+
+import asyncio
+import collections
+import logging
+import math
+from typing import Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple
+
+from kiel import clock, futures
+from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.coordination.error_pacing import ErrorPacing
+from kiel.exc import ConfigurationError, ProtocolError
+from kiel.share.leader import LeaderLink
+from kiel.share.ledger import FAILED, HELD, OUTCOMES, RELEASE, Acks, Ledger, SharePartition
+from kiel.share.records import AcquiredDecoder, RecordSlice
+from kiel.share.session import ShareSession
+
+log = logging.getLogger(__name__)
+
+TP = Tuple[str, int]
+
+# A fetch blocks its session. close() waits for a long one; acknowledgements and other leaders wait for a brief one.
+LONG_WAIT_SECONDS, BRIEF_WAIT_SECONDS = 0.5, 0.05
+
+# After this long, the records that an unanswered fetch has requested may be requested from another leader.
+STALLED_SECONDS = 5.0
+
+# A retriable error is logged after this many consecutive failures.
+QUIET_FAILURES = 8
+
+
+class Receiver(Protocol):
+    """Takes the acquired records: the buffer of ``consume()``, or the runner of ``process()``."""
+
+    def demand(self) -> int:
+        """Return the number of records that it can take now."""
+
+    def receive(self, slices: List[RecordSlice]) -> None:
+        """Take responsibility for acknowledging these records, and check for errors. The list may be empty."""
+
+
+class ShareFetcher:
+    """``failed`` is {partition: reason} for the acknowledgements that failed since the last ``commit()``."""
+
+    receiver: Receiver
+
+    def __init__(self, client: Any, tasks: Any) -> None:
+        self.client, self.tasks, self.member_id = client, tasks, ""
+        self.links: Dict[int, LeaderLink] = {}
+        self.outcomes: Counter[str] = collections.Counter(dict.fromkeys([*OUTCOMES.values(), FAILED], 0))
+        self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
+        self.failed: Dict[TP, str] = {}
+        self.has_fetched = False
+        self._assigned: FrozenSet[TP] = frozenset()
+        self._retry_at: Dict[TP, float] = {}
+        self._failures: Counter[TP] = collections.Counter()
+        self._errors, self._warnings, self._changed = ErrorPacing(), TopicWarnings(log), futures.Bell()
+        self._fatal: Optional[Exception] = None
+        self._timer: Any = None
+        self._timer_due = self._route_at = math.inf
+        self._is_scheduled = self._is_closing = self._was_renewal_refused = False
+
+    # -- routing
+
+    def assign(self, assigned: FrozenSet[TP]) -> None:
+        """Fetch from these partitions. Records of revoked ones stay locked, and can still be acknowledged."""
+        self._assigned = assigned
+        self.reroute()
+
+    def reroute(self) -> None:
+        self._route_at = -math.inf
+        self.wake()
+
+    def refresh_metadata(self) -> None:
+        if not self.client.closing:
+            self.tasks.spawn(self.client.cluster.heal())
+
+    def _route(self, now: float) -> None:
+        cluster = self.client.cluster
+        self._retry_at = {tp: due for tp, due in self._retry_at.items() if due > now}
+        by_leader: Dict[Any, Set[SharePartition]] = collections.defaultdict(set)
+        for tp in self._assigned.difference(self._retry_at):
+            by_leader[cluster.leader(*tp)].add(SharePartition(*tp, cluster.topic_ids[tp[0]]))
+        if None in by_leader:
+            for each in by_leader.pop(None):
+                self._delay(each[:2])
+            self.refresh_metadata()
+        self._route_at = min(self._retry_at.values(), default=math.inf)
+        for broker_id in by_leader.keys() - self.links.keys():
+            session = ShareSession(self.client.group_name, self.member_id)
+            ledger = Ledger(self.outcomes, self.wake, self._acknowledgement_failed)
+            self.links[broker_id] = LeaderLink(self, broker_id, session, ledger)
+        for broker_id, link in self.links.items():
+            link.assigned = frozenset(by_leader.get(broker_id, ()))
+
+    def _delay(self, tp: TP) -> None:
+        self._retry_at[tp] = clock.now() + self.tasks.backoff(self._failures[tp])
+        self._failures[tp] += 1
+
+    # -- scheduling
+
+    def wake(self) -> None:
+        """Dispatch in the next event-loop iteration, so that this one's acknowledgements share a request."""
+        if not (self._is_scheduled or self.client.cluster.stopped):
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._dispatch)
+
+    def _dispatch(self) -> None:
+        self._is_scheduled, now = False, clock.now()
+        if self.client.cluster.stopped:
+            return
+        if now >= self._route_at:
+            self._route(now)
+        can_fetch = []
+        for link in self.links.values():
+            if link.is_busy or now < link.not_before:
+                continue
+            acks, is_needed = link.ledger.due(now), bool(link.assigned) and not self._is_closing
+            if link.connection is None:
+                if is_needed:
+                    link.connect()
+            elif is_needed and link.session.can_piggyback(acks, link.assigned):
+                can_fetch.append((link, acks))
+            elif acks:
+                link.acknowledge(acks)
+            elif link.session.is_open and not link.ledger:
+                link.close_session()
+        if can_fetch:
+            self._fetch(sorted(can_fetch, key=lambda each: each[0].fetched_at))
+        self._set_timer(now)
+        self._changed.ring()
+
+    def _fetch(self, idle: List[Tuple[LeaderLink, Acks]]) -> None:
+        """Leaders that had records split the demand, and the others get one record each."""
+        demand = 0 if self.client.closing or self._fatal is not None else self.receiver.demand()
+        leaders = [link for link in self.links.values() if link.assigned and link.connection is not None]
+        active = sum(link.had_records for link in leaders)
+        quota = math.ceil((demand - len(leaders) + active) / active if active else demand / len(leaders))
+        recent = clock.now() - STALLED_SECONDS
+        left = demand - sum(link.requested for link in self.links.values() if link.fetched_at > recent)
+        for link, acks in idle:
+            count = min(left, max(1, quota) if link.had_records or not active else 1)
+            if count > 0:
+                left -= count
+                wait = LONG_WAIT_SECONDS
+                if active > link.had_records and (link.had_records or demand < len(leaders)):
+                    wait = 0.0
+                elif demand < len(leaders) or link.ledger.has_unacknowledged or (active and len(leaders) > 1):
+                    wait = BRIEF_WAIT_SECONDS
+                link.fetch(acks, count, min(wait, self.client.max_wait_time / 2000.0))
+                self.has_fetched = True
+            elif acks:
+                link.acknowledge(acks)
+
+    def _set_timer(self, now: float) -> None:
+        due = self._route_at
+        for link in self.links.values():
+            if not link.is_busy:
+                due = min(due, link.not_before if link.not_before > now else link.ledger.renew_at())
+            elif link.requested and link.fetched_at + STALLED_SECONDS > now:
+                due = min(due, link.fetched_at + STALLED_SECONDS)
+        if due < self._timer_due:
+            self.stop()
+            self._timer, self._timer_due = clock.call_at(self.client.loop, max(now, due), self._tick), due
+
+    def _tick(self) -> None:
+        self._timer, self._timer_due = None, math.inf
+        self._dispatch()
+
+    # -- results
+
+    def fetched(self, tp: SharePartition, size: int) -> None:
+        self._failures.pop(tp[:2], None)
+        counts = self.consumed[tp[:2]]
+        counts["bytes"] += size
+        counts["fetches"] += 1
+
+    def receive(self, decoders: List[AcquiredDecoder]) -> None:
+        """A link has finished its request."""
+        slices = [each for decoder in decoders for each in decoder.slices]
+        for error in filter(None, [decoder.error for decoder in decoders]):
+            if not isinstance(error.cause, ProtocolError):
+                # With a missing codec, further fetches would use up every record's delivery limit.
+                self._fatal = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
+            self._delay((error.topic, error.partition))
+            self.reroute()
+            self.report(error)
+        if self.client.closing:
+            for each in slices:
+                each.acknowledge(RELEASE)
+        elif slices:
+            self.receiver.receive(slices)
+        self.wake()
+
+    def back_off(self, tp: SharePartition, error: Any) -> None:
+        self.request_failed(error, error.retriable, self._failures[tp[:2]])
+        self._delay(tp[:2])
+        self.reroute()
+
+    def request_failed(self, error: Exception, is_retriable: bool, earlier_failures: int) -> None:
+        if not is_retriable:
+            self.report(error)
+        elif earlier_failures >= QUIET_FAILURES:
+            self._warnings.warn("", "share group %s: cannot fetch; retrying: %s", self.client.group_name, error)
+
+    def report(self, error: Exception) -> None:
+        """Queue an error for the application."""
+        self._errors.put(error)
+        self.receiver.receive([])
+
+    def take_error(self) -> Optional[Exception]:
+        return self._fatal or self._errors.take(clock.now())
+
+    def renewal_refused(self, error: Exception) -> None:
+        if not self._was_renewal_refused:
+            self._was_renewal_refused = True
+            text = "could not renew a lock, so slow records will be redelivered; check the group's "
+            log.warning(text + "share.renew.acknowledge.enable (further refusals are not logged): %s", error)
+
+    def _acknowledgement_failed(self, tp: SharePartition, count: int, reason: str) -> None:
+        self.failed[tp[:2]] = reason
+        text = "share group %s: could not acknowledge %d records of %s[%d], which may be redelivered: %s"
+        self._warnings.warn(tp.topic, text, self.client.group_name, count, tp.topic, tp.partition, reason)
+
+    # -- the application
+
+    def locks(self) -> Dict[str, Dict[int, Dict[str, Any]]]:
+        """Return {topic: {partition: {"records", "oldest_offset", "oldest_ms"}}} for unacknowledged records."""
+        found: Dict[str, Dict[int, Dict[str, Any]]] = {}
+        held = [each for link in self.links.values() for each in link.ledger.acquisitions() if HELD in each.states]
+        for each in sorted(held, key=lambda each: (each.since, each.first)):
+            offset, age = each.first + each.states.index(HELD), clock.now() - each.since
+            oldest = {"records": 0, "oldest_offset": offset, "oldest_ms": age * 1000}
+            status = found.setdefault(each.tp.topic, {}).setdefault(each.tp.partition, oldest)
+            status["records"] += each.states.count(HELD)
+        return found
+
+    def release_all(self) -> None:
+        for link in self.links.values():
+            link.ledger.release_all()
+
+    async def flush(self, deadline: float) -> bool:
+        """Wait until the acknowledgements made so far have succeeded or failed. Return False at the deadline."""
+        pending = [each for link in self.links.values() for each in link.ledger.pending]
+        return await self._until(lambda: not any(each in each.ledger.pending for each in pending), deadline)
+
+    async def close(self, deadline: float) -> None:
+        """Release what is held, and close the sessions. A fetch that was abandoned instead could still lock records."""
+        self._is_closing = True
+        self.release_all()
+        self.wake()
+
+        def is_closed(link: LeaderLink) -> bool:
+            return link.connection is None or not (link.is_busy or link.ledger or link.session.is_open)
+
+        await self._until(lambda: all(map(is_closed, self.links.values())), deadline)
+
+    async def _until(self, condition: Callable[[], bool], deadline: float) -> bool:
+        while not condition() and clock.now() < deadline:
+            await self._changed.wait(deadline - clock.now())
+        return condition()
+
+    def stop(self) -> None:
+        """Stop the timer, and wake those who wait for acknowledgements."""
+        if self._timer is not None:
+            self.client.loop.remove_timeout(self._timer)
+        self._timer, self._timer_due = None, math.inf
+        self._changed.ring()

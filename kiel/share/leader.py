@@ -1,0 +1,200 @@
+"""Exchanges share session requests with one broker, one at a time on a dedicated connection."""
+from __future__ import annotations
+
+import math
+from typing import Any, Dict, FrozenSet, Iterator, List, Optional
+
+from tornado import gen
+
+from kiel import clock, futures
+from kiel.exc import BrokerConnectionError, KielError, ProtocolError
+from kiel.protocol import errors
+from kiel.share.ledger import AckRange, Acks, Ledger, SharePartition
+from kiel.share.records import AcquiredDecoder
+from kiel.share.session import ShareSession
+
+LANE = "share"
+
+# No broker locks this many offsets for one request.
+MAX_ACQUIRED_OFFSETS = 2**26
+
+
+class LeaderLink:
+    """The session and locks at one leader. Its ShareFetcher decides when it sends and how much it acquires.
+
+    ``requested`` is the record limit of the fetch in flight. ``had_records`` describes the previous fetch.
+    """
+
+    def __init__(self, fetcher: Any, broker_id: int, session: ShareSession, ledger: Ledger) -> None:
+        self._fetcher, self._client, self._broker_id = fetcher, fetcher.client, broker_id
+        self.session, self.ledger = session, ledger
+        self.assigned: FrozenSet[SharePartition] = frozenset()
+        self.is_busy = self.had_records = False
+        self.requested = self._failures = 0
+        self.not_before = self.fetched_at = self._sent_at = -math.inf
+        self.connection: Any = None
+        self._acks: Acks = {}
+        self._decoders: List[AcquiredDecoder] = []
+
+    def connect(self) -> None:
+        self.is_busy = True
+        self._fetcher.tasks.when_ended(self._client.cluster.connection(self._broker_id, LANE), self._connected)
+
+    def _connected(self, opening: Any) -> None:
+        error = opening.exception() or opening.result().cause
+        if error is None:
+            self.connection = opening.result()
+            self.connection.on_fail.append(self._disconnected)
+        else:
+            self._fail(error)
+            self._fetcher.refresh_metadata()
+        self._finish()
+
+    def _disconnected(self, connection: Any) -> None:
+        """The session ends with its connection, and the broker releases its records."""
+        self.connection = None
+        self.session.reset()
+        self.ledger.lose(self.ledger.acquisitions(), str(connection.cause))
+        self._fetcher.wake()
+
+    # -- requests
+
+    def fetch(self, acks: Acks, count: int, wait: float) -> None:
+        self.requested, self.fetched_at = count, clock.now()
+        self._send(self.session.fetch(self.assigned, acks, count, wait, self._client.max_bytes), acks, wait)
+
+    def acknowledge(self, acks: Acks) -> None:
+        if self.session.is_open:
+            self._send(self.session.acknowledge(acks), acks)
+        else:
+            # Locks outlive a session on the same connection, but an opening request cannot acknowledge.
+            self._send(self.session.open(), {})
+
+    def close_session(self) -> None:
+        self._send(self.session.close(), {})
+
+    def _send(self, request: Any, acks: Acks, wait: float = 0.0) -> None:
+        self.is_busy, self._acks, self._sent_at = True, acks, clock.now()
+        timeout_ms = self._client.request_timeout_ms + 1000 * wait
+        self._fetcher.tasks.when_ended(self._client.send({self._broker_id: request}, timeout_ms, LANE), self._answered)
+
+    def _answered(self, sending: Any) -> None:
+        error = sending.exception() or sending.result()[self._broker_id]
+        if error is not None:
+            self._fail(error)
+        steps = self._decode()
+        if futures.are_taken(steps):
+            self._finish()
+        else:
+            self._fetcher.tasks.spawn(self._finish_after(steps))
+
+    def _decode(self) -> Iterator[None]:
+        for decoder in self._decoders:
+            yield from decoder.steps()
+
+    @gen.coroutine
+    def _finish_after(self, steps: Iterator[None]) -> Any:
+        try:
+            yield gen.moment
+            yield futures.in_slices(steps)
+        finally:
+            self._finish()
+
+    def _finish(self) -> None:
+        decoders, self._decoders = self._decoders, []
+        if self.requested:
+            self.had_records = bool(decoders)
+        self.is_busy, self.requested, self._acks = False, 0, {}
+        self._fetcher.receive(decoders)
+
+    # -- responses
+
+    def read(self, response: Any) -> Optional[KielError]:
+        """Apply a ShareFetch or ShareAcknowledge response. Return the error if the whole request failed."""
+        if response.error_code:
+            return self._error(response.error_code, response.error_message)
+        if response.acquisition_lock_timeout_ms > 0:
+            self.ledger.lock_seconds = response.acquisition_lock_timeout_ms / 1000.0
+        names = {tp.topic_id: tp.topic for tp in self._acks}
+        results: Dict[SharePartition, Any] = {}
+        for topic in response.responses:
+            name = names.get(topic.topic_id) or self._client.cluster.topic_names.get(topic.topic_id)
+            for each in topic.partitions if name else ():
+                results[SharePartition(name, each.partition_index, topic.topic_id)] = each
+        is_fetch, failures = response.api == "share_fetch", self._failures
+        for tp, ranges in self._acks.items():
+            self._acknowledged(tp, ranges, results.get(tp), is_fetch, response)
+        for tp, result in results.items() if is_fetch else ():
+            if result.error_code:
+                self._partition_failed(tp, self._error(result.error_code, result.error_message, tp), result, response)
+            elif result.acquired_records:
+                self._acquired(tp, result, response.request.max_wait_ms / 1000.0)
+        if self._failures == failures and (self._acks or self.requested):
+            self._failures = 0
+        return None
+
+    def _acknowledged(
+        self, tp: SharePartition, ranges: List[AckRange], result: Any, is_fetch: bool, response: Any
+    ) -> None:
+        if result is None:
+            return self.ledger.lose({each.acquisition for each in ranges}, "the response omitted the partition")
+        code = result.acknowledge_error_code if is_fetch else result.error_code
+        if not code:
+            return self.ledger.confirm(ranges, self._sent_at)
+        error = self._error(code, result.acknowledge_error_message if is_fetch else result.error_message, tp)
+        if error.name == "INVALID_RECORD_STATE":
+            if self.ledger.refuse(ranges, clock.now()):
+                self._fetcher.renewal_refused(error)
+        elif _is_leader_error(error):
+            self._partition_failed(tp, error, result, response)
+        elif error.retriable:
+            self._back_off()
+        else:
+            self.ledger.lose({each.acquisition for each in ranges}, str(error))
+
+    def _acquired(self, tp: SharePartition, result: Any, wait: float) -> None:
+        ranges = sorted((each.first_offset, each.last_offset, each.delivery_count) for each in result.acquired_records)
+        bounds = [bound for first, last, _ in ranges for bound in (first, last + 1)]
+        if bounds != sorted(bounds) or sum(bounds[1::2]) - sum(bounds[::2]) > MAX_ACQUIRED_OFFSETS:
+            raise ProtocolError("invalid acquired offsets for %s[%d]" % tp[:2], "share_fetch")
+        # After a blocked event loop, the locks are older than the response seems.
+        acquisitions = self.ledger.acquire(tp, ranges, min(clock.now(), self._sent_at + wait))
+        self._decoders.append(AcquiredDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
+        self._fetcher.fetched(tp, len(result.records))
+
+    def _partition_failed(self, tp: SharePartition, error: Any, result: Any, response: Any) -> None:
+        cluster = self._client.cluster
+        if _is_leader_error(error):
+            # Locks do not move with the leadership.
+            self.ledger.lose(self.ledger.acquisitions(tp), str(error))
+            cluster.follow({tp[:2]: result.current_leader}, response.node_endpoints)
+            if cluster.leader(*tp[:2]) not in (self._broker_id, None):
+                return
+            self._fetcher.refresh_metadata()
+        self._fetcher.back_off(tp, error)
+
+    def _fail(self, error: Any) -> None:
+        self.session.reset()
+        if isinstance(error, BrokerConnectionError):
+            is_retriable = not error.permanent
+        else:
+            is_retriable = getattr(error, "retriable", False)
+        if not is_retriable or getattr(error, "name", None) == "SHARE_SESSION_NOT_FOUND":
+            self.ledger.lose(self.ledger.acquisitions(), str(error))
+        if not is_retriable:
+            self._client.cluster.disconnect(self._broker_id, LANE)
+        self._fetcher.request_failed(error, is_retriable, self._failures)
+        self._back_off()
+
+    def _back_off(self) -> None:
+        self.ledger.expire(clock.now())
+        self.not_before = clock.now() + self._fetcher.tasks.backoff(self._failures)
+        self._failures += 1
+
+    def _error(self, code: int, message: Optional[str], tp: Optional[SharePartition] = None) -> Any:
+        about = "broker %d" % self._broker_id if tp is None else "%s[%d]" % tp[:2]
+        return errors.exception(code, "share group %s, %s" % (self._client.group_name, about), message)
+
+
+def _is_leader_error(error: Any) -> bool:
+    return bool(errors.lookup(error.code).reaction == errors.REFRESH_METADATA or error.name == "FENCED_STATE_EPOCH")

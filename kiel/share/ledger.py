@@ -1,0 +1,201 @@
+"""Tracks the records that one broker has locked for this member, and the acknowledgements that it is owed.
+
+There is no I/O and no clock here: callers pass `now` in seconds. Each offset moves in one direction::
+
+    HELD -> ACCEPT, RELEASE, REJECT or GAP -> SETTLED
+
+A renewal changes only times, so its late response cannot undo an acknowledgement.
+"""
+from __future__ import annotations
+
+import bisect
+import collections
+import copy
+import math
+import re
+from typing import Callable, Counter, Dict, Iterable, List, NamedTuple, Optional, Sequence, Set, Tuple
+
+# Kafka's acknowledgement types
+GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
+HELD, SETTLED = RENEW, 5
+
+OUTCOMES = {ACCEPT: "accepted", RELEASE: "released", REJECT: "rejected", RENEW: "renewed"}
+FAILED = "failed"
+
+_PENDING_RUNS = re.compile(rb"\x00+|\x01+|\x02+|\x03+")
+_UNSETTLED_RUNS = re.compile(_PENDING_RUNS.pattern + rb"|\x04+")
+_BYTE = [bytes([state]) for state in range(SETTLED + 1)]
+
+
+class SharePartition(NamedTuple):
+    topic: str
+    partition: int
+    topic_id: bytes
+
+
+class Acquisition:
+    """Consecutive offsets that were locked together. ``is_lost`` means that the lock is gone."""
+
+    __slots__ = "ledger", "tp", "first", "last", "delivery_count", "states", "since", "locked_at", "is_lost", "renews"
+
+    def __init__(self, ledger: Ledger, tp: SharePartition, first: int, last: int, count: int, now: float) -> None:
+        self.ledger, self.tp, self.first, self.last, self.delivery_count = ledger, tp, first, last, count
+        self.states = bytearray(_BYTE[HELD] * (last - first + 1))
+        self.since = self.locked_at = now
+        self.is_lost, self.renews = False, True
+
+    def acknowledge(self, kind: int, first: int, last: int) -> None:
+        """Acknowledge the offsets from `first` to `last` that are still held."""
+        span = slice(first - self.first, last - self.first + 1)
+        if HELD in self.states[span]:
+            self.states[span] = self.states[span].replace(_BYTE[HELD], _BYTE[kind])
+            self.ledger.acknowledged(self)
+
+
+class AckRange(NamedTuple):
+    first: int
+    last: int
+    kind: int
+    acquisition: Acquisition
+
+
+Acks = Dict[SharePartition, List[AckRange]]
+
+
+class Ledger:
+    """An acknowledgement stays ``pending`` until the broker confirms it or its lock is lost.
+
+    :param counts: receives the number of records for each outcome
+    :param changed: called when there is a new acknowledgement to send
+    :param failed: called with the partition, the number of records and the reason when acknowledgements fail
+    """
+
+    def __init__(
+        self, counts: Counter[str], changed: Callable[[], None], failed: Callable[[SharePartition, int, str], None]
+    ) -> None:
+        self._counts, self._changed, self._failed = counts, changed, failed
+        self.lock_seconds = 30.0
+        self.held: Dict[SharePartition, Set[Acquisition]] = {}
+        self.pending: Set[Acquisition] = set()
+
+    def __len__(self) -> int:
+        return len(self.held)
+
+    def acquisitions(self, tp: Optional[SharePartition] = None) -> List[Acquisition]:
+        return [each for key in (self.held if tp is None else [tp]) for each in self.held.get(key, ())]
+
+    def acquire(self, tp: SharePartition, ranges: Sequence[Tuple[int, int, int]], now: float) -> List[Acquisition]:
+        """Add ascending (first offset, last offset, delivery count) ranges."""
+        lasts = [last for _, last, _ in ranges]
+        for older in self.acquisitions(tp):
+            # An offset can be acquired again only after its earlier lock has ended.
+            for run in _UNSETTLED_RUNS.finditer(bytes(older.states)) if older.last >= ranges[0][0] else ():
+                index = bisect.bisect_left(lasts, older.first + run.start())
+                if index < len(ranges) and ranges[index][0] < older.first + run.end():
+                    self.lose([older], "the lock expired")
+                    break
+        added = [Acquisition(self, tp, *each, now) for each in ranges]
+        self.held.setdefault(tp, set()).update(added)
+        return added
+
+    def acknowledged(self, acquisition: Acquisition) -> None:
+        if acquisition.is_lost:
+            self.lose([acquisition], "the lock had been lost")
+        else:
+            self.pending.add(acquisition)
+            self._changed()
+
+    def release_all(self) -> None:
+        """Release every held record."""
+        for acquisition in self.acquisitions():
+            acquisition.acknowledge(RELEASE, acquisition.first, acquisition.last)
+
+    def detached(self, acquisition: Acquisition) -> Acquisition:
+        """Return a lost copy, for records that the application still has when they are released."""
+        lost = copy.copy(acquisition)
+        lost.states, lost.is_lost = _without_pending(acquisition.states), True
+        return lost
+
+    # -- requests
+
+    def _renewable(self) -> List[Acquisition]:
+        return [each for each in self.acquisitions() if each.renews and HELD in each.states]
+
+    @property
+    def has_unacknowledged(self) -> bool:
+        return any(HELD in each.states for held in self.held.values() for each in held)
+
+    def renew_at(self) -> float:
+        """Return when the oldest lock has used half of its time."""
+        return min([each.locked_at for each in self._renewable()], default=math.inf) + self.lock_seconds / 2
+
+    def due(self, now: float) -> Acks:
+        """Return the ascending ranges to send now. Locks that are nearly due join a renewal."""
+        chosen = dict.fromkeys(self.pending, _PENDING_RUNS)
+        if now >= self.renew_at():
+            before = now - self.lock_seconds / 4
+            chosen.update((each, _UNSETTLED_RUNS) for each in self._renewable() if each.locked_at <= before)
+        acks: Acks = collections.defaultdict(list)
+        for each, runs in chosen.items():
+            acks[each.tp] += [
+                AckRange(each.first + run.start(), each.first + run.end() - 1, each.states[run.start()], each)
+                for run in runs.finditer(each.states)
+            ]
+        return {tp: sorted(ranges) for tp, ranges in acks.items()}
+
+    def confirm(self, ranges: List[AckRange], sent_at: float) -> None:
+        """The broker has applied these ranges."""
+        for first, last, kind, each in ranges:
+            if kind != GAP:
+                self._counts[OUTCOMES[kind]] += last - first + 1
+            if kind == RENEW:
+                each.locked_at = sent_at
+            else:
+                each.states[first - each.first : last - each.first + 1] = _BYTE[SETTLED] * (last - first + 1)
+        for each in {each.acquisition for each in ranges}:
+            if not _PENDING_RUNS.search(each.states):
+                self.pending.discard(each)
+                if HELD not in each.states:
+                    self._remove(each)
+
+    def refuse(self, ranges: List[AckRange], now: float) -> bool:
+        """Handle INVALID_RECORD_STATE, with which one bad offset fails all of a partition's ranges.
+
+        Drop the likely cause, so that the others are sent again. Return whether that was a renewal.
+        """
+        self.expire(now)
+        sent = {each.acquisition for each in ranges}
+        if any(each.is_lost for each in sent):
+            return False
+        renewed = {each.acquisition for each in ranges if each.kind == RENEW}
+        for each in renewed:
+            each.renews = False
+        if not renewed:
+            oldest = min(each.locked_at for each in sent)
+            self.lose([each for each in sent if each.locked_at == oldest], "the lock expired")
+        return bool(renewed)
+
+    def expire(self, now: float) -> None:
+        expired = [each for each in self.acquisitions() if now >= each.locked_at + self.lock_seconds]
+        self.lose(expired, "the lock expired")
+
+    def lose(self, acquisitions: Iterable[Acquisition], reason: str) -> None:
+        """Forget these locks. The broker redelivers their records, so a pending release has not failed."""
+        for each in acquisitions:
+            count = each.states.count(ACCEPT) + each.states.count(REJECT)
+            each.states, each.is_lost = _without_pending(each.states), True
+            self._remove(each)
+            if count:
+                self._counts[FAILED] += count
+                self._failed(each.tp, count, reason)
+
+    def _remove(self, acquisition: Acquisition) -> None:
+        self.pending.discard(acquisition)
+        held = self.held.get(acquisition.tp, set())
+        held.discard(acquisition)
+        if not held:
+            self.held.pop(acquisition.tp, None)
+
+
+def _without_pending(states: bytearray) -> bytearray:
+    return states.translate(bytes.maketrans(bytes([GAP, ACCEPT, RELEASE, REJECT]), _BYTE[SETTLED] * 4))

@@ -1,0 +1,108 @@
+"""Share group membership: the heartbeats of the consumer protocol, without exclusive ownership."""
+from __future__ import annotations
+
+from typing import Any, Callable, FrozenSet
+
+from kiel.coordination.heartbeat_member import HeartbeatMember
+from kiel.exc import ConfigurationError, UnknownTopicError, UnsupportedVersionError
+from kiel.groups.machine import Settings
+from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
+from kiel.protocol.share_fetch import ShareFetchRequest
+from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
+from kiel.share.fetcher import TP, ShareFetcher
+
+# Kafka's default. The broker does not report the group's session timeout.
+SESSION_SECONDS = 45.0
+
+# The heartbeat interval, and the shorter one after a change of the assignment. The broker may ask for less.
+HEARTBEAT_SECONDS, REBALANCE_CHECK_SECONDS = 3.0, 0.2
+
+MAX_JOIN_FAILURES = 5
+
+
+def check_broker(connection: Any) -> None:
+    """Raise UnsupportedVersionError unless the broker serves share groups with record limits and lock renewal."""
+    required = {ShareGroupHeartbeatRequest.key: 1, ShareFetchRequest.key: 2, ShareAcknowledgeRequest.key: 2}
+    if any(connection.versions.get(key, (0, -1))[1] < version for key, version in required.items()):
+        text = "ShareConsumer requires Kafka 4.2 or later; upgrade the broker at %s, or use ManagedConsumer.process()"
+        raise UnsupportedVersionError(text % connection.address)
+    if connection.features.get("share.version", 0) < 1:
+        text = "share groups are disabled on the broker at %s; run kafka-features.sh upgrade --feature share.version=1"
+        raise UnsupportedVersionError(text % connection.address)
+
+
+class ShareMember(HeartbeatMember):
+    group_protocol = "share"
+
+    def _build_heartbeat(self, action: Any) -> Any:
+        return ShareGroupHeartbeatRequest(
+            group_id=self._group.name,
+            member_id=action.member_id,
+            member_epoch=action.epoch,
+            rack_id=self._client.rack if action.topics is not None else None,
+            subscribed_topic_names=action.topics,
+        )
+
+
+class ShareContext:
+    """Serves the member as its GroupContext and Ownership. Locks protect records, so a revocation waits for nothing.
+
+    :param on_absence: called while the member is out of the group because of `max_poll_interval_ms`
+    """
+
+    def __init__(self, fetcher: ShareFetcher, subscription: Any, on_absence: Callable[[], None]) -> None:
+        self.client, self.tasks, self.name = fetcher.client, fetcher.tasks, fetcher.client.group_name
+        self.subscription, self.ownership, self.rebalances = subscription, self, 0
+        self._fetcher, self._on_absence = fetcher, on_absence
+        self.assigned: FrozenSet[TP] = frozenset()
+        self._was_in_doubt = False
+        settings = Settings(
+            group=self.name,
+            topics=subscription.topics,
+            cooperative=True,
+            static=False,
+            session_timeout=SESSION_SECONDS,
+            heartbeat_interval=HEARTBEAT_SECONDS,
+            rebalance_check=REBALANCE_CHECK_SECONDS,
+            max_poll_interval=self.client.max_poll_interval_ms / 1000.0,
+            max_retries=MAX_JOIN_FAILURES,
+            retry_backoff=self.tasks.backoff,
+            rebalance_backoff=self.tasks.backoff,
+            coordinator_timeout=self.client.api_timeout_ms / 1000.0,
+        )
+        self.member = ShareMember(self, settings)
+        fetcher.member_id = self.member.member_id
+
+    def metadata_changed(self) -> None:
+        self.member.metadata_changed()
+        self._fetcher.reroute()
+        for error in self.client.cluster.topic_errors.values():
+            if not (error.retriable or isinstance(error, UnknownTopicError)):
+                self._fetcher.report(error)
+
+    def adopt(self, added: FrozenSet[TP]) -> None:
+        self.rebalances += 1
+        self._assign(self.assigned | added)
+
+    def lose(self, lost: FrozenSet[TP]) -> None:
+        self._assign(self.assigned - lost)
+
+    def give_up(self, revoked: FrozenSet[TP], done: Callable[[], None]) -> None:
+        self.lose(revoked)
+        done()
+
+    def _assign(self, assigned: FrozenSet[TP]) -> None:
+        self.assigned, self._was_in_doubt = assigned, self.member.machine.is_in_doubt
+        self._fetcher.assign(frozenset() if self._was_in_doubt else assigned)
+
+    def member_changed(self) -> None:
+        if self.member.machine.is_in_doubt != self._was_in_doubt:
+            self._assign(self.assigned)
+        if self.member.machine.state == "away":
+            self._on_absence()
+
+    def tell(self, error: Exception) -> None:
+        if getattr(error, "name", None) == "GROUP_ID_NOT_FOUND":
+            text = "group %s is not a share group; choose another name, or delete that group (%s)"
+            error = ConfigurationError(text % (self.name, error))
+        self._fetcher.report(error)

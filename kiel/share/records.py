@@ -1,0 +1,150 @@
+"""Extracts the acquired records from a ShareFetch response, which holds whole record batches."""
+from __future__ import annotations
+
+import collections
+import functools
+from itertools import repeat
+from typing import Any, Callable, Iterator, List, NamedTuple, Optional, Tuple
+
+from kiel.consuming.partition import TIMESTAMP_TYPES, UNREADABLE
+from kiel.exc import CorruptRecordError
+from kiel.protocol import records
+from kiel.share.ledger import GAP, RELEASE, Acquisition
+
+# Small batches are decoded together, up to this decompressed size.
+RUN_BYTES = 256 * 1024
+
+
+class ShareRecord(NamedTuple):
+    """A record from a share group: the fields of :class:`~kiel.Record`, and ``delivery_count``, which starts at 1."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int
+    timestamp_type: str
+    key: Optional[bytes]
+    value: Any
+    headers: List[Tuple[str, Optional[bytes]]]
+    delivery_count: int
+
+
+_new_record: Callable[[Any], Any] = functools.partial(tuple.__new__, ShareRecord)
+
+
+class RecordSlice:
+    """The records of one Acquisition in `columns`, from index `start`. ``values`` are raw until they are replaced."""
+
+    __slots__ = "acquisition", "columns", "timestamp_type", "start", "values", "keys"
+
+    def __init__(self, acquisition: Acquisition, columns: Any, timestamp_type: str, start: int, values: List[Any]):
+        self.acquisition, self.columns, self.timestamp_type = acquisition, columns, timestamp_type
+        self.start, self.values = start, values
+        self.keys: List[Any] = []  # only if they are deserialized
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def offset(self, index: int) -> int:
+        return int(self.columns.offset(self.start + index))
+
+    def take(self, count: int) -> RecordSlice:
+        """Remove and return the first `count` records."""
+        head = RecordSlice(self.acquisition, self.columns, self.timestamp_type, self.start, self.values[:count])
+        self.start, self.values = self.start + len(head), self.values[count:]
+        head.keys, self.keys = self.keys[:count], self.keys[count:]
+        return head
+
+    def restore_raw_values(self) -> None:
+        self.keys, self.values = [], self.columns.values[self.start : self.start + len(self)]
+
+    def acknowledge(self, kind: int) -> None:
+        if self.values:
+            self.acquisition.acknowledge(kind, self.offset(0), self.offset(len(self) - 1))
+
+    def records(self) -> Iterator[ShareRecord]:
+        columns, tp, span = self.columns, self.acquisition.tp, slice(self.start, self.start + len(self))
+        rows = zip(
+            repeat(tp.topic), repeat(tp.partition), columns.offsets[span], columns.timestamps[span],
+            repeat(self.timestamp_type), self.keys or columns.keys[span], self.values,
+            map(list, columns.headers[span]) if columns.headers else map(list, repeat(())),
+            repeat(self.acquisition.delivery_count),
+        )  # fmt: skip
+        return map(_new_record, rows)
+
+
+class AcquiredDecoder:
+    """Decodes one partition's data into ``slices``, and acknowledges acquired offsets without a record as gaps.
+
+    It releases the records of an unreadable batch, and sets ``error``.
+    """
+
+    def __init__(self, span: Any, acquisitions: List[Acquisition], max_decompressed_bytes: int) -> None:
+        self._span, self._limit = span, max_decompressed_bytes
+        self._remaining, self._tp = collections.deque(acquisitions), acquisitions[0].tp
+        self._offset, self._end = acquisitions[0].first, acquisitions[-1].last + 1
+        self.slices: List[RecordSlice] = []
+        self.error: Optional[CorruptRecordError] = None
+
+    def steps(self) -> Iterator[None]:
+        # The broker does not acquire aborted records.
+        span, aborted, size = self._span, records.AbortedTransactions([]), 0
+        try:
+            for size, _, _ in records.ends(span):
+                yield None
+            cursor = span.start
+            while self._remaining and cursor < span.start + size:
+                batch, is_hidden = records.next_run(span, cursor, self._offset, aborted, self._limit, RUN_BYTES)
+                cursor += batch.size
+                if not is_hidden:
+                    yield from self._read(batch)
+                self._advance(batch.next_offset, GAP)
+                yield None
+            # A truncated batch may still have records at the remaining offsets.
+            self._advance(self._end, GAP if size == len(span) else RELEASE)
+        except UNREADABLE as cause:
+            self._fail(cause, self._end)
+
+    def _read(self, batch: Any) -> Iterator[None]:
+        try:
+            for columns in batch.columns(max_decompressed_bytes=self._limit):
+                if columns is not None:
+                    self._select(columns, TIMESTAMP_TYPES[batch.timestamp_type])
+                if not self._remaining:
+                    return
+                yield None
+        except UNREADABLE as cause:
+            self._fail(cause, batch.next_offset)
+
+    def _select(self, columns: Any, timestamp_type: str) -> None:
+        while self._remaining:
+            acquisition, start = self._remaining[0], columns.find(self._offset)
+            if start == columns.count:
+                return
+            if columns.offset(start) > self._offset:
+                self._advance(columns.offset(start), GAP)
+                continue
+            stop = columns.find(acquisition.last + 1)
+            last = columns.offset(stop - 1)
+            if last - self._offset >= stop - start:  # compacted
+                offsets = columns.offsets[start:stop]
+                for before, after in zip(offsets, offsets[1:]):
+                    acquisition.acknowledge(GAP, before + 1, after - 1)
+            self.slices.append(RecordSlice(acquisition, columns, timestamp_type, start, columns.values[start:stop]))
+            self._advance(max(last, self._offset) + 1, None)
+
+    def _advance(self, end: int, kind: Optional[int]) -> None:
+        """Move to the first acquired offset from `end` on, and acknowledge those on the way as `kind`."""
+        while self._remaining and self._offset < end:
+            acquisition = self._remaining[0]
+            if kind is not None:
+                acquisition.acknowledge(kind, self._offset, min(acquisition.last, end - 1))
+            if acquisition.last >= end:
+                self._offset = end
+            else:
+                self._remaining.popleft()
+                self._offset = self._remaining[0].first if self._remaining else end
+
+    def _fail(self, cause: Exception, end: int) -> None:
+        self.error = CorruptRecordError(self._tp.topic, self._tp.partition, self._offset, cause)
+        self._advance(end, RELEASE)

@@ -1,0 +1,102 @@
+"""Builds the requests of one broker's share session. There is no I/O and no clock here."""
+from __future__ import annotations
+
+from typing import Any, Dict, FrozenSet, Iterable, List
+
+from kiel.protocol.share_acknowledge import (
+    AcknowledgementBatch,
+    AcknowledgePartition,
+    AcknowledgeTopic,
+    ShareAcknowledgeRequest,
+)
+from kiel.protocol.share_fetch import ShareFetchRequest, ShareForgottenTopic
+from kiel.share.ledger import RENEW, Acks, SharePartition
+
+OPEN_EPOCH, CLOSE_EPOCH, MAX_EPOCH = 0, -1, 2**31 - 1
+
+# The acquire mode that honours max_records. The default mode locks whole record batches.
+RECORD_LIMIT = 1
+
+
+class ShareSession:
+    """``epoch`` is that of the next request, and ``partitions`` are those that the broker fetches from.
+
+    Building a request advances the session. Call ``reset`` if the request fails.
+    """
+
+    def __init__(self, group: str, member_id: str) -> None:
+        self._group, self._member_id = group, member_id
+        self.reset()
+
+    def reset(self) -> None:
+        self.epoch = OPEN_EPOCH
+        self.partitions: FrozenSet[SharePartition] = frozenset()
+
+    @property
+    def is_open(self) -> bool:
+        return self.epoch != OPEN_EPOCH
+
+    def can_piggyback(self, acks: Acks, assigned: FrozenSet[SharePartition]) -> bool:
+        """Whether a fetch may carry these. Naming a revoked partition would add it to the session again."""
+        return not acks or (self.is_open and assigned.issuperset(acks) and not _has_renewal(acks))
+
+    def fetch(self, assigned: FrozenSet[SharePartition], acks: Acks, count: int, wait: float, max_bytes: int) -> Any:
+        """Return a request that waits `wait` seconds to acquire up to `count` records."""
+        before, self.partitions = self.partitions, assigned
+        added, removed = ((), ()) if assigned is before else (assigned - before, before - assigned)
+        return ShareFetchRequest(
+            max_wait_ms=int(wait * 1000),
+            min_bytes=1,
+            max_bytes=max_bytes,
+            max_records=count,
+            batch_size=count,
+            share_acquire_mode=RECORD_LIMIT,
+            topics=_topics({**dict.fromkeys(added, []), **acks}),
+            forgotten_topics_data=[
+                ShareForgottenTopic(topic_id=topic_id, partitions=[tp.partition for tp in tps])
+                for topic_id, tps in _by_topic_id(removed).items()
+            ],
+            **self._advance(),
+        )
+
+    def open(self) -> Any:
+        """Return a request that opens the session without acquiring anything."""
+        return self.fetch(frozenset(), {}, 1, 0, 1)
+
+    def acknowledge(self, acks: Acks) -> Any:
+        return ShareAcknowledgeRequest(is_renew_ack=_has_renewal(acks), topics=_topics(acks), **self._advance())
+
+    def close(self) -> Any:
+        self.epoch = CLOSE_EPOCH
+        request = self.acknowledge({})
+        self.reset()
+        return request
+
+    def _advance(self) -> Dict[str, Any]:
+        epoch, self.epoch = self.epoch, self.epoch % MAX_EPOCH + 1
+        return {"group_id": self._group, "member_id": self._member_id, "share_session_epoch": epoch}
+
+
+def _has_renewal(acks: Acks) -> bool:
+    return any(each.kind == RENEW for ranges in acks.values() for each in ranges)
+
+
+def _by_topic_id(tps: Iterable[SharePartition]) -> Dict[bytes, List[SharePartition]]:
+    grouped: Dict[bytes, List[SharePartition]] = {}
+    for tp in tps:
+        grouped.setdefault(tp.topic_id, []).append(tp)
+    return grouped
+
+
+def _topics(acks: Acks) -> List[Any]:
+    def partition(tp: SharePartition) -> Any:
+        batches = [
+            AcknowledgementBatch(first_offset=first, last_offset=last, acknowledge_types=[kind])
+            for first, last, kind, _ in acks[tp]
+        ]
+        return AcknowledgePartition(partition_index=tp.partition, acknowledgement_batches=batches)
+
+    return [
+        AcknowledgeTopic(topic_id=topic_id, partitions=[partition(tp) for tp in tps])
+        for topic_id, tps in _by_topic_id(acks).items()
+    ]

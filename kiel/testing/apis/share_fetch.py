@@ -1,0 +1,167 @@
+"""Share sessions: ShareFetch and ShareAcknowledge."""
+import collections
+import datetime
+
+from tornado import gen
+
+from kiel import clock
+from kiel.protocol import errors, share_acknowledge, share_fetch
+from kiel.testing.apis.share_groups import share_group
+from kiel.testing.state.errors import ApiError, attempt, codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Deque, Dict, List, Set, Tuple  # noqa: F401
+
+    from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.state.errors import InjectedError  # noqa: F401
+
+    Key = Tuple[bytes, int]  # topic id and partition
+
+OPEN, CLOSE = 0, -1
+
+
+class BrokerShareSession(object):
+    """A member's session at one broker. Closing it, or its ``connection``, releases the member's records."""
+
+    def __init__(self, broker, request):
+        # type: (Any, Any) -> None
+        self._broker, self._group_id, self._member_id = broker, request.group_id, request.member_id
+        self.connection = self.epoch = 0
+        self.is_closed = False
+        self.partitions = collections.deque()  # type: Deque[Key]
+        self._windows = set()  # type: Set[Any]
+
+    def close(self):
+        # type: () -> None
+        self.is_closed = True
+        del self._broker.share_sessions[self._group_id, self._member_id]
+        for window in self._windows:
+            window.release(self._member_id)
+
+    def _window(self, key, error):
+        # type: (Key, InjectedError) -> Any
+        cluster = self._broker.cluster
+        tp = cluster.names_by_id().get(key[0]), key[1]
+        code = (error.code_for(*tp) or self._broker.partition_error(*tp)) if tp[0] else codes.UNKNOWN_TOPIC_ID
+        if code:
+            raise ApiError(code)
+        window = share_group(cluster, self._group_id).window(tp)
+        self._windows.add(window)
+        return window
+
+    def acknowledge(self, request, error):
+        # type: (Any, InjectedError) -> Dict[Key, Dict[str, Any]]
+        def apply(key, batches):
+            # type: (Key, Any) -> None
+            self._window(key, error).acknowledge(self._member_id, batches)
+
+        return {key: attempt(0, apply, key, batches) for key, batches in _named(request) if batches}
+
+    def acquire(self, request, error):
+        # type: (Any, InjectedError) -> Dict[Key, Dict[str, Any]]
+        results = {}  # type: Dict[Key, Dict[str, Any]]
+        count, size = request.max_records, request.max_bytes
+        for key in self.partitions:
+            try:
+                data, ranges = self._window(key, error).acquire(self._member_id, count if size > 0 else 0, size)
+            except ApiError as failure:
+                results[key] = dict(error_code=failure.code)
+                continue
+            if ranges:
+                count, size = count - sum(last - first + 1 for first, last, _ in ranges), size - len(data)
+                acquired = [
+                    share_fetch.AcquiredRecords(first_offset=first, last_offset=last, delivery_count=deliveries)
+                    for first, last, deliveries in ranges
+                ]
+                results[key] = dict(records=data, acquired_records=acquired)
+        self.partitions.rotate(-1)
+        return results
+
+
+def _named(request):
+    # type: (Any) -> List[Tuple[Key, Any]]
+    return [
+        ((topic.topic_id, each.partition_index), each.acknowledgement_batches)
+        for topic in request.topics
+        for each in topic.partitions
+    ]
+
+
+def _session(broker, call, error):
+    # type: (Any, Call, InjectedError) -> Any
+    """Return the request's session, with its epoch advanced, or raise ApiError."""
+    request, code = call.body, error.request_code
+    key, epoch = (request.group_id, request.member_id), request.share_session_epoch
+    session = broker.share_sessions.get(key)
+    if code == codes.SHARE_SESSION_NOT_FOUND and session is not None:
+        session.close()
+    if code and code != codes.INVALID_RECORD_STATE and errors.lookup(code).reaction != errors.REFRESH_METADATA:
+        raise ApiError(code)
+    if epoch == OPEN and call.api == "share_fetch":
+        if any(batches for _, batches in _named(request)):
+            raise ApiError(codes.INVALID_REQUEST, "A request that opens a session cannot acknowledge.")
+        session = broker.share_sessions.setdefault(key, BrokerShareSession(broker, request))
+        session.connection = call.connection
+        session.partitions.clear()
+    elif session is None and epoch != OPEN:
+        raise ApiError(codes.SHARE_SESSION_NOT_FOUND)
+    elif epoch == OPEN or epoch not in (CLOSE, session.epoch):
+        raise ApiError(codes.INVALID_SHARE_SESSION_EPOCH)
+    session.epoch = epoch + 1
+    return session
+
+
+def _response(broker, request, results, topic_class, partition_class, **defaults):
+    # type: (Any, Any, Dict[Key, Dict[str, Any]], Any, Any, **Any) -> Any
+    topics = collections.defaultdict(list)
+    defaults["current_leader"] = share_acknowledge.ShareLeader(leader_id=-1, leader_epoch=-1)
+    for (topic_id, partition), fields in sorted(results.items()):
+        topics[topic_id].append(partition_class(partition_index=partition, **dict(defaults, **fields)))
+    return request.response(
+        acquisition_lock_timeout_ms=int(broker.cluster.group_config(request.group_id, "share.record.lock.duration.ms")),
+        responses=[topic_class(topic_id=topic_id, partitions=each) for topic_id, each in topics.items()],
+    )
+
+
+@gen.coroutine
+def handle_share_fetch(broker, call, error):
+    # type: (Any, Call, InjectedError) -> Any
+    request, deadline = call.body, clock.now() + call.body.max_wait_ms / 1000.0
+    try:
+        session = _session(broker, call, error)
+    except ApiError as refusal:
+        raise gen.Return(request.response(error_code=refusal.code, error_message=refusal.message))
+    acknowledged = session.acknowledge(request, error)
+    forgotten = {(topic.topic_id, each) for topic in request.forgotten_topics_data for each in topic.partitions}
+    keys = collections.OrderedDict.fromkeys(list(session.partitions) + [key for key, _ in _named(request)])
+    session.partitions = collections.deque(key for key in keys if key not in forgotten)
+    if request.share_session_epoch == CLOSE:
+        session.close()
+    results = {}  # type: Dict[Key, Dict[str, Any]]
+    while not (session.is_closed or request.is_renew_ack):
+        results, wait = session.acquire(request, error), datetime.timedelta(seconds=deadline - clock.now())
+        if results or wait.total_seconds() <= 0 or not (yield broker.cluster.changed.wait(wait)):
+            break
+    for key, fields in acknowledged.items():
+        results.setdefault(key, {}).update(("acknowledge_" + name, value) for name, value in fields.items())
+    classes = share_fetch.ShareFetchableTopicResponse, share_fetch.ShareFetchPartitionData
+    raise gen.Return(_response(broker, request, results, *classes, records=b""))
+
+
+def handle_share_acknowledge(broker, call, error):
+    # type: (Any, Call, InjectedError) -> Any
+    try:
+        session = _session(broker, call, error)
+    except ApiError as refusal:
+        return call.body.response(error_code=refusal.code, error_message=refusal.message)
+    results = session.acknowledge(call.body, error)
+    if call.body.share_session_epoch == CLOSE:
+        session.close()
+    classes = share_acknowledge.ShareAcknowledgeTopicResponse, share_acknowledge.ShareAcknowledgePartitionData
+    return _response(broker, call.body, results, *classes)
+
+
+APIS = (
+    (share_fetch.ShareFetchRequest, 2, handle_share_fetch),
+    (share_acknowledge.ShareAcknowledgeRequest, 2, handle_share_acknowledge),
+)

@@ -1,0 +1,213 @@
+"""A share group (KIP-932): its members, and the delivery state of each record."""
+from six.moves import range
+
+from kiel.testing.state.errors import ApiError, codes
+from kiel.testing.state.group import CoordinatedGroup
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
+
+RELEASE, RENEW = 2, 4
+
+
+class ShareGroupMember(object):
+    def __init__(self, client_id):
+        # type: (str) -> None
+        self.client_id, self.epoch, self.previous_epoch = client_id, 0, 0
+        self.topics = []  # type: List[str]
+        self.assignment = None  # type: Any  # {topic id: partitions}
+
+
+class ShareGroup(CoordinatedGroup):
+    """Every member is assigned all partitions of its topics."""
+
+    group_type = protocol_type = u"share"
+
+    def __init__(self, cluster, name):
+        # type: (Any, str) -> None
+        super(ShareGroup, self).__init__()
+        self.cluster, self._name, self.epoch = cluster, name, 0
+        self.partitions = {}  # type: Dict[Tuple[str, int], DeliveryWindow]
+
+    def config(self, name):
+        # type: (str) -> str
+        return str(self.cluster.group_config(self._name, name))
+
+    @property
+    def state_name(self):
+        # type: () -> str
+        return u"Stable" if self.members else u"Empty"
+
+    def commit_error(self, member_id, generation, instance_id, transactional):
+        # type: (str, int, Optional[str], bool) -> int
+        return codes.GROUP_ID_NOT_FOUND
+
+    def is_subscribed(self, topic):
+        # type: (str) -> bool
+        return any(topic in member.topics for member in self.members.values())
+
+    def leave(self, member_id, instance_id):
+        # type: (str, Optional[str]) -> int
+        """LeaveGroup does not apply to share groups."""
+        return codes.UNKNOWN_MEMBER_ID
+
+    def remove(self, member_id):
+        # type: (str) -> None
+        self.cluster.timers.cancel(self.members.pop(member_id, None))
+
+    def heartbeat(self, request, client_id):
+        # type: (Any, str) -> Tuple[int, Any]
+        """Return the member epoch, and the assignment or None if the member knows it."""
+        member_id, cluster = request.member_id, self.cluster
+        if request.member_epoch == 0:
+            self.members.setdefault(member_id, ShareGroupMember(client_id))
+        member = self.members.get(member_id)
+        if member is None:
+            raise ApiError(codes.UNKNOWN_MEMBER_ID)
+        if request.member_epoch < 0:
+            self.remove(member_id)
+            return request.member_epoch, None
+        if request.member_epoch not in (0, member.epoch, member.previous_epoch):
+            raise ApiError(codes.FENCED_MEMBER_EPOCH)
+        cluster.timers.start(member, int(self.config("share.session.timeout.ms")), lambda: self.remove(member_id))
+        member.topics = request.subscribed_topic_names or member.topics
+        existing = [topic for topic in member.topics if topic in cluster.topics]
+        assignment = {cluster.topic_id(topic): sorted(cluster.topics[topic]) for topic in existing}
+        if assignment != member.assignment:
+            self.epoch += 1
+            member.previous_epoch, member.epoch, member.assignment = member.epoch, self.epoch, assignment
+        elif request.subscribed_topic_names is None:
+            return member.epoch, None
+        return member.epoch, assignment
+
+    def window(self, tp):
+        # type: (Tuple[str, int]) -> DeliveryWindow
+        """Return a partition's state. The first fetch fixes its start offset."""
+        if tp not in self.partitions:
+            log = self.cluster.log(*tp)
+            self.reset(tp, log.start if self.config("share.auto.offset.reset") == "earliest" else log.end)
+        return self.partitions[tp]
+
+    def reset(self, tp, offset):
+        # type: (Tuple[str, int], int) -> None
+        self.delete_offset(tp)
+        self.partitions[tp] = DeliveryWindow(self, tp, offset)
+
+    def delete_offset(self, tp):
+        # type: (Tuple[str, int]) -> None
+        if tp in self.partitions:
+            self.partitions.pop(tp).release()
+        super(ShareGroup, self).delete_offset(tp)
+
+
+class RecordLock(object):
+    def __init__(self, member_id, offsets):
+        # type: (str, Iterable[int]) -> None
+        self.member_id, self.offsets = member_id, set(offsets)
+
+
+class DeliveryWindow(object):
+    """One partition's records from ``start``, the oldest that is not finished."""
+
+    def __init__(self, group, tp, start):
+        # type: (ShareGroup, Tuple[str, int], int) -> None
+        self._group, self._tp, self._log, self.start = group, tp, group.cluster.log(*tp), start
+        self._deliveries = {}  # type: Dict[int, int]
+        self._locks = {}  # type: Dict[int, RecordLock]
+        self._finished = set()  # type: Set[int]
+        self._advance()
+
+    @property
+    def lag(self):
+        # type: () -> int
+        return int(max(0, self._log.end - self.start - len(self._finished)))
+
+    def acquire(self, member_id, count, max_bytes):
+        # type: (str, int, int) -> Tuple[bytes, List[List[int]]]
+        """Lock up to `count` records. Return their batches, and [first, last, delivery count] ranges."""
+        self._advance()
+        read_committed = self._group.config("share.isolation.level") == "read_committed"
+        window = int(self._group.config("share.partition.max.record.locks"))
+        end = min(self._log.visible_end(read_committed), self.start + window)
+        free = [each for each in range(self.start, end) if each not in self._locks and each not in self._finished]
+        if not free or count <= 0:
+            return b"", []
+        data, end = self._read(free[0], free[:count][-1] + 1, max_bytes)
+        offsets = [each for each in free[:count] if each < end]
+        if read_committed and self._log.aborted_between(free[0], end):
+            visible = {record.offset for record in self._log.records(u"", 0, free[0], True)}
+            self._finished.update(set(offsets) - visible)
+            offsets = sorted(visible.intersection(offsets))
+            self._advance()
+        ranges = []  # type: List[List[int]]
+        for offset in offsets:
+            deliveries = self._deliveries[offset] = self._deliveries.get(offset, 0) + 1
+            if ranges and ranges[-1][1:] == [offset - 1, deliveries]:
+                ranges[-1][1] = offset
+            else:
+                ranges.append([offset, offset, deliveries])
+        self._lock(member_id, offsets)
+        return data, ranges
+
+    def _read(self, offset, end, max_bytes):
+        # type: (int, int, int) -> Tuple[bytes, int]
+        """Return whole batches, at least one, and the offset after them."""
+        data = bytearray()
+        while offset < end and not (data and len(data) >= max_bytes):
+            batch, following = self._log.read(offset, end, 0, True, False)
+            data += batch
+            offset = following if batch else end
+        return bytes(data), offset
+
+    def acknowledge(self, member_id, batches):
+        # type: (str, List[Any]) -> None
+        """Apply all acknowledgements, or raise ApiError and apply none."""
+        kinds, last = {}, -1  # type: Dict[int, int], int
+        for batch in batches:
+            types, size = batch.acknowledge_types, batch.last_offset - batch.first_offset + 1
+            is_ordered = last < batch.first_offset <= batch.last_offset < self._log.end
+            if not (is_ordered and len(types) in (1, size) and all(0 <= each <= RENEW for each in types)):
+                raise ApiError(codes.INVALID_REQUEST, "An acknowledgement batch is invalid or out of order.")
+            last = batch.last_offset
+            for offset in range(max(self.start, batch.first_offset), last + 1):
+                kinds[offset] = types[(offset - batch.first_offset) % len(types)]
+        if not all(offset in self._locks and self._locks[offset].member_id == member_id for offset in kinds):
+            raise ApiError(codes.INVALID_RECORD_STATE, "This member does not hold the lock.")
+        renewed = [offset for offset, kind in kinds.items() if kind == RENEW]
+        if renewed and self._group.config("share.renew.acknowledge.enable") == "false":
+            raise ApiError(codes.INVALID_RECORD_STATE, "The group does not allow renewals.")
+        self._unlock(kinds)
+        self._lock(member_id, renewed)
+
+    def release(self, member_id=None):
+        # type: (Optional[str]) -> None
+        """Release a member's records, or all."""
+        self._unlock({offset: RELEASE for offset, lock in self._locks.items() if member_id in (None, lock.member_id)})
+
+    def _lock(self, member_id, offsets):
+        # type: (str, List[int]) -> None
+        if offsets:
+            lock, duration = RecordLock(member_id, offsets), int(self._group.config("share.record.lock.duration.ms"))
+            self._locks.update(dict.fromkeys(offsets, lock))
+            self._group.cluster.timers.start(lock, duration, lambda: self._unlock(dict.fromkeys(lock.offsets, RELEASE)))
+
+    def _unlock(self, kinds):
+        # type: (Dict[int, int]) -> None
+        limit = int(self._group.config("share.delivery.count.limit"))
+        for offset, kind in kinds.items():
+            lock = self._locks.pop(offset)
+            lock.offsets.remove(offset)
+            if not lock.offsets:
+                self._group.cluster.timers.cancel(lock)
+            if offset >= self.start and kind != RENEW and (kind != RELEASE or self._deliveries[offset] >= limit):
+                self._finished.add(offset)
+        self._advance()
+        self._group.cluster.changed.notify_all()
+
+    def _advance(self):
+        # type: () -> None
+        while self.start in self._finished or self.start < self._log.start:
+            self._finished.discard(self.start)
+            self._deliveries.pop(self.start, None)
+            self.start += 1
+        self._group.offsets[self._tp] = self.start, u""

@@ -1,0 +1,66 @@
+"""Runs the examples and commands of docs/share_groups.rst."""
+import asyncio
+import signal
+import subprocess
+import sys
+
+from tornado import httpclient, httpserver, testing, web
+
+import kiel
+from tests.docs import blocks
+
+PAGE = "docs/share_groups.rst"
+
+
+def command(cluster, *words):
+    arguments = [sys.executable, "-m", "kiel", *words, "--brokers", cluster.bootstrap]
+    return subprocess.run(arguments, capture_output=True, text=True)
+
+
+def test_handler_enqueues_and_workers_process(kiel_cluster):
+    page, brokers, sent = blocks.namespace(PAGE), kiel_cluster.brokers, []
+    kiel_cluster.create_topic("mails")
+
+    async def send_mail(address):
+        sent.append(address)
+
+    async def send_and_stop(address):
+        signal.raise_signal(signal.SIGTERM)
+        await send_mail(address)
+
+    async def enqueue_and_process():
+        async with kiel.Producer(brokers) as producer:
+            listener, port = testing.bind_unused_port()
+            server = httpserver.HTTPServer(web.Application([("/", page["Signup"], {"producer": producer})]))
+            server.add_socket(listener)
+            url = "http://127.0.0.1:%d/" % port
+            assert (await httpclient.AsyncHTTPClient().fetch(url, method="POST", body="email=ada")).code == 202
+            server.stop()
+            await server.close_all_connections()
+        await page["worker"](brokers, send_and_stop)
+        await kiel_cluster.caught_up("mailers", ["mails"])
+
+    async def consume_again():
+        async with kiel.ShareConsumer(brokers, "mailers", ["mails"]) as consumer:
+            while len(sent) < 2:
+                await page["send_batch"](consumer, send_mail)
+
+    def groups(*words):
+        return command(kiel_cluster, "groups", *words).stdout.splitlines()[-1].split()
+
+    asyncio.run(enqueue_and_process())
+    assert groups("describe", "mailers")[:2] == ["mailers", "Empty"]
+    assert groups("reset", "mailers", "--to", "beginning", "--yes") == ["mails", "0", "1", "0"]
+    assert groups("lag", "mailers") == ["mailers", "mails", "0", "0", "1", "1"]
+    asyncio.run(consume_again())
+    assert sent == ["ada", "ada"]
+
+
+def test_dead_letters_are_copied_instead_of_replayed(kiel_cluster):
+    origin = [("__dlq.errors." + name, b"0") for name in ("topic", "partition", "offset")]
+    for topic in "mails", "dlq.mailers.mails":
+        kiel_cluster.create_topic(topic)
+    kiel_cluster.produce("dlq.mailers.mails", 7, headers=origin + [("kiel.share.delivery.count", b"1")])
+    assert "kiel copy" in command(kiel_cluster, "replay", "dlq.mailers.mails").stderr
+    command(kiel_cluster, "copy", "dlq.mailers.mails", "mails").check_returncode()
+    assert kiel_cluster.values("mails") == [7]

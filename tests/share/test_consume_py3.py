@@ -1,0 +1,272 @@
+"""ShareConsumer's batches, acknowledgements and settings, and the administration of its group."""
+import asyncio
+import re
+
+import pytest
+
+import kiel
+from tests.share.harness_py3 import BOTH, EMBEDDED, batch, collect, outcomes, scenario
+from tests.support.waiting import until
+
+
+@scenario(EMBEDDED + [pytest.param("kafka", marks=pytest.mark.kafka)])
+async def test_accept_release_and_reject(queue):
+    await queue.put(range(3))
+    consumer, seen = await queue.consumer(), []
+    while len(seen) < 4:
+        for record in await batch(consumer):
+            seen.append((record.value, record.delivery_count))
+            if seen[-1] == (1, 1):
+                consumer.release(record)
+            elif record.value == 2:
+                consumer.reject(record)
+    consumer.acknowledge()
+    await consumer.commit()
+    assert sorted(seen) == [(0, 1), (1, 1), (1, 2), (2, 1)]
+    assert outcomes(consumer) == {"accepted": 2, "released": 1, "rejected": 1}
+    await queue.until_lag()
+
+
+@scenario(BOTH, delivery_count_limit=2)
+async def test_broker_drops_record_at_delivery_limit(queue):
+    await queue.put([0])
+    consumer = await queue.consumer()
+    for count in 1, 2:
+        assert (await batch(consumer))[0].delivery_count == count
+        consumer.give_back()
+    await queue.put([1])
+    assert await collect(consumer, 1) == [(1, 1)]
+
+
+@scenario()
+async def test_give_back_and_close_release_the_rest(queue):
+    await queue.put(range(3))
+    first, second = await queue.consumer(), await queue.consumer()
+    assert await first.consume(queue.topic) == [0, 1, 2]
+    first.give_back(handled=1)
+    assert await first.consume() == [1, 2]
+    await first.close()
+    assert [(each.value, each.delivery_count) for each in await batch(second)] == [(1, 3), (2, 3)]
+    await second.close(acknowledge=True)
+    await queue.cluster.caught_up(queue.group, [queue.topic])
+
+
+@scenario(BOTH, record_lock_duration_ms=1000, renew_acknowledge_enable="false")
+async def test_lock_expires_where_renewal_is_forbidden(queue, logbook):
+    await queue.put([0])
+    slow = await queue.consumer()
+    await batch(slow)
+    other = await queue.consumer()
+    assert (await batch(other))[0].delivery_count == 2
+    slow.acknowledge()
+    with pytest.raises(kiel.CommitFailedError, match="redelivered"):
+        await slow.commit()
+    await other.close()
+    logbook.expect("could not acknowledge 1 records")
+    logbook.allow("share.renew.acknowledge.enable")
+
+
+@scenario(record_lock_duration_ms=3000, renew_acknowledge_enable="false")
+async def test_refused_renewal_warns_once_and_keeps_the_lock(queue, logbook):
+    await queue.put(range(2))
+    consumer = await queue.consumer()
+    for _ in range(2):
+        await batch(consumer, 1)
+        await asyncio.sleep(2)
+    await consumer.close(acknowledge=True)
+    assert outcomes(consumer) == {"accepted": 2}
+    assert len(logbook.expect("share.renew.acknowledge.enable")) == 1
+
+
+@scenario()
+async def test_max_poll_interval_releases_the_batch(queue, logbook):
+    await queue.put([0])
+    slow, other = await queue.consumer(max_poll_interval_ms=2000), await queue.consumer()
+    await batch(slow)
+    assert slow.health()["locks"][queue.topic][0]["oldest_offset"] == 0
+    assert await collect(other, 1) == [(0, 2)]
+    await other.close()
+    await queue.put([1])
+    assert await collect(slow, 1) == [(1, 1)]
+    logbook.expect("max_poll_interval_ms")
+    logbook.expect("could not acknowledge 1 records")
+
+
+@scenario(BOTH, isolation_level="read_committed")
+async def test_markers_and_aborted_records_are_skipped(queue):
+    async with kiel.Producer(queue.brokers, transactional_id=queue.group, compression="gzip") as producer:
+        for value in range(5):
+            transaction = await producer.transaction().begin()
+            await producer.produce(queue.topic, value)
+            await (transaction.abort() if value % 2 else transaction.commit())
+    await queue.put([5])
+    consumer = await queue.consumer()
+    assert await collect(consumer, 4) == [(0, 1), (2, 1), (4, 1), (5, 1)]
+    await consumer.commit()
+
+
+@pytest.mark.parametrize("limit", [1, 2, 7])
+@scenario(brokers=3, partitions=3)
+async def test_record_limit_is_divided_among_leaders(queue, limit):
+    for partition, values in enumerate([range(20), range(20, 24)]):
+        await queue.put(values, partition)
+    consumer, seen = await queue.consumer(max_records=limit), []
+    while len(seen) < 24:
+        seen += await batch(consumer)
+        await asyncio.sleep(0.2)
+        assert sum(each["records"] for each in consumer.health()["locks"][queue.topic].values()) <= limit
+    assert sorted(record.value for record in seen) == list(range(24))
+
+
+async def ignore(record, error):
+    await asyncio.sleep(0)
+    assert record.value == b'"bad"'
+
+
+@pytest.mark.parametrize("on_error", ["skip", ignore, lambda record, error: None])
+@scenario()
+async def test_undecodable_record_is_rejected(queue, on_error, logbook):
+    await queue.put([0, "bad", 2])
+    consumer = await queue.consumer(deserializer=int, on_error=on_error)
+    assert await collect(consumer, 2) == [(0, 1), (2, 1)]
+    await consumer.commit()
+    assert outcomes(consumer) == {"accepted": 2, "rejected": 1}
+    logbook.allow("the record is rejected")
+
+
+@scenario()
+async def test_on_error_raise_releases_only_that_record(queue):
+    await queue.put([0, "bad", 2])
+    consumer = await queue.consumer(deserializer=int, on_error="raise")
+    with pytest.raises(kiel.DeserializationError):
+        await batch(consumer)
+    assert await collect(consumer, 2) == [(0, 1), (2, 1)]
+    await queue.until_lag(1)
+
+
+@scenario(record_lock_duration_ms=1000)
+async def test_deserializer_outage_uses_no_deliveries(queue, logbook):
+    failures = [ConnectionError()] * 6
+
+    async def deserializer(data):
+        if failures:
+            raise failures.pop()
+        return int(data)
+
+    await queue.put(range(3))
+    consumer = await queue.consumer(deserializer=deserializer)
+    collecting = asyncio.ensure_future(collect(consumer, 3))
+    await until(lambda: consumer.health()["held"])
+    assert await collecting == [(0, 1), (1, 1), (2, 1)]
+    logbook.expect("is held at offset 0")
+
+
+@scenario()
+async def test_corrupt_batch_is_released_and_others_are_delivered(queue):
+    for value in range(3):
+        await queue.put([value])
+    stored = queue.cluster._store.state.log(queue.topic).batches
+    stored[1] = stored[1]._replace(data=stored[1].data[:-2] + b"9\0")
+    consumer = await queue.consumer()
+    with pytest.raises(kiel.CorruptRecordError, match="offset 1"):
+        await batch(consumer)
+    assert await collect(consumer, 2) == [(0, 1), (2, 1)]
+    await queue.until_lag(1)
+
+
+@pytest.mark.parametrize("api", ["share_fetch", "share_group_heartbeat"])
+@scenario()
+async def test_authorization_error_is_raised_and_the_next_call_recovers(queue, api):
+    await queue.put([0])
+    queue.cluster.push_errors(api, ["GROUP_AUTHORIZATION_FAILED"])
+    consumer = await queue.consumer()
+    with pytest.raises(kiel.AuthorizationError):
+        await batch(consumer)
+    assert await collect(consumer, 1) == [(0, 1)]
+
+
+@scenario()
+async def test_invalid_topic_is_raised(queue):
+    queue.cluster.topic_error(queue.topic, "INVALID_TOPIC_EXCEPTION")
+    with pytest.raises(kiel.InvalidTopicError):
+        await batch(await queue.consumer())
+
+
+@scenario()
+async def test_recreated_topic_is_consumed(queue):
+    consumer = await queue.consumer()
+    for value in range(2):
+        queue.cluster.produce(queue.topic, value)
+        assert await collect(consumer, 1) == [(value, 1)]
+        await consumer.commit()
+        queue.cluster.delete_topic(queue.topic)
+        queue.cluster.create_topic(queue.topic)
+
+
+@scenario()
+async def test_misuse_raises_usage_error(queue):
+    await queue.put([0])
+    consumer = await queue.consumer()
+    (record,) = await batch(consumer)
+    pending = consumer.consume()
+    for call in consumer.consume, lambda: consumer.process(print), lambda: consumer.release(record):
+        with pytest.raises(kiel.UsageError):
+            call()
+    assert await pending == []
+    with pytest.raises(kiel.UsageError, match="not subscribed"):
+        consumer.consume("other")
+
+
+@pytest.mark.parametrize(
+    "settings, advice",
+    [
+        ({"auto_offset_reset": "earliest"}, "share.auto.offset.reset"),
+        ({"isolation_level": "read_committed"}, "share.isolation.level"),
+        ({"group_instance_id": "a"}, "ManagedConsumer"),
+        ({"topics": re.compile("a")}, "patterns"),
+        ({"max_records": 0}, "max_records"),
+    ],
+)
+def test_invalid_setting_is_explained(settings, advice):
+    with pytest.raises(kiel.ConfigurationError, match=advice):
+        kiel.ShareConsumer("localhost", "workers", **{"topics": ["jobs"], **settings})
+
+
+@scenario()
+async def test_unsupported_broker_is_refused(queue):
+    queue.cluster._store.state.features["share.version"] = 0
+    with pytest.raises(kiel.UnsupportedVersionError, match="share.version=1"):
+        await queue.consumer()
+    queue.cluster.set_api_versions("share_fetch", 1, 1)
+    with pytest.raises(kiel.UnsupportedVersionError, match="Kafka 4.2"):
+        await queue.consumer()
+
+
+@scenario(BOTH)
+async def test_name_of_a_consumer_group_is_refused(queue):
+    await queue.put([0])
+    await queue.admin.set_offsets(queue.group, {queue.topic: {0: 0}})
+    with pytest.raises(kiel.ConfigurationError, match="not a share group"):
+        await batch(await queue.consumer())
+
+
+@scenario(BOTH)
+async def test_admin_describes_resets_and_deletes(queue):
+    admin, group, topic = queue.admin, queue.group, queue.topic
+    await queue.put(range(3))
+    holder, other = await queue.consumer(), await queue.consumer()
+    await batch(holder, 1)
+    await collect(other, 2)
+    await queue.until_lag(1)
+    described = (await admin.describe_groups(group))[group]
+    assert described.kind == (await admin.list_groups())[group].kind == "share"
+    assert [member.partitions for member in described.members] == [{topic: [0]}] * 2
+    with pytest.raises(kiel.UsageError, match="active member"):
+        await admin.reset_offsets(group, topic, to=0)
+    await asyncio.gather(holder.close(acknowledge=True), other.close())
+    assert await admin.reset_offsets(group, topic, to=2) == await admin.committed(group) == {topic: {0: 2}}
+    async with await queue.consumer() as consumer:
+        assert await collect(consumer, 1) == [(2, 1)]
+    await admin.delete_offsets(group, {topic: [0]})
+    assert await admin.committed(group) == {}
+    await admin.delete_groups(group)

@@ -1,0 +1,190 @@
+"""ShareConsumer.process(), and the web integrations."""
+import asyncio
+
+import pytest
+
+import kiel
+from kiel import clock
+from kiel.schemas import Avro, Registry
+from kiel.testing import EmbeddedRegistry
+from kiel.web import health, metric_definitions
+from tests.share.harness_py3 import BOTH, batch, collect, outcomes, scenario
+from tests.support.waiting import until
+
+
+def locked(consumer):
+    return sum(each["records"] for topic in consumer.health()["locks"].values() for each in topic.values())
+
+
+def fail(record):
+    raise ValueError("bad job")
+
+
+@pytest.mark.parametrize("batch_size", [None, 3])
+@scenario(brokers=2, partitions=2, record_lock_duration_ms=1000)
+async def test_acquires_only_for_free_handlers_and_renews(queue, batch_size):
+    consumer, done, held = await queue.consumer(), [], []
+
+    async def handle(records):
+        await asyncio.sleep(1.5)
+        held.append(locked(consumer))
+        done.extend((each.value, each.delivery_count) for each in (records if batch_size else [records]))
+
+    await queue.put(range(20))
+    await queue.put(range(20, 24), 1)
+    processing = consumer.process(handle, concurrency=4, batch_size=batch_size)
+    await until(lambda: len(done) == 24)
+    await asyncio.gather(consumer.close(), processing)
+    assert sorted(done) == [(value, 1) for value in range(24)]
+    assert max(held) == 4 * (batch_size or 1) and outcomes(consumer)["accepted"] == 24
+
+
+@scenario(BOTH)
+async def test_dead_letter_is_written_then_accepted(queue, logbook):
+    await queue.put([7])
+    consumer = await queue.consumer()
+    processing = consumer.process(fail, max_attempts=2, backoff_ms=1)
+    await until(lambda: outcomes(consumer).get("accepted"))
+    await asyncio.gather(consumer.close(), processing)
+    async with kiel.SingleConsumer(queue.brokers) as reader:
+        dead = await reader.records("dlq.%s.%s" % (queue.group, queue.topic), reader.BEGINNING).__anext__()
+    headers = dict(dead.headers)
+    assert (dead.value, headers["__dlq.errors.delivery.count"], headers["kiel.share.delivery.count"]) == (7, b"2", b"1")
+    logbook.expect("bad job")
+
+
+@pytest.mark.parametrize("on_failure", ["skip", lambda record, error: None])
+@scenario()
+async def test_skipped_record_is_rejected(queue, on_failure, logbook):
+    await queue.put([0])
+    consumer = await queue.consumer()
+    processing = consumer.process(fail, max_attempts=1, on_failure=on_failure)
+    await until(lambda: outcomes(consumer) == {"rejected": 1})
+    await asyncio.gather(consumer.close(), processing)
+    logbook.allow("bad job")
+
+
+@scenario()
+async def test_raise_releases_the_record(queue, logbook):
+    await queue.put([0])
+    consumer = await queue.consumer()
+    with pytest.raises(ValueError):
+        await consumer.process(fail, max_attempts=1, on_failure="raise")
+    assert "process() failed" in health.problems(consumer)[0].text
+    assert await collect(consumer, 1) == [(0, 2)]
+    logbook.expect("bad job")
+
+
+@scenario(record_lock_duration_ms=2000)
+async def test_outage_acquires_only_probes_and_drops_nothing(queue, logbook):
+    await queue.put(range(100))
+    consumer, done, end = await queue.consumer(), [], clock.now() + 10
+
+    def handle(record):
+        done.append(record.delivery_count if clock.now() > end else fail(record))
+
+    processing = consumer.process(handle, concurrency=5, max_attempts=2, circuit_breaker_threshold=5)
+    await asyncio.sleep(9)
+    assert 5 < locked(consumer) < 30
+    await queue.until_lag()
+    await asyncio.gather(consumer.close(), processing)
+    assert done == [1] * 100
+    logbook.expect("bad job")
+
+
+@scenario()
+async def test_rate_limit_also_limits_acquisition(queue):
+    await queue.put(range(50))
+    consumer, held = await queue.consumer(), []
+    processing = consumer.process(lambda record: held.append(locked(consumer)), max_records_per_second=5)
+    await until(lambda: len(held) >= 10)
+    await asyncio.gather(consumer.close(), processing)
+    assert max(held) <= 2
+
+
+@scenario()
+async def test_running_record_continues_under_a_new_lock(queue):
+    await queue.put([0])
+    consumer, calls = await queue.consumer(), []
+
+    async def handle(record):
+        calls.append(record)
+        queue.cluster.push_errors("share_fetch", [queue.cluster.DISCONNECT])
+        await asyncio.sleep(3)
+
+    processing = consumer.process(handle)
+    await until(lambda: outcomes(consumer) == {"accepted": 1})
+    await asyncio.gather(consumer.close(), processing)
+    assert len(calls) == 1
+
+
+@scenario()
+async def test_close_drains_handlers_and_releases_overdue_ones(queue):
+    await queue.put([2, 1000, 3])
+    consumer = await queue.consumer()
+    processing = consumer.process(lambda record: asyncio.sleep(record.value), concurrency=2)
+    await until(lambda: locked(consumer) == 2)
+    await asyncio.gather(consumer.close(timeout_ms=10000), processing)
+    assert await collect(await queue.consumer(), 2) == [(3, 1), (1000, 2)]
+
+
+@pytest.mark.parametrize("name", ["ordering", "retry_later_ms", "transactional_id", "serializer", "unknown"])
+def test_consumer_group_argument_is_refused(name):
+    with pytest.raises(kiel.ConfigurationError, match="no argument " + name):
+        kiel.ShareConsumer("localhost", "workers", ["jobs"]).process(print, **{name: "key"})
+
+
+@pytest.mark.real_time
+@scenario()
+async def test_schemas_decode_keys_and_values(queue):
+    with EmbeddedRegistry() as server:
+        writer = Avro(Registry(server.url), {"type": "string"})
+        async with kiel.Producer(queue.brokers, serializer=writer, key_serializer=writer) as producer:
+            await producer.produce(queue.topic, "value", key="key")
+        reader = Avro(Registry(server.url))
+        consumer = await queue.consumer(deserializer=reader, key_deserializer=reader)
+        seen = await batch(consumer)
+        processing = consumer.process(seen.append)
+        await until(lambda: len(seen) == 2)
+        await asyncio.gather(consumer.close(), processing)
+    assert [(each.key, each.value, each.delivery_count) for each in seen] == [("key", "value", 1), ("key", "value", 2)]
+
+
+@scenario()
+async def test_probes_and_metrics(queue):
+    await queue.put(range(2))
+    consumer = await queue.consumer()
+    consumer.reject((await batch(consumer))[0])
+    assert health.problems(consumer, 1000) == []
+    await asyncio.sleep(2)
+    assert [each.is_fatal for each in health.problems(consumer, 1000)] == [True]
+    *_, samples = metric_definitions.gather({"worker": consumer})
+    assert {labels["outcome"]: n for labels, n in samples[metric_definitions.ACKNOWLEDGED] if n} == {"rejected": 1}
+    assert [count for _, count in samples[metric_definitions.CONSUMED]] == [2]
+
+
+@scenario()
+async def test_handler_continues_the_producers_trace(queue, spans):
+    from opentelemetry import trace
+
+    with trace.get_tracer("test").start_as_current_span("request") as span:
+        await queue.put([0])
+    consumer, seen = await queue.consumer(), []
+    processing = consumer.process(lambda record: seen.append(trace.get_current_span().get_span_context().trace_id))
+    await until(lambda: seen)
+    await asyncio.gather(consumer.close(), processing)
+    assert seen == [span.get_span_context().trace_id]
+
+
+@scenario()
+async def test_shutdown_waits_for_the_delivered_batch(queue):
+    await queue.put(range(2))
+    consumer = await queue.consumer()
+
+    async def work():
+        while True:
+            await batch(consumer, 1)
+            await asyncio.sleep(0.5)
+
+    await kiel.run_until_stopped(consumer, work(), until(lambda: locked(consumer)))
+    assert await collect(await queue.consumer(), 1) == [(1, 1)]
