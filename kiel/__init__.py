@@ -22,6 +22,8 @@ if six.PY2:
         Attempt,
         Message,
         ProcessingEvent,
+        ShareConsumer,
+        ShareRecord,
         current_attempt,
         run_until_stopped,
     )
@@ -29,6 +31,7 @@ if six.PY2:
 
 __all__ = ["Acl", "Admin", "GroupedConsumer", "ManagedConsumer", "Message", "PartitionAllocator", "ProcessingEvent"]
 __all__ += ["Producer", "Record", "RecordMetadata", "SingleConsumer", "Transaction", "naive_allocator"]
+__all__ += ["ShareConsumer", "ShareRecord"]
 __all__ += ["Attempt", "current_attempt", "run_until_stopped", "steady_allocator"] + _protocols + _errors
 
 
@@ -42,6 +45,8 @@ def __getattr__(name):
         import kiel.zookeeper as module
     elif name in ("Attempt", "current_attempt"):
         import kiel.processing.attempts as module
+    elif name in ("ShareConsumer", "ShareRecord"):
+        import kiel.clients.share as module
     elif name == "Message":
         import kiel.processing.messages as module
     elif name == "ProcessingEvent":

@@ -12,6 +12,7 @@ from typing_extensions import Self, TypeVar, Unpack
 
 from kiel.clients.admin import Acl as Acl
 from kiel.clients.admin import Admin as _Admin
+from kiel.clients.share import ShareRecord as ShareRecord
 from kiel.exc import AdminError as AdminError
 from kiel.exc import AllocationError as AllocationError
 from kiel.exc import AuthenticationError as AuthenticationError
@@ -462,6 +463,43 @@ class Transaction:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...
+
+class ShareConsumer(_Client):
+    group_name: str
+    max_records: int
+    skipped: dict[str, int]
+    def __init__(
+        self,
+        brokers: _Brokers,
+        group: str,
+        topics: Sequence[str],
+        deserializer: Callable[[bytes], Any] | None = None,
+        max_records: int = 500,
+        on_error: Literal["skip", "raise"] | Callable[[ShareRecord, DeserializationError], object] = "skip",
+        max_wait_time: float = 1000,
+        max_bytes: int = 1048576,
+        max_poll_interval_ms: int = 300000,
+        rack: str | None = None,
+        max_decompressed_bytes: int = 134217728,
+        key_deserializer: Callable[[bytes], Any] | None = None,
+        **client_settings: Unpack[_ClientSettings],
+    ) -> None: ...
+    @property
+    def subscribed(self) -> list[str]: ...
+    @property
+    def allocation(self) -> dict[str, list[int]]: ...
+    def consume(self, topic: str | None = None, max_records: int | None = None) -> Future[list[Any]]: ...
+    def consume_records(
+        self, topic: str | None = None, max_records: int | None = None
+    ) -> Future[list[ShareRecord]]: ...
+    def acknowledge(self) -> None: ...
+    def give_back(self, handled: int = 0) -> None: ...
+    def release(self, record: ShareRecord) -> None: ...
+    def reject(self, record: ShareRecord) -> None: ...
+    async def commit(self) -> None: ...
+    def process(self, handler: Callable[[Any], object], concurrency: int = 100, **options: Any) -> Future[None]: ...
+    def health(self) -> dict[str, Any]: ...
+    def close(self, acknowledge: bool = False, timeout_ms: float = 30000) -> Future[None]: ...  # type: ignore[override]
 
 class Admin(_Client, _Admin):
     def __init__(

@@ -302,16 +302,14 @@ class RebalanceError(KielError):
 
 
 class CommitFailedError(KielError):
-    """An offset commit failed because a rebalance revoked the partitions.
+    """An offset commit failed because a rebalance revoked the partitions, or a share group's acknowledgement failed.
 
     ``partitions`` is a set of (topic, partition). Their new owner receives the uncommitted records again.
     """
 
-    def __init__(self, group, partitions):
+    def __init__(self, group, partitions, reason="offset commit failed because a rebalance revoked these partitions"):
         named = ", ".join("%s[%d]" % place for place in sorted(partitions))
-        super(CommitFailedError, self).__init__(
-            "group %s: offset commit failed because a rebalance revoked these partitions: %s" % (group, named)
-        )
+        super(CommitFailedError, self).__init__("group %s: %s: %s" % (group, reason, named))
         self.group, self.partitions = group, partitions
 
 

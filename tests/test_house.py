@@ -20,15 +20,16 @@ if six.PY3:
     names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata", "schedule"
     names += "overflow", "record_buffer"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
+    PURE += os.path.join("share", "ledger.py"), os.path.join("share", "session.py")
 # From top to bottom: what is imported stands further down, or in the same room.
-FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing"]
+FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share"]
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
 FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
 GROUND |= {"__version__", "tracing", "callbacks", "serde"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
-PYTHON3 += ("processing", "schemas", "web")
+PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", "web")
 IMPURE = {"tornado", "asyncio", "socket", "select", "threading", "time", "random"}
 
 

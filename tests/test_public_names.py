@@ -15,7 +15,7 @@ CLIENTS = [
     kiel.Producer("localhost"),
 ]
 if six.PY3:
-    CLIENTS.append(kiel.Admin("localhost"))
+    CLIENTS += [kiel.Admin("localhost"), kiel.ShareConsumer("localhost", "g", ["t"])]
 
 
 def documented():

@@ -318,6 +318,13 @@ class Client(object):
         if self.cluster.stopped:
             raise ClosedError("this %s is closed" % type(self).__name__)
 
+    def _client_settings(self):
+        """Return the settings with which another client reaches the same cluster."""
+        names = settings.names(Client) - {"brokers", "ssl_options", "sasl"}
+        found = {name: getattr(self, name) for name in names}
+        addresses = [settings.address_text(*each) for each in self.brokers]
+        return dict(found, brokers=addresses, ssl_options=self._ssl, sasl=self._sasl)
+
     def _reconnect_delay(self, attempt):
         longest = self.reconnect_backoff_max_ms
         return backoff.delay(attempt, self.reconnect_backoff_ms, longest, random.random()) / 1000.0

@@ -33,3 +33,11 @@ class Attempt(_Python3):
 
 class current_attempt(_Python3):  # noqa: N801
     """See kiel.processing.attempts."""
+
+
+class ShareConsumer(_Python3):
+    """See kiel.clients.share."""
+
+
+class ShareRecord(_Python3):
+    """See kiel.share.records."""

@@ -53,7 +53,7 @@ class MemoryStore(object):
         for broker in self.state.brokers:
             broker.versions = dict(versions)
         is_v2 = all(versions.get(api, (0, 0))[1] >= version for api, version in TRANSACTIONS_V2.items())
-        self.state.features["group.version"] = 1
+        self.state.features.update({"group.version": 1, "share.version": 1})
         self.state.features["transaction.version"] = 2 if is_v2 else 1
 
     def create_topic(self, name, partitions, replication, configs):

@@ -141,6 +141,9 @@ class AcceptedConnection(object):
         if not self.closed:
             self.closed = True
             self.broker.clients.remove(self)
+            for session in list(self.broker.share_sessions.values()):
+                if session.connection == self.number:
+                    session.close()
             self.stream.close()
             self.changed.notify_all()
 

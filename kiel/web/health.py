@@ -10,8 +10,10 @@ from kiel import clock
 from kiel.clients.client import Client
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
+from kiel.clients.share import ShareConsumer
 from kiel.metrics.durations import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
+from kiel.share.member import SESSION_SECONDS
 from kiel.web.stopping import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -22,6 +24,8 @@ STUCK_MS = 300000.0
 
 # Probes make an idle client contact a broker at this interval. It is not ready if no response arrives in the timeout.
 BROKER_CHECK_SECONDS, BROKER_TIMEOUT_SECONDS = 5.0, 10.0
+
+MEMBERS = GroupConsumer, ShareConsumer
 
 TP = Tuple[str, int]
 
@@ -89,7 +93,7 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
         return found
     if client.closing:
         return [Problem("closed")]
-    if isinstance(client, GroupConsumer) and client._processing_failed is not None:
+    if isinstance(client, MEMBERS) and client._processing_failed is not None:
         # The application may call process() again after a delay.
         error, since = client._processing_failed
         text = "process() failed with %s; see the log" % type(error).__name__
@@ -100,7 +104,7 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
         # The outage must not count as a stall once it is over.
         _stall_trackers.pop(client, None)
         return [Problem("no broker is reachable")]
-    if isinstance(client, GroupConsumer):
+    if isinstance(client, MEMBERS):
         return list(_of_member(client, stuck_ms))
     if isinstance(client, Producer) and client._transactor is not None and client._transactor.machine.state == "fenced":
         return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
@@ -112,19 +116,23 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
 def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
-    group = consumer._group
+    group, is_share = consumer._group, isinstance(consumer, ShareConsumer)
+    polling = consumer._delivery if is_share else group.polling
     if not (health["is_member"] or group.member is not None and group.member.is_rebalancing):
         yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
         # After max_poll_interval_ms a hung consumer leaves its group, and has no partitions left that could stall.
-        absent = 0 if group.polling is None else group.polling.absent_seconds
+        absent = 0 if polling is None else polling.absent_seconds
         if absent * 1000 > stuck_ms:
             yield Problem("stalled: the application has not asked for records for %d s" % absent, is_fatal=True)
-    elif age_ms is not None and age_ms > consumer.session_timeout_ms:
+    elif age_ms is not None and age_ms > (SESSION_SECONDS * 1000 if is_share else consumer.session_timeout_ms):
         yield Problem("the coordinator of group %s has not responded for %d s" % (consumer.group_name, age_ms / 1000))
     processing = health.get("processing")
     for record in processing["stuck_at"] if processing is not None else ():
         yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
-    positions = _consuming_at(consumer, health) if processing is None else _processing_at(processing)
+    if processing is not None:
+        positions = _processing_at(processing)
+    else:
+        positions = _oldest_locks(health) if is_share else _consuming_at(consumer, health)
     seconds = _stall_trackers.setdefault(consumer, StallTracker()).update(positions, clock.now())
     for (topic, partition), each in sorted(seconds.items()):
         if each * 1000 > stuck_ms:
@@ -144,6 +152,17 @@ def _consuming_at(consumer: Any, health: Dict[str, Any]) -> Dict[TP, Any]:
         # With infrequent probes, the lag of a partition with a full prefetch buffer is unknown.
         if (readers[topic][partition].buffered if report["lag"] is None else report["lag"])
         and (topic, partition) not in excluded
+    }
+
+
+def _oldest_locks(health: Dict[str, Any]) -> Dict[TP, Any]:
+    """The oldest offset that a ShareConsumer holds in each partition."""
+    excluded = _deserializer_outages(health)
+    return {
+        (topic, partition): report["oldest_offset"]
+        for topic, held in health["locks"].items()
+        for partition, report in held.items()
+        if (topic, partition) not in excluded
     }
 
 
@@ -198,7 +217,7 @@ class HealthHandler(web.RequestHandler):
         self.set_header("Cache-Control", "no-store")
         report: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}
         if self._details:
-            consumers = [each for each in self._clients if isinstance(each, GroupConsumer) and each._is_connected]
+            consumers = [each for each in self._clients if isinstance(each, MEMBERS) and each._is_connected]
             report["consumers"] = [each.health() for each in consumers if not each.closing]
         self.write(report)
 

@@ -48,6 +48,7 @@ LAG = Instrument("kiel.consumer.lag", GAUGE, "{message}", "Consumer lag: end off
 MEMBER = Instrument("kiel.consumer.member", GAUGE, "{member}", "1 while the consumer has a consumer group assignment")
 REBALANCES = Instrument("kiel.consumer.rebalances", COUNTER, "{rebalance}", "Consumer group rebalances")
 COMMITS = Instrument("kiel.consumer.commit.duration", HISTOGRAM, "s", "Offset commit latency")
+ACKNOWLEDGED = Instrument("kiel.consumer.acknowledged", COUNTER, "{message}", "Share group records, by outcome")
 HANDLERS = Instrument("kiel.process.handlers", GAUGE, "{handler}", "Running process() handlers")
 OUTCOMES = Instrument("kiel.process.records", COUNTER, "{message}", "Records in process(), by outcome")
 BROWSERS = Instrument("kiel.stream.browsers", GAUGE, "{browser}", "Browsers connected to a TopicStream")
@@ -56,6 +57,7 @@ LOOP_DELAY = Instrument("kiel.loop.delay", HISTOGRAM, "s", "Event-loop lag")
 INSTRUMENTS = (
     SENT, CONSUMED, OPERATIONS, PROCESSED, REFUSED, SENT_BYTES, SENT_BATCHES, RETRIES, QUEUED, UNSENT, BUFFERED,
     FETCHED_BYTES, FETCHES, LAG, MEMBER, REBALANCES, COMMITS, HANDLERS, OUTCOMES, BROWSERS, LOOP_DELAY, ERRORS,
+    ACKNOWLEDGED,
 )  # fmt: skip
 
 # {Instrument: its key in the per-partition dicts of metrics()}
@@ -67,6 +69,7 @@ CONSUMED_NAMES = {CONSUMED: "records", FETCHED_BYTES: "bytes", FETCHES: "fetches
 OPERATION_NAMES = {SENT: "send", CONSUMED: "poll"}
 # {API: messaging.operation.type}. The conventions require it for request durations, where one applies.
 OPERATION_TYPES = {"produce": "send", "fetch": "receive", "offset_commit": "settle", "txn_offset_commit": "settle"}
+OPERATION_TYPES.update(share_fetch="receive", share_acknowledge="settle")
 
 # Series that start at zero, because rate() misses the increase that creates a series. ERRORS covers all other types.
 INITIAL_SEND_ERRORS = {"DeadlineError": 0}
@@ -163,6 +166,8 @@ def _of_client(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrum
         yield MEMBER, own, int(group["is_member"])
         yield REBALANCES, own, group["rebalances"]
         operations += [(COMMIT, group["name"], group["commits"])] if group["commits"] else []
+    for outcome, count in snapshot.get("acknowledgements", {}).items():
+        yield ACKNOWLEDGED, dict(own, outcome=outcome), count
     if "processing" in snapshot:
         yield HANDLERS, own, snapshot["processing"]["running"]
         for outcome, count in snapshot["processing"]["events"].items():

@@ -15,6 +15,7 @@ from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
+from kiel.clients.share import ShareConsumer
 from kiel.exc import ClosedError, ConfigurationError, KielError
 from kiel.process import original_parent_id
 from kiel.web.active_requests import ActiveRequests
@@ -141,8 +142,8 @@ class _Shutdown:
         tasks: List[asyncio.Future[Any]], delay: float, timeout: float,
     ) -> None:  # fmt: skip
         self._server, self._streams, self._tasks = server, streams, tasks
-        self._consumers = [each for each in clients if isinstance(each, BaseConsumer)]
-        self._others = [each for each in clients if not isinstance(each, BaseConsumer)]
+        self._consumers = [each for each in clients if isinstance(each, (BaseConsumer, ShareConsumer))]
+        self._others = [each for each in clients if each not in self._consumers]
         self._producers = [each for each in clients if isinstance(each, Producer)]
         self._delay, self._timeout = delay, timeout
         self._closing: Dict[asyncio.Future[None], Any] = {}  # {task: the client or stream that it closes}
@@ -205,7 +206,8 @@ class _Shutdown:
     async def _close_consumer(self, consumer: Any, end: float) -> None:
         # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may
         # stay unacknowledged forever, for example after a one-off lookup.
-        if isinstance(consumer, GroupConsumer) and consumer._processing is None and consumer._is_on_loop():
+        is_member = isinstance(consumer, (GroupConsumer, ShareConsumer))
+        if is_member and consumer._processing is None and consumer._is_on_loop():
             # A task that has already finished will never acknowledge its records.
             seconds = PARTS_SECONDS if self._has_finished_task else RECORDS_SECONDS
             ack_end = clock.now() + min(seconds, _seconds_until(end) * SHARE_OF_RECORDS)
@@ -238,17 +240,25 @@ async def _wait(tasks: List[asyncio.Future[Any]], end: float) -> None:
         await asyncio.wait(tasks, timeout=_seconds_until(end))
 
 
+def _pause_delivery(consumer: Any) -> List[str]:
+    """Return the topics that have unacknowledged records."""
+    if isinstance(consumer, ShareConsumer):
+        consumer._delivery.is_paused = True
+        return sorted({each.acquisition.tp.topic for each in consumer._delivery.batch})
+    for topic, partitions in consumer.allocation.items():
+        if len(consumer.paused(topic)) < len(partitions):
+            consumer.pause(topic)
+    return [each for each in consumer._assignment.in_hand if consumer._assignment.is_in_hand(each)]
+
+
 async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls, log_at = 0, clock.now() + MOMENT_SECONDS
     # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
-        for topic, partitions in consumer.allocation.items():
-            if len(consumer.paused(topic)) < len(partitions):
-                consumer.pause(topic)
-        polls = 0 if consumer._assignment.is_in_hand() else polls + 1
-        if not polls and clock.now() > log_at:
-            topics = ", ".join(each for each in consumer._assignment.in_hand if consumer._assignment.is_in_hand(each))
+        topics = ", ".join(_pause_delivery(consumer))
+        polls = 0 if topics else polls + 1
+        if topics and clock.now() > log_at:
             text = "%s: waiting %.1f s more for unacknowledged records of %s; call acknowledge() after handling them"
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")

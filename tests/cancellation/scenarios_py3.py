@@ -25,7 +25,8 @@ SERVER_STRIDE = 17
 
 MEMBERS = ["ManagedConsumer", "GroupedConsumer"]
 CONSUMERS = ["SingleConsumer"] + MEMBERS
-CLIENTS = ["Producer", "Admin"] + CONSUMERS
+SHARE = ["ShareConsumer"]
+CLIENTS = ["Producer", "Admin"] + CONSUMERS + SHARE
 CLOSABLE = CLIENTS + ["TransactionalProducer", "TopicStream"]
 
 
@@ -67,8 +68,10 @@ def transacted(trial):
 
 
 async def next_batch(consumer, **options):
+    if isinstance(consumer, kiel.SingleConsumer):
+        options["start"] = consumer.BEGINNING
     while True:
-        values = await consumer.consume("in", start_of(consumer), **options)
+        values = await consumer.consume("in", **options)
         if values:
             return values
 
@@ -76,7 +79,7 @@ async def next_batch(consumer, **options):
 async def check_usable(trial, client):
     if trial.has_closed:
         return
-    if trial.kind in CONSUMERS:
+    if trial.kind in CONSUMERS + SHARE:
         assert await next_batch(client) == VALUES
     elif trial.kind == "Producer":
         await client.produce("out", 0)
@@ -119,7 +122,7 @@ async def async_with(trial):
 async def close(trial):
     """Once close() has started it flushes, commits and leaves the group, without a second call."""
     client = await trial.connected()
-    if trial.kind in CONSUMERS:
+    if trial.kind in CONSUMERS + SHARE:
         await next_batch(client)
         client.acknowledge()
     elif trial.kind == "Producer":
@@ -135,7 +138,7 @@ async def close(trial):
     await trial.interrupt(client, call if inspect.iscoroutinefunction(client.close) else client.close)
     if getattr(client, "closing", False):
         trial.clients.clear()
-    if trial.kind in MEMBERS:
+    if trial.kind in MEMBERS + SHARE:
         await until_empty(lambda: VALUES[trial.committed :], "not committed")
     elif trial.kind == "Producer":
         await until_empty(lambda: {0} - set(produced(trial)), "not produced")
@@ -198,7 +201,7 @@ async def commit_offsets(trial):
         assert trial.committed == 2
 
 
-@scenario(MEMBERS, stride=7)
+@scenario(MEMBERS + SHARE, stride=7)
 async def process(trial, **options):
     """Only handled records are committed. The last handler closes the consumer, so shutdown is interrupted too."""
     consumer, handled = trial.new(), []
@@ -210,7 +213,8 @@ async def process(trial, **options):
             consumer.loop.add_callback(consumer.close)
         return kiel.Message("out", record.value) if options else None
 
-    await trial.interrupt(consumer, lambda: consumer.process(handle, ordering="partition", **options))
+    in_order = {"concurrency": 1} if trial.kind in SHARE else {"ordering": "partition"}
+    await trial.interrupt(consumer, lambda: consumer.process(handle, **in_order, **options))
     await consumer.close()
     assert handled[: trial.committed] == VALUES[: trial.committed]
     assert trial.committed == len(VALUES) or not trial.was_too_late
@@ -220,6 +224,34 @@ async def process(trial, **options):
 async def process_in_transactions(trial):
     await process(trial, transactional_id=trial.group)
     assert transacted(trial) == VALUES[: trial.committed]
+
+
+@scenarios(
+    SHARE,
+    consume=lambda consumer: consumer.consume(max_records=1),
+    consume_records=lambda consumer: consumer.consume_records(max_records=1),
+)
+async def share_consume(trial, call):
+    """A record that was not received is not accepted, and the next call gets it without another delivery."""
+    consumer, rest = await trial.connected(), []
+    result = await trial.interrupt(consumer, lambda: call(consumer))
+    count = 1 if result is not INTERRUPTED and result else 0
+    if trial.has_closed:
+        assert trial.committed == 0
+        return
+    while len(rest) < len(VALUES) - count:
+        rest += [(record.value, record.delivery_count) for record in await consumer.consume_records()]
+    assert rest == [(value, 1) for value in VALUES[count:]]
+
+
+@scenario(SHARE, name="commit")
+async def share_commit(trial):
+    consumer = await trial.connected()
+    await next_batch(consumer)
+    consumer.acknowledge()
+    await trial.interrupt(consumer, consumer.commit)
+    await consumer.close()
+    assert trial.committed == len(VALUES)
 
 
 # -- producers

@@ -9,6 +9,7 @@ import uuid
 
 import kiel
 import kiel.web
+from kiel.testing import apis
 from tests.cancellation.interruptions_py3 import CANCELLATIONS
 from tests.support.batches import batch
 from tests.support.transactional import scripted
@@ -59,6 +60,10 @@ class Trial:
         self.chroot = "/cancellation/" + self.group
         self.cluster.topics = {name: {0: 1} for name in ("in", "out", "dlq.%s.in" % self.group)}
         self.cluster.append("in", 0, batch([b"%d" % value for value in VALUES]))
+        if kind == "ShareConsumer":
+            self.cluster.features["share.version"] = 1
+            self.cluster.group_configs[self.group] = {"share.auto.offset.reset": "earliest"}
+            self.cluster.brokers[0].versions.update(each for each in apis.VERSIONS.items() if "share" in each[0])
         self.clients, self.was_too_late, self.has_closed = [], True, False
 
     def new(self, kind=None, **options):
@@ -71,6 +76,7 @@ class Trial:
             "SingleConsumer": (kiel.SingleConsumer, [brokers], CONSUMER),
             "ManagedConsumer": (kiel.ManagedConsumer, [brokers, self.group, ["in"]], CONSUMER),
             "GroupedConsumer": (kiel.GroupedConsumer, [brokers, self.group, zk_hosts], dict(CONSUMER, topics=["in"])),
+            "ShareConsumer": (kiel.ShareConsumer, [brokers, self.group, ["in"]], dict(CLIENT, max_wait_time=20)),
             "PartitionAllocator": (kiel.PartitionAllocator, [zk_hosts, self.group, "member"], {}),
             "Admin": (kiel.Admin, [brokers, zk_hosts], {}),
             "TopicStream": (kiel.web.TopicStream, [brokers, "in"], CLIENT),

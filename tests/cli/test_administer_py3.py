@@ -65,6 +65,8 @@ def test_groups(run, kafka, tmp_path):
     assert "cli-g" not in run("groups list --state STABLE")[1].split()
     assert "kiel groups: --state must be" in run("groups list --state idle")[2]
     assert rows(run("groups lag cli-g")[1])[-1] == ["cli-g", "cli-groups", "0", "2", "2", "0"]
+    status, out, err = run("groups lag cli-absent cli-g")
+    assert (status, rows(out)[-1][0]) == (1, "cli-g") and "cli-absent: GROUP_ID_NOT_FOUND" in err
     assert rows(run("groups reset cli-g --to beginning --dry-run")[1])[-1] == ["cli-groups", "0", "2", "0"]
     assert rows(run("topics offsets cli-groups")[1])[-1] == ["cli-groups", "0", "0", "2", "2"]
     assert rows(run("groups lag cli-g")[1])[-1][-1] == "0"

@@ -35,7 +35,7 @@ NAMES = {
     primitives.Records: "records",
 }
 REQUESTS = [cls for cls in messages() if issubclass(cls, Request)]
-NO_DEFAULT = {"bool": "false", "string": "", "bytes": "", "uuid": "", "records": "null"}
+NO_DEFAULT = {"bool": "false", "string": "", "bytes": "", "uuid": "", "records": ""}
 
 LIST_ERRORS = """
 import org.apache.kafka.common.errors.RetriableException;
@@ -100,7 +100,7 @@ def their_default(field):
     kind, default = field["type"], field.get("default")
     if default is None:
         default = NO_DEFAULT.get(kind, "0" if kind in NAMES.values() else "struct")
-    if default == "null":
+    if default == "null" or (kind == "records" and field.get("nullableVersions", "").endswith("+")):
         return None
     if kind.startswith("[]"):
         return []
@@ -110,7 +110,7 @@ def their_default(field):
         return float(default)
     if kind == "uuid":
         return primitives.NO_UUID
-    if kind == "bytes":
+    if kind in ("bytes", "records"):
         return b""
     return int(str(default), 0) if "int" in kind else default
 

@@ -13,6 +13,8 @@ from kiel.testing.apis import (
     metadata,
     offsets,
     produce,
+    share_fetch,
+    share_groups,
     topics,
     transactions,
 )
@@ -20,7 +22,10 @@ from kiel.testing.apis import (
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List  # noqa: F401
 
-_FAMILIES = classic_groups, configs, consumer_groups, fetch, groups, metadata, offsets, produce, topics, transactions
+_FAMILIES = (
+    classic_groups, configs, consumer_groups, fetch, groups, metadata, offsets, produce, share_fetch, share_groups,
+    topics, transactions,
+)
 _APIS = [api for family in _FAMILIES for api in family.APIS]  # type: List[Any]
 
 REQUESTS = {request.key: request for request, _, _ in _APIS}

@@ -1,4 +1,4 @@
-"""DescribeConfigs and IncrementalAlterConfigs. Topic configs can change; a few broker configs can be read."""
+"""DescribeConfigs and IncrementalAlterConfigs. Topic and group configs can change; a few broker configs can be read."""
 from kiel.protocol import describe_configs, incremental_alter_configs
 from kiel.testing.state import configs
 from kiel.testing.state.cluster import DEFAULT_PARTITIONS
@@ -12,16 +12,21 @@ if False:  # Python 2.7 has no typing module.
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
-TOPIC, BROKER = 2, 4  # resource types
-TOPIC_SOURCE, DEFAULT_SOURCE = 1, 5
+TOPIC, BROKER, GROUP = 2, 4, 32  # resource types
+TOPIC_SOURCE, DEFAULT_SOURCE, GROUP_SOURCE = 1, 5, 8
 SET, DELETE, APPEND, SUBTRACT = range(4)
 
 
 def topic_configs(cluster, overrides):
     # type: (ClusterState, Dict[str, str]) -> List[Dict[str, Any]]
+    return _entries(cluster.default_configs, overrides, TOPIC_SOURCE)
+
+
+def _entries(defaults, overrides, source):
+    # type: (Dict[str, str], Dict[str, str], int) -> List[Dict[str, Any]]
     return [
-        dict(name=name, value=value, config_source=TOPIC_SOURCE if name in overrides else DEFAULT_SOURCE)
-        for name, value in sorted(dict(cluster.default_configs, **overrides).items())
+        dict(name=name, value=value, config_source=source if name in overrides else DEFAULT_SOURCE)
+        for name, value in sorted(dict(defaults, **overrides).items())
     ]
 
 
@@ -40,8 +45,10 @@ def _broker_configs(cluster):
 
 def _overrides(cluster, resource):
     # type: (ClusterState, Any) -> Dict[str, str]
+    if resource.resource_type == GROUP:
+        return dict(cluster.group_configs.get(resource.resource_name, {}))
     if resource.resource_type != TOPIC:
-        raise ApiError(codes.INVALID_REQUEST, "EmbeddedCluster supports this request only for topic configs.")
+        raise ApiError(codes.INVALID_REQUEST, "EmbeddedCluster supports this request only for topic and group configs.")
     cluster.require(resource.resource_name)
     return dict(cluster.topic_configs.get(resource.resource_name, {}))
 
@@ -68,6 +75,8 @@ def _describe(cluster, call, resource):
     # type: (ClusterState, Call, Any) -> Dict[str, Any]
     if resource.resource_type == BROKER:
         entries = _broker_configs(cluster) if resource.resource_name else []
+    elif resource.resource_type == GROUP:
+        entries = _entries(configs.GROUP_DEFAULTS, _overrides(cluster, resource), GROUP_SOURCE)
     else:
         entries = topic_configs(cluster, _overrides(cluster, resource))
     results = [
@@ -103,9 +112,10 @@ def _alter(cluster, call, resource):
                 overrides[name] = ",".join(item for item in old if item not in given)
         else:
             raise ApiError(codes.INVALID_CONFIG, "Operation %d does not apply to %s." % (operation, name))
-    overrides = configs.validate(overrides)
+    is_group = resource.resource_type == GROUP
+    overrides = configs.validate(overrides, "group" if is_group else "topic")
     if not call.body.validate_only:
-        cluster.topic_configs[resource.resource_name] = overrides
+        (cluster.group_configs if is_group else cluster.topic_configs)[resource.resource_name] = overrides
 
 
 APIS = (

@@ -4,6 +4,7 @@ import itertools
 from kiel.protocol import offset_commit, offset_delete, offset_fetch, txn_offset_commit
 from kiel.testing.apis.groups import group_error
 from kiel.testing.state.errors import codes
+from kiel.testing.state.group import CoordinatedGroup
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterator, List, Tuple  # noqa: F401
@@ -101,6 +102,8 @@ def handle_offset_fetch(broker, call, error):
 def _fetch(broker, call, error, wanted):
     # type: (BrokerNode, Call, InjectedError, Any) -> Any
     group = broker.cluster.group(wanted.group_id, create=False)
+    if group.group_type == u"share":  # Its start offsets are not committed offsets.
+        group = CoordinatedGroup()
     group_code = group_error(broker, wanted.group_id, 0 if error.code in PARTITION_ERRORS else error.request_code)
 
     def committed(topic, partition):

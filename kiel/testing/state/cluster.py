@@ -38,6 +38,7 @@ class BrokerNode(object):
         self.rack = None  # type: Optional[str]
         self.advertised = None  # type: Optional[Tuple[str, int]]
         self.fetch_sessions = FetchSessionCache()
+        self.share_sessions = {}  # type: Dict[Tuple[str, str], Any]  # by group and member id
 
     def coordinator_error(self, key_type, key):
         # type: (int, str) -> int
@@ -119,6 +120,10 @@ class ClusterState(object):
         if not old.members and {old.group_type, new.group_type} == {u"classic", u"consumer"}:
             new.offsets, new.epochs, new.pending_offsets = old.offsets, old.epochs, old.pending_offsets
             self.groups[name] = new
+
+    def group_config(self, group, name):
+        # type: (str, str) -> str
+        return self.group_configs.get(group, {}).get(name, configs.GROUP_DEFAULTS[name])
 
     def transactional(self, name):
         # type: (str) -> TransactionalId
@@ -216,6 +221,9 @@ class ClusterState(object):
         if leader is not None and leader not in replicas:
             self._replicas[topic, partition] = [leader] + replicas[1:]
         self.topics[topic][partition] = leader
+        for group in self.groups.values():
+            if group.group_type == u"share" and (topic, partition) in group.partitions:
+                group.partitions[topic, partition].release()
         self.epochs[topic, partition] = self.epochs.get((topic, partition), 0) + 1
         self.log(topic, partition).begin_epoch(self.epochs[topic, partition])
 

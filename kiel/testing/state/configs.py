@@ -1,10 +1,10 @@
-"""Kafka 4.4's topic configs: names, defaults and valid values."""
+"""Kafka 4.4's topic and group configs: names, defaults and valid values."""
 import re
 
 from kiel.testing.state.errors import ApiError, codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Mapping, Optional  # noqa: F401
+    from typing import Any, Dict, List, Mapping, Optional  # noqa: F401
 
 _UNLIMITED = 2 ** 63 - 1
 
@@ -56,8 +56,33 @@ _STRINGS = {
 }
 
 LISTS = "cleanup.policy", "follower.replication.throttled.replicas", "leader.replication.throttled.replicas"
-DEFAULTS = {name: str(default) for name, (default, _) in _INTEGERS.items()}
-DEFAULTS.update((name, default) for name, (default, _) in _STRINGS.items())
+
+# Unlike Kafka, any positive time is allowed, so that tests can be quick.
+_GROUP_INTEGERS = {
+    "consumer.assignment.interval.ms": (1000, 0),
+    "consumer.heartbeat.interval.ms": (5000, 1),
+    "consumer.session.timeout.ms": (45000, 1),
+    "share.assignment.interval.ms": (1000, 0),
+    "share.delivery.count.limit": (5, 2),
+    "share.heartbeat.interval.ms": (5000, 1),
+    "share.partition.max.record.locks": (2000, 100),
+    "share.record.lock.duration.ms": (30000, 1),
+    "share.session.timeout.ms": (45000, 1),
+}
+_GROUP_STRINGS = {
+    "share.auto.offset.reset": ("latest", "latest|earliest"),
+    "share.isolation.level": ("read_uncommitted", "read_uncommitted|read_committed"),
+    "share.renew.acknowledge.enable": ("true", "true|false"),
+}
+
+
+def _defaults(*tables):
+    # type: (*Mapping[str, Any]) -> Dict[str, str]
+    return {name: str(default) for table in tables for name, (default, _) in table.items()}
+
+
+DEFAULTS, GROUP_DEFAULTS = _defaults(_INTEGERS, _STRINGS), _defaults(_GROUP_INTEGERS, _GROUP_STRINGS)
+_RULES = {"topic": (_INTEGERS, _STRINGS), "group": (_GROUP_INTEGERS, _GROUP_STRINGS)}
 
 
 def items(value):
@@ -65,25 +90,26 @@ def items(value):
     return [item.strip() for item in value.split(",") if item.strip()]
 
 
-def validate(overrides):
-    # type: (Mapping[str, Optional[str]]) -> Dict[str, str]
+def validate(overrides, kind="topic"):
+    # type: (Mapping[str, Optional[str]], str) -> Dict[str, str]
     """Return the normalized configs, or raise ApiError."""
-    return {name: _validate(name, value) for name, value in overrides.items()}
+    return {name: _validate(kind, name, value) for name, value in overrides.items()}
 
 
-def _validate(name, value):
-    # type: (str, Optional[str]) -> str
-    if name not in DEFAULTS:
-        raise ApiError(codes.INVALID_CONFIG, "%s is not a topic config." % name)
+def _validate(kind, name, value):
+    # type: (str, str, Optional[str]) -> str
+    integers, strings = _RULES[kind]
+    if name not in integers and name not in strings:
+        raise ApiError(codes.INVALID_CONFIG, "%s is not a %s config." % (name, kind))
     if value is None:
         raise ApiError(codes.INVALID_CONFIG, "%s needs a value." % name)
-    value = value.strip().lower() if _STRINGS.get(name) is _FLAG else value.strip()
-    if name in _INTEGERS:
-        minimum = _INTEGERS[name][1]
+    value = value.strip().lower() if strings.get(name) is _FLAG else value.strip()
+    if name in integers:
+        minimum = integers[name][1]
         if not re.match(r"-?[0-9]{1,19}\Z", value) or not minimum <= int(value) <= _UNLIMITED:
             raise ApiError(codes.INVALID_CONFIG, "%s must be an integer of at least %d." % (name, minimum))
     else:
-        pattern = _STRINGS[name][1]
+        pattern = strings[name][1]
         if not all(re.match(r"(%s)\Z" % pattern, item) for item in (items(value) if name in LISTS else [value])):
             raise ApiError(codes.INVALID_CONFIG, "%s must match %s." % (name, pattern))
     return value

@@ -80,6 +80,9 @@ class Replay:
     def _target(self, dead: Record, source: str) -> str:
         """Return the replay topic of the group that wrote the dead letter. Raises ValueError if there is none."""
         headers = dict(dead.headers)
+        if dead_letters.SHARE_DELIVERIES in headers:
+            text = "%s has dead letters of a share group, which reads no retry topics; enqueue them with kiel copy"
+            raise UsageError(text % self._topic)
         group, template = [(headers.get(each) or b"").decode() for each in (GROUP, RETRY_TEMPLATE)]
         if not group:
             group, source = split_dead_letter_topic(self._topic) or ("", "")
