@@ -8,7 +8,6 @@ import six
 from tornado import gen
 
 from kiel import clock, futures, settings
-from kiel.clients.client import Client
 from kiel.clients.committing import CommittingConsumer
 from kiel.clients.consumer import BaseConsumer
 from kiel.cluster import coordinator
@@ -367,13 +366,6 @@ class GroupConsumer(CommittingConsumer):
             for topic, held in self._fetcher.readers.items()
         }
         return found
-
-    def _client_settings(self):
-        """What another client takes to reach the same cluster in the same way."""
-        names = settings.names(Client) - {"brokers", "ssl_options", "sasl"}
-        found = {name: getattr(self, name) for name in names}
-        addresses = [settings.address_text(*each) for each in self.brokers]
-        return dict(found, brokers=addresses, ssl_options=self._ssl, sasl=self._sasl)
 
     def _check_call(self, topic, start):
         self.check_usable()

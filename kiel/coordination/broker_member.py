@@ -3,7 +3,7 @@ import collections
 import logging
 import random
 
-from tornado import gen
+from tornado import gen, util
 
 from kiel import backoff, clock, futures
 from kiel.cluster import coordinator
@@ -317,7 +317,7 @@ class BrokerMember(Member):
         wait_ms = min(self._answer_ms, max(1000 * coordinator.PATIENCE, self._session_timeout_ms / 10.0))
         try:
             connection = yield futures.within(wait_ms / 1000.0, self._client.cluster.connection(broker_id, LANE))
-        except gen.TimeoutError:
+        except util.TimeoutError:
             raise BrokerConnectionError("broker %d" % broker_id, "connect", "no connection within %d ms" % wait_ms)
         raise gen.Return(connection)
 

@@ -1,6 +1,7 @@
 """What a member of a group owns of its topics: how it begins with partitions, and how it gives them up."""
 import collections
 import logging
+import operator
 import types
 
 from tornado import gen
@@ -140,7 +141,7 @@ class Ownership(object):
 
     def _stop_reading(self, tps):
         """A generator of short steps."""
-        for some in _at_a_time(sorted(tps), BEGUN_AT_A_TIME):
+        for some in _at_a_time(_in_order(tps), BEGUN_AT_A_TIME):
             self._group.offsets.commits.drop(some)
             self._group.offsets.refresh.forget(some)
             for topic, partition in some:
@@ -232,7 +233,7 @@ class Ownership(object):
 
     @gen.coroutine
     def _begin_with(self, tenures):
-        consumer, failures, left = self._consumer, 0, sorted(tenures)
+        consumer, failures, left = self._consumer, 0, _in_order(tenures)
         while left and not consumer.closing:
             pause, asked, left = ASK_AGAIN_SECONDS, left, []
             for some in _at_a_time(asked, ASKED_AT_A_TIME):
@@ -298,7 +299,7 @@ class Ownership(object):
 
     def _tell_to_seek(self, tps):
         """The group has no offset for these, and nothing says where else to begin: one error for each topic."""
-        for topic, partitions in by_topic(sorted(tps)).items():
+        for topic, partitions in by_topic(_in_order(tps)).items():
             text = '%s%r: group %s has no committed offset and auto_offset_reset is "none"; call seek()'
             error = NoOffsetsError(text % (topic, partitions, self._group.name))
             for partition in partitions:
@@ -349,7 +350,7 @@ class Ownership(object):
 
     @gen.coroutine
     def _go_on(self, first, tenures):
-        attempt, left = 0, sorted(tenures)
+        attempt, left = 0, _in_order(tenures)
         while left and not self._consumer.closing:
             results = yield self._group.offsets.fetch_once(left)
             # (Some may have gone meanwhile, or the application has said where to go on, or closed the consumer.)
@@ -436,9 +437,14 @@ def _run_generator(result):
     return callbacks.refuse_generator("post_rebalance_callback", result)
 
 
+def _in_order(tps):
+    """Return ``sorted(tps)``. Two passes over plain keys block the event loop less than comparing tuples does."""
+    return sorted(sorted(tps, key=operator.itemgetter(1)), key=operator.itemgetter(0))
+
+
 def _in_words(tps):
     """So many partitions, and which: {("t", 0), ("t", 1)} is "2 partitions: t[0, 1]"."""
-    named = ["%s%r" % (topic, partitions[:MOST_NAMED]) for topic, partitions in by_topic(sorted(tps)).items()]
+    named = ["%s%r" % (topic, partitions[:MOST_NAMED]) for topic, partitions in by_topic(_in_order(tps)).items()]
     more = ", ..." if len(named) > MOST_NAMED or len(tps) > MOST_NAMED else ""
     return "%d partitions%s%s%s" % (len(tps), ": " if tps else "", ", ".join(named[:MOST_NAMED]), more)
 
