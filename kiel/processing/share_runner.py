@@ -140,7 +140,8 @@ class ShareRunner(BaseRunner):
             await asyncio.sleep(CHECK_SECONDS)
 
     async def run(self) -> None:
-        jobs = [asyncio.ensure_future(each()) for each in (self._enforce_timeouts, self._keep_polling)]
+        work = self._enforce_timeouts, self._keep_polling
+        jobs: List[asyncio.Future[None]] = [asyncio.ensure_future(each()) for each in work]
         try:
             await self._until_stopped(jobs)
             await self._finish_handlers()
