@@ -2,12 +2,13 @@
 from __future__ import annotations
 
 import logging
-from typing import Any, Awaitable, Callable, List, Optional
+from typing import Any, Awaitable, Callable, List, Optional, Sequence, Set
 
-from kiel.exc import DeadlineError, ProduceError
+from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
 from kiel.processing.messages import Message
 from kiel.processing.partition import Partition
 from kiel.processing.topic_admin import TopicAdmin
+from kiel.processing.topic_names import RENAME, TopicNames
 
 log = logging.getLogger(__name__)
 
@@ -34,6 +35,43 @@ class FailureTopics:
     async def connect(self) -> None:
         await self._admin.connect()
         await self.producer.connect()
+
+    async def check_other_groups(
+        self, names: TopicNames, sources: List[str], delays: Sequence[int], has_dead_letters: bool
+    ) -> None:
+        """Raise ConfigurationError if truncation gives a new group another group's retry or dead-letter topic.
+
+        A group with committed offsets only gets a warning, because it may have been the first to use the topic.
+        """
+
+        def default_names(group: str) -> Set[str]:
+            defaults, found = TopicNames(group), set()
+            if has_dead_letters and names.dead_letter_template is None:
+                found = {defaults.dead_letter(topic) for topic in sources}
+            if names.retry_template is None:
+                found |= {defaults.retry(topic, delay) for topic in sources for delay in delays}
+            return found
+
+        # A name is truncated within the group id if a longer id gets it too.
+        truncated = default_names(names.group) & default_names(names.group + "x")
+        if not truncated:
+            return
+        try:
+            truncated.intersection_update(await self.admin.list())
+            for other in await self._admin.list_groups():
+                shared = truncated & default_names(other)
+                if shared and other != names.group and await self._admin.committed(other):
+                    break
+            else:
+                return
+            is_new = not await self._admin.committed(names.group)
+        except KielError as error:
+            log.warning("group %s: cannot check whether its truncated topic names are unique: %s", names.group, error)
+            return
+        text = "groups %s and %s get the same truncated topic name %s; %s" % (names.group, other, min(shared), RENAME)
+        if is_new:
+            raise ConfigurationError(text)
+        log.warning("%s", text)
 
     async def put(
         self, name: str, record: Any, headers: List[Any], *, origin: Optional[Partition] = None,

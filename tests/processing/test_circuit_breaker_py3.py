@@ -109,6 +109,12 @@ def test_outage_exhausts_no_record(seed, is_flapping):
     assert len(world.run(6).succeeded) == 400 and not world.exhausted
 
 
+def test_rate_limit_paces_probes_during_an_outage():
+    world = Simulation(2, range(5000), lambda _, now: now < 10, rate=50).run(9.9)
+    assert world.breaker.is_open and len(world.starts) <= 500
+    assert world.run(0.2).succeeded and not world.breaker.is_open
+
+
 def test_buffer_is_bounded_during_an_outage():
     assert Simulation(1, range(10000), lambda *_: True, parked_weight=1).run(10).tracker.position(TP) <= 1.5 * BUFFER
 
