@@ -15,14 +15,13 @@ def rates(brokers, topic, is_over):
         yield consumer.connect()
         try:
             count, began = 0, time.time()
-            batch = yield consumer.consume(topic, start=consumer.BEGINNING)
-            while batch and not is_over():
-                count += len(batch)
+            while not is_over():
+                count += len((yield consumer.consume(topic, start=consumer.BEGINNING)))
                 seconds = time.time() - began
-                if not any(consumer.lag(topic).values()):
+                # A partition's lag is None until its first fetch returns.
+                if set(consumer.lag(topic).values()) == {0}:
                     measured.append((name, count, seconds, count / seconds))
                     break
-                batch = yield consumer.consume(topic)
         finally:
             yield consumer.close()
     raise gen.Return(measured)
