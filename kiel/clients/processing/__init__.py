@@ -135,6 +135,9 @@ class Processing(Processor):
             _check_versions(topics.producer)
         if self._options.retry_later:
             topics.admin.check()
+        await topics.check_other_groups(
+            self._options.names, self._consumer.subscribed, self._options.retry_later, dead_letters is not None
+        )
         if dead_letters is not None and not self._group.subscription.is_open:
             await dead_letters.prepare_existing(self._consumer.subscribed)
 
