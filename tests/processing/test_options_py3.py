@@ -39,6 +39,28 @@ def test_invalid_option(name, value):
         member(["127.0.0.1:1"]).process(print, **{name: value})
 
 
+@pytest.mark.parametrize("length, options", [(246, {}), (230, {"retry_later_ms": 10})])
+def test_new_group_cannot_take_another_groups_truncated_name(orders, logbook, length, options):
+    async def run(suffix, **names):
+        await sent(orders, 1)
+        handled, group = [], "g" * length + suffix
+        async with kiel.ManagedConsumer(orders, group, ["orders"], auto_offset_reset="earliest") as consumer:
+            processing = consumer.process(handled.append, **options, **names)
+            await until(lambda: handled or processing.done())
+        await processing
+
+    async def scene():
+        await run("a")
+        with pytest.raises(kiel.ConfigurationError, match="same truncated topic name.*retry_topic"):
+            await run("b")
+        await run("b", retry_topic="b-retry-{delay}", dead_letter_topic="b.DLT")
+        await run("a")
+
+    asyncio.run(scene())
+    logbook.expect("stopped with an error")
+    logbook.expect("same truncated topic name")
+
+
 @pytest.mark.parametrize(
     "group, topics, options",
     [
