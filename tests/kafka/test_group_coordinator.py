@@ -24,7 +24,8 @@ BROKERS = {1, 2, 3}
 # After so long a broker that is dead is taken for one, and the group's records are led by another.
 BROKER_SECONDS = 5.5
 HASTY, PATIENT = 4, 30  # seconds of a group's session: less than that, and more
-PROTOCOLS = [None, pytest.param("CooperativeStickyProtocol", marks=pytest.mark.soak)]
+KIP_848 = "consumer"
+PROTOCOLS = [None, pytest.param("CooperativeStickyProtocol", marks=pytest.mark.soak), KIP_848]
 OFFSETS = "__consumer_offsets"
 QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
 # The batch that a member finishes when it has lost its partitions.
@@ -78,6 +79,8 @@ class CoordinatorTrial(Trial):
         options = {
             "session_timeout_ms": session_seconds * 1000, "heartbeat_interval_ms": 500, "auto_offset_reset": "earliest",
         }
+        if protocol == KIP_848:
+            options["group_protocol"], protocol = protocol, None
         settings = {"group": group, "topic": topic, "protocol": protocol, "options": options}
         super(CoordinatorTrial, self).__init__(servers, directory, SEED, settings)
         self.servers, self._group, self._topic, self.victim = servers, group, topic, victim
@@ -156,6 +159,8 @@ def trial_of(servers, tmpdir, record_property):
     trials = []
 
     def make(prefix, session_seconds, protocol=None):
+        if protocol == KIP_848 and servers.version != maven.KAFKA:
+            pytest.skip("the consumer protocol requires Kafka 4")
         servers.heal()
         group, victim = find_group(servers, "%s-%s" % (prefix, protocol))
         trials.append(CoordinatorTrial(servers, tmpdir, group, victim, session_seconds, protocol, record_property))
@@ -224,9 +229,10 @@ def resume(trial):
     yield trial.beside(trial.servers.wait_until_ready)
 
 
+@pytest.mark.parametrize("protocol", [None, pytest.param(KIP_848, marks=pytest.mark.soak)])
 @on_loop(timeout=180)
-def test_a_coordinator_that_was_replaced_while_it_stood_still_has_no_say_any_more(servers, trial_of):
-    trial = trial_of("stopped-long", HASTY)
+def test_a_coordinator_that_was_replaced_while_it_stood_still_has_no_say_any_more(servers, trial_of, protocol):
+    trial = trial_of("stopped-long", HASTY, protocol)
 
     @gen.coroutine
     def leave(trial):

@@ -7,6 +7,7 @@ import time
 import pytest
 
 import kiel
+from tests.support.clients import GROUP_OPTIONS
 from tests.support.handling import until
 from tests.support.processor import is_bad
 from tests.support.processors import MEMBERS, PARTITIONS, Members, fill, kill_until_done, left, overtaken
@@ -26,7 +27,8 @@ async def all_of(brokers, topic):
 
 
 def member(brokers, group, topic):
-    return kiel.ManagedConsumer(brokers, group, [topic], auto_offset_reset="earliest", isolation_level="read_committed")
+    options = dict(GROUP_OPTIONS, auto_offset_reset="earliest", isolation_level="read_committed")
+    return kiel.ManagedConsumer(brokers, group, [topic], **options)
 
 
 async def send(brokers, topic, values):

@@ -20,8 +20,9 @@ SEED = int(os.environ.get("KIEL_SEED", 98447))
 
 
 def soak(*values):
-    """Return the parameters of a full trial on each Kafka version."""
-    return [pytest.param(version, *values, marks=pytest.mark.soak) for version in VERSIONS]
+    """Return the parameters of a full trial on each Kafka version and group protocol."""
+    kinds = [(version, "classic") for version in VERSIONS] + [("4.4.0", "consumer")]
+    return [pytest.param(*kind, *values, marks=pytest.mark.soak) for kind in kinds]
 
 
 @pytest.fixture
@@ -69,9 +70,9 @@ def test_exactly_once_across_disconnects(disconnects, trial_of, record_property)
     assert not faults, faults
 
 
-@pytest.mark.parametrize("version, brokers, kills", [("4.4.0", 3, (3, 1))] + soak(3, (24, 6)))
-def test_exactly_once_across_member_and_broker_kills(servers, kills, trial_of, logbook, record_property):
-    trial = trial_of(servers, "killed")
+@pytest.mark.parametrize("version, protocol, brokers, kills", [("4.4.0", "classic", 3, (3, 1))] + soak(3, (24, 6)))
+def test_exactly_once_across_member_and_broker_kills(servers, protocol, kills, trial_of, logbook, record_property):
+    trial = trial_of(servers, "killed", group_protocol=protocol)
 
     async def scene():
         await trial.run(member_kills=kills[0], broker_kills=kills[1])
@@ -83,9 +84,12 @@ def test_exactly_once_across_member_and_broker_kills(servers, kills, trial_of, l
     assert not faults, faults
 
 
-@pytest.mark.parametrize("version, brokers, rounds", [("4.4.0", 1, 1), ("1.1.1", 1, 1)] + soak(3, 3))
-def test_paused_member_cannot_commit_its_transaction(servers, rounds, trial_of, record_property):
-    trial = trial_of(servers, "stopped", transaction_timeout_ms=TRANSACTION_MS)
+@pytest.mark.parametrize(
+    "version, protocol, brokers, rounds",
+    [("4.4.0", "classic", 1, 1), ("4.4.0", "consumer", 1, 1), ("1.1.1", "classic", 1, 1)] + soak(3, 3),
+)
+def test_paused_member_cannot_commit_its_transaction(servers, protocol, rounds, trial_of, record_property):
+    trial = trial_of(servers, "stopped", group_protocol=protocol, transaction_timeout_ms=TRANSACTION_MS)
 
     async def scene():
         await trial.stop(*["produced", "sent"] * rounds)

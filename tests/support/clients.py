@@ -35,6 +35,9 @@ SCRIPTED = dict(
 
 GROUP = u"g"
 
+# Defaults for every ManagedConsumer; the fixture both_group_protocols sets them.
+GROUP_OPTIONS = {}
+
 # Waits before a request to join is tried again, in ms
 PAUSE = 200
 
@@ -57,7 +60,7 @@ def consumer_of(cluster, **options):
 
 def member_of(cluster, group=GROUP, topics=("t",), **options):
     """A ManagedConsumer."""
-    times = dict(heartbeat_interval_ms=200, session_timeout_ms=6000, rebalance_backoff_ms=PAUSE)
+    times = dict(heartbeat_interval_ms=200, session_timeout_ms=6000, rebalance_backoff_ms=PAUSE, **GROUP_OPTIONS)
     if isinstance(cluster, ScriptedCluster):
         times.update(SCRIPTED, session_timeout_ms=3000)
     else:

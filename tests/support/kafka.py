@@ -25,6 +25,8 @@ SMALL = {
     "num.io.threads": 3,
     "background.threads": 2,
     "group.coordinator.threads": 1,
+    "group.consumer.assignment.interval.ms": 0,
+    "group.consumer.heartbeat.interval.ms": 500,
     "log.cleaner.dedupe.buffer.size": 2 << 20,
     "metadata.max.idle.interval.ms": 0,
 }
@@ -247,6 +249,8 @@ class KafkaServers(object):
             "log.retention.ms": -1,
             "log.cleaner.backoff.ms": 500,
             "group.initial.rebalance.delay.ms": 0,
+            "group.consumer.min.heartbeat.interval.ms": 100,
+            "group.consumer.min.session.timeout.ms": 1000,
             # Now and then a replica learns of new records only when its fetch ends, so that whoever waits for all
             # replicas (a producer, a group that has a new generation) waits as long: for 500 ms by default.
             "replica.fetch.wait.max.ms": 50,

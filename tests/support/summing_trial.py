@@ -16,6 +16,7 @@ SESSION_MS, HEARTBEAT_MS = 2000, 400
 CONFIG = {
     "min.insync.replicas": 2,
     "group.min.session.timeout.ms": 1000,
+    "group.consumer.session.timeout.ms": SESSION_MS,
     # How often it is looked for transactions that were open for too long
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 1000,
 }
@@ -68,7 +69,7 @@ class Trial:
     `settings` are those of the members (see summing_member.py), if others than the usual ones.
     """
 
-    def __init__(self, servers, directory, name, seed, **settings):
+    def __init__(self, servers, directory, name, seed, group_protocol="classic", **settings):
         self._servers, self._directory, self.chance = servers, str(directory), random.Random(seed)
         self._numbers, self._sums, self._group = ["%s-%s" % (name, what) for what in ("numbers", "sums", "group")]
         copies, config = min(3, len(servers.bootstrap)), {"message.timestamp.type": "LogAppendTime"}
@@ -79,6 +80,7 @@ class Trial:
             options={"session_timeout_ms": SESSION_MS, "heartbeat_interval_ms": HEARTBEAT_MS}, place=None,
         )  # fmt: skip
         self._settings.update(settings)
+        self._settings["options"]["group_protocol"] = group_protocol
         self.flow, self.reader = Flow(servers.bootstrap, self._numbers), Reader(servers.bootstrap, self._sums)
         self.flow.partitions = PARTITIONS
         self.events, self.processes, self.places, self.killed, self.deaths = [], [], {}, [], []
