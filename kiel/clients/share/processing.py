@@ -54,6 +54,7 @@ class ShareProcessing:
         await self._consumer.connect()
         if dead_letters is not None:
             await topics.connect()
+            await topics.check_other_groups(self._options.names, self._consumer.subscribed, (), True)
             await dead_letters.prepare_existing(self._consumer.subscribed)
 
     async def _run(self, retries: RetryTopics, dead_letters: Optional[DeadLetters]) -> None:
