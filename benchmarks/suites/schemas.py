@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Callable, Dict, List, NamedTuple
 
 import kiel
+from benchmarks.ticker import Ticker
 from kiel.clients.json_values import from_json, to_json
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
 from kiel.testing import EmbeddedRegistry
@@ -128,7 +129,16 @@ async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count:
         limit = round(1.1 * bare + 0.7, 2)
         rows.append({"label": f"{name}: {client}, bare codec", "value": bare, "unit": "µs"})
         rows.append({"label": f"{name}: {client}, format", "value": with_format, "unit": "µs", "at_most": limit})
-    return rows
+    lag = await loop_lag_ms(brokers, topics[0], case.form, rounds * count)
+    return rows + [{"label": f"{name}: event-loop lag, p99", "value": lag, "unit": "ms", "at_most": 5}]
+
+
+async def loop_lag_ms(brokers: str, topic: str, form: Any, count: int) -> float:
+    ticker = Ticker()
+    async with kiel.SingleConsumer(brokers, deserializer=form) as consumer:
+        await consume(consumer, topic, count)
+    ticker.stop()
+    return sorted(ticker.delays)[len(ticker.delays) * 99 // 100]
 
 
 async def create_topics(brokers: str, count: int) -> List[str]:
@@ -150,7 +160,7 @@ async def schema_calls_without_formats(brokers: str, count: int) -> int:
 
 def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
     brokers, rows = f"127.0.0.1:{port}", []
-    rounds, count = (2, 100) if smoke else (15, 10000)
+    rounds, count = (2, 100) if smoke else (12, 10000)
     with EmbeddedRegistry() as registry:
         for name, case in cases(registry.url).items():
             rows += asyncio.run(compare(brokers, name, case, rounds, count))

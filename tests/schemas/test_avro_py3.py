@@ -128,6 +128,10 @@ def test_aliases_and_enum_default():
     reader = dict(record("New", status=dict(STATE, symbols=["NEW"], default="NEW")), aliases=["Old"])
     reader["fields"][0]["aliases"] = ["state"]
     assert read(record("Old", state=STATE), b"\2", reader) == {"status": "NEW"}
+    old = record("Outer", items=array(["null", record("Old", state=STATE)]))
+    for items in reader, ["null", reader], [ORDER, reader]:
+        assert read(old, b"\2\2\2\0", record("Outer", items=array(items))) == {"items": [{"status": "NEW"}]}
+    assert read(record("Old", state=STATE), b"\2", ["null", reader]) == {"status": "NEW"}
 
 
 def test_named_type_moves_between_versions():

@@ -28,12 +28,17 @@ def compile_reader(writer: AvroSchema, reader: Optional[AvroSchema] = None, mode
         return bytes.decode if reader is not None and reader.root.kind == "string" else bytes
     target = reader or writer
     wrap, marked = writer.root.kind != "record" or target.root.kind != "record", target.ambiguous_records()
-    named: Dict[str, Any] = {}
-    written, wanted = parse(writer.root, wrap, marked), parse(target.root, wrap, marked, named)
+    written_types: Dict[str, Any] = {}
+    wanted_types: Dict[str, Any] = {}
+    written, wanted = parse(writer.root, wrap, marked, written_types), parse(target.root, wrap, marked, wanted_types)
     if wanted == written:
         # Schema resolution doubles the cost.
         wanted = None
-    has_mutable_defaults = wanted is not None and _set_defaults(writer, target, named)
+    else:
+        for named in [*written_types.values(), *wanted_types.values()]:
+            for field in named.get("fields", ()):
+                field["type"] = _by_name(field["type"])
+    has_mutable_defaults = wanted is not None and _set_defaults(writer, target, wanted_types)
     rebuild = _rebuilder(model, marked) if marked or has_mutable_defaults else None
     arrays = [each for each in writer.types if each.kind == "array"]
     must_scan = writer.is_recursive or any(_is_empty(each.children[0]) for each in arrays)
@@ -58,6 +63,15 @@ def compile_reader(writer: AvroSchema, reader: Optional[AvroSchema] = None, mode
         return value if model is None else model.from_plain(value)
 
     return read
+
+
+def _by_name(parsed: Any) -> Any:
+    """Replace definitions with their names. fastavro 1.9 cannot resolve a definition against a name."""
+    if isinstance(parsed, list):
+        return [_by_name(each) for each in parsed]
+    if not isinstance(parsed, dict):
+        return parsed
+    return parsed.get("name") or {key: _by_name(each) for key, each in parsed.items()}
 
 
 def _is_empty(node: AvroType) -> bool:
