@@ -9,6 +9,7 @@ import six
 
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, secrets, virtual_time
+from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
@@ -105,6 +106,12 @@ def logbook(request):
         book.allow("more records failed")
     assert book.lines() == []
     assert book.secrets == []
+
+
+@pytest.fixture(params=["classic", pytest.param("consumer", marks=pytest.mark.slow)])
+def both_group_protocols(request, monkeypatch):
+    """Run the test once per group protocol. It applies to consumers that tests.support creates."""
+    monkeypatch.setitem(GROUP_OPTIONS, "group_protocol", request.param)
 
 
 @pytest.fixture(scope="session")

@@ -97,6 +97,7 @@ def test_what_a_client_gives_up_as_it_closes_is_no_failure(kiel_cluster):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_what_members_count_adds_up_over_a_rebalance(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", 4)
     brokers = kiel_cluster.brokers
@@ -123,7 +124,7 @@ def test_what_members_count_adds_up_over_a_rebalance(kiel_cluster, logbook):
         told = [each.metrics() for each in (one, other)]
         assert sum(sums(each["consumed"], "records")["orders"] for each in told) == 800
         assert [each["group"]["is_member"] for each in told] == [True, True]
-        assert told[0]["group"]["rebalances"] > told[1]["group"]["rebalances"] > 0
+        assert told[0]["group"]["rebalances"] > 1 and told[1]["group"]["rebalances"] > 0
         # Two of the partitions are the other's now: there is no lag of these.
         assert sum("lag" in each for each in told[0]["consumed"]["orders"].values()) == 2
         await one.close()

@@ -32,6 +32,7 @@ def brokers(kiel_cluster):
     return kiel_cluster.brokers
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_each_record_is_handled_in_the_order_of_its_key(brokers):
     async def scene():
         await sent(brokers, 200)
@@ -60,6 +61,7 @@ def test_each_record_is_handled_in_the_order_of_its_key(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_what_fails_is_tried_again_and_then_kept(brokers):
     async def scene():
         await sent(brokers, 30, keys=3)
@@ -100,6 +102,7 @@ def price(order):
     return order["price"]
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_the_log_has_the_line_that_failed(brokers, logbook):
     async def scene():
         await sent(brokers, 1)
@@ -112,6 +115,7 @@ def test_the_log_has_the_line_that_failed(brokers, logbook):
     assert re.search(r"TypeError: .* \(test_process_py3.py:%d, in price\)$" % (price.__code__.co_firstlineno + 1), line)
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_a_handler_that_takes_too_long_has_failed(brokers):
     async def scene():
         await sent(brokers, 3)
@@ -162,6 +166,7 @@ def test_brokers_that_know_no_headers_keep_no_dead_letters(kiel_cluster, brokers
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_it_can_end_with_the_error(brokers):
     async def scene():
         await sent(brokers, 5, keys=1)
@@ -222,6 +227,7 @@ def test_members_that_come_and_go_repeat_nothing_that_was_done(kafka):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
     async def scene():
         await sent(brokers, 20, keys=None)
@@ -253,6 +259,7 @@ def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_what_a_close_has_cancelled_is_not_committed(brokers):
     async def scene():
         await sent(brokers, 20, keys=None)
@@ -275,6 +282,7 @@ def test_what_a_close_has_cancelled_is_not_committed(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_records_that_may_have_ended_processes_run_one_by_one(brokers):
     async def scene():
         await sent(brokers, 6, keys=1)
@@ -295,6 +303,7 @@ def test_records_that_may_have_ended_processes_run_one_by_one(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_callbacks_say_where_it_begins_and_their_errors_end_nothing(brokers, logbook):
     async def scene():
         await sent(brokers, 6, keys=1)
@@ -321,6 +330,7 @@ def test_callbacks_say_where_it_begins_and_their_errors_end_nothing(brokers, log
     logbook.expect("part failed")
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_what_was_in_hand_before_and_is_undone_comes_again(brokers):
     """... also where the partition's offsets go back, to a place behind it."""
 
@@ -353,6 +363,7 @@ def test_what_was_in_hand_before_and_is_undone_comes_again(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_who_is_cancelled_twice_leaves_nothing_out(brokers):
     async def scene():
         await sent(brokers, 5, keys=1)
@@ -379,6 +390,7 @@ def test_who_is_cancelled_twice_leaves_nothing_out(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_a_cancellation_that_is_not_ours_is_a_failure(brokers):
     async def scene():
         await sent(brokers, 1)
@@ -451,6 +463,7 @@ def test_what_is_no_handler_gets_no_record(make, text):
         consumer.process(make())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_each_handler_has_a_context_of_its_own(brokers):
     """What one has set, a trace's id for instance, is nothing for the next one."""
     trace = contextvars.ContextVar("trace", default="none")
@@ -481,6 +494,7 @@ def test_transactions_take_a_group_that_kafka_knows():
         consumer.process(print, transactional_id="other")
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_messages_that_nothing_would_send_end_it(brokers, logbook):
     async def scene():
         await sent(brokers, 3)

@@ -3,14 +3,14 @@ import asyncio
 import time
 
 import kiel
-from tests.support.clients import QUICK
+from tests.support.clients import GROUP_OPTIONS, QUICK
 
 TIMES = dict(QUICK, auto_offset_reset="earliest", heartbeat_interval_ms=200, session_timeout_ms=6000, max_wait_time=300)
 SOON = dict(backoff_ms=10, backoff_max_ms=50)
 
 
 def member(brokers, **options):
-    return kiel.ManagedConsumer(brokers, "billing", ["orders"], **dict(TIMES, **options))
+    return kiel.ManagedConsumer(brokers, "billing", ["orders"], **dict(TIMES, **GROUP_OPTIONS, **options))
 
 
 async def sent(brokers, count, keys=7, first=0):

@@ -154,6 +154,7 @@ class ScriptedCluster(ClusterState):
     def __init__(self, brokers=1, versions=KAFKA_4_4, host="127.0.0.1"):
         super(ScriptedCluster, self).__init__(StoppedTimers())
         self.cluster_id, self.coordinator, self.auto_create, self.served_bytes = "scripted", 1, 0, 0
+        self.features["group.version"] = 1
         self.default_configs["max.message.bytes"] = str(2 ** 31 - 1)
         self.brokers = [ScriptedBroker(number + 1, versions, host, self) for number in range(brokers)]
 

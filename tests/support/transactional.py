@@ -25,7 +25,7 @@ def scripted(protocol=2, versions=KAFKA_4_4, brokers=1, partitions=1):
     """A ScriptedCluster with the topic "t"."""
     cluster = ScriptedCluster(brokers=brokers, versions=versions)
     cluster.topics = {"t": {number: number % brokers + 1 for number in range(partitions)}}
-    cluster.features = {FEATURE: protocol}
+    cluster.features[FEATURE] = protocol
     return cluster
 
 

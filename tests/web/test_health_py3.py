@@ -46,6 +46,7 @@ def brokers(kiel_cluster):
     return kiel_cluster.brokers
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_ready_is_who_is_connected_and_a_member(brokers, logbook):
     async def scene():
         consumer, producer = member(brokers), kiel.Producer(brokers)
@@ -115,6 +116,7 @@ def test_ready_again_is_who_is_idle_when_the_brokers_come_back(brokers, kiel_clu
         logbook.allow(text)
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_not_alive_is_who_does_not_get_on_with_its_records(brokers, logbook):
     async def scene():
         async with member(brokers) as consumer:
@@ -136,6 +138,7 @@ def test_not_alive_is_who_does_not_get_on_with_its_records(brokers, logbook):
     logbook.allow("503 GET")
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_alive_is_whose_partitions_are_paused(brokers):
     async def scene():
         async with member(brokers) as consumer:
@@ -153,6 +156,7 @@ def test_alive_is_whose_partitions_are_paused(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_slow_progress_is_not_a_stall(brokers):
     async def scene():
         found = []
@@ -171,6 +175,7 @@ def test_slow_progress_is_not_a_stall(brokers):
     asyncio.run(scene())
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_alive_is_whose_handlers_wait_for_the_end_of_an_outage(brokers, logbook):
     async def scene():
         async def handle(record):
@@ -192,6 +197,7 @@ def test_alive_is_whose_handlers_wait_for_the_end_of_an_outage(brokers, logbook)
         logbook.allow(text)
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_not_ready_and_later_not_alive_is_whose_process_has_ended(brokers, logbook):
     async def scene():
         async with member(brokers) as consumer:
@@ -258,6 +264,7 @@ def on_scripted_cluster():
     return lambda scene: asyncio.run(run(scene))
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 def test_hung_consumer_fails_liveness_after_leaving_group(on_scripted_cluster, logbook):
     async def scene(cluster):
         async with member(cluster.addresses, max_poll_interval_ms=300) as consumer:
