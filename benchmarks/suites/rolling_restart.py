@@ -15,10 +15,13 @@ TITLE = "Rolling restart with KIP-848"
 DESCRIPTION = (
     "A kiel group and a confluent-kafka group of ten members each consume 500 records/s from 30 partitions, with "
     "default client and broker timings. Every 2.5 s one member of each is replaced. A stall is the time between two "
-    "batches of a partition; a record arrives about every 60 ms."
+    "batches of a partition; a record arrives about every 60 ms. For retained partitions it excludes time in which "
+    "the broker received no records."
 )
 
 MEMBERS, PARTITIONS, RESTART_SECONDS = 10, 30, 2.5
+# A longer gap between two records of a partition means that the producer or the broker was stalled.
+PRODUCER_GAP_SECONDS = 0.12
 CLIENTS = {
     "kiel": (
         "tests.support.group_member",
@@ -57,20 +60,26 @@ class RestartedGroup(contextlib.ExitStack):
         await self._settle(count)
 
     async def restart(self):
-        """Replace every member. Return the stalls of moved partitions and of retained ones, in seconds."""
-        began, old = time.time(), list(self._members)
+        old = list(self._members)
         for member in old:
             member.terminate()
             self._start_member()
             await asyncio.sleep(RESTART_SECONDS)
         await self._settle(len(old))
+
+    def stalls(self, began):
+        """Return the stalls of moved partitions and of retained ones since `began`, in seconds."""
         tenures, previous, moved, retained = group_log.tenures(self._events), {}, [], []
         for batch in group_log.handlings(self._events):
             before, previous[batch.partition] = previous.get(batch.partition, began), batch.time
             if batch.time > began:
                 has_moved = any(before < tenure.began <= batch.time for tenure in tenures[batch.partition])
-                (moved if has_moved else retained).append(batch.time - before)
-        return moved, retained
+                stall = group_log.Standstill(batch.partition, before, batch.time, batch.first)
+                (moved if has_moved else retained).append(stall)
+        # The correction is slow, so only the longest stalls get it.
+        retained.sort(key=group_log.seconds)
+        retained[-500:] = group_log.without_stalls(retained[-500:], self._flow.appended, PRODUCER_GAP_SECONDS)
+        return list(map(group_log.seconds, moved)), list(map(group_log.seconds, retained))
 
 
 async def restart_groups(brokers, topic, clients, members):
@@ -80,15 +89,16 @@ async def restart_groups(brokers, topic, clients, members):
     with contextlib.ExitStack() as stack:
         groups = [stack.enter_context(RestartedGroup(client, brokers, topic, flow)) for client in clients]
         await asyncio.gather(*[group.start(members) for group in groups])
-        results = await asyncio.gather(*[group.restart() for group in groups])
+        began = time.time()
+        await asyncio.gather(*[group.restart() for group in groups])
     flow.running = False
     await flowing
-    return dict(zip(clients, results))
+    return {client: group.stalls(began) for client, group in zip(clients, groups)}
 
 
 def measure(port, smoke):
     topic = "restart-" + uuid.uuid4().hex
-    admin.create_topic(port, topic, PARTITIONS, 1, {})
+    admin.create_topic(port, topic, PARTITIONS, 1, {"message.timestamp.type": "LogAppendTime"})
     clients, members = (["kiel"], 1) if smoke else (list(CLIENTS), MEMBERS)
     results = asyncio.run(asyncio.wait_for(restart_groups(["127.0.0.1:%d" % port], topic, clients, members), 240))
     admin.delete_topic(port, topic)

@@ -60,7 +60,6 @@ def test_unsupported_broker_raises_or_selects_classic(versions, level, lacking):
 @on_loop(timeout=60)
 def test_auto_falls_back_only_when_refused(answers, expected, raised):
     with scripted_group(1) as cluster:
-        cluster.features["group.version"] = 1
         cluster.brokers[0].on(HEARTBEAT, answers)
         app = Bearing((yield member_of(cluster, group_protocol="auto", membership_protocol=kiel.StickyProtocol)))
         yield until(lambda: len(app.values) == 5)
@@ -72,7 +71,6 @@ def test_auto_falls_back_only_when_refused(answers, expected, raised):
 @on_loop(timeout=60)
 def test_first_join_waits_for_a_starting_coordinator(protocol, api):
     with scripted_group(1) as cluster:
-        cluster.features["group.version"] = 1
         cluster.brokers[0].on("group_coordinator", Error(code("COORDINATOR_NOT_AVAILABLE")), times=6)
         cluster.brokers[0].on(api, Error(code("NOT_COORDINATOR")), times=6)
         app = Bearing((yield member_of(cluster, group_protocol=protocol, api_timeout_ms=30000)))

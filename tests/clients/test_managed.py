@@ -59,6 +59,7 @@ def handled(consumer, topic, number):
 # What is committed, and when
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_what_is_acknowledged_is_committed_and_nothing_else(cluster, writer):
     writer.write("events", [1, 2, 3])
@@ -113,6 +114,7 @@ def test_close(cluster, writer, acknowledge, expected):
         consumer.consume("events")
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_without_autocommit_nothing_is_committed_unasked(cluster, writer):
     writer.write("events", [1])
@@ -142,6 +144,7 @@ def test_a_commit_that_fails_for_a_while(cluster, writer, error):
     yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_commit_that_is_refused_is_tried_again_with_the_next(cluster, writer, logbook):
     writer.write("events", [1])
@@ -157,6 +160,7 @@ def test_a_commit_that_is_refused_is_tried_again_with_the_next(cluster, writer, 
     assert (yield committed_by_another(cluster)) == {0: 1, 1: 1}
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_commit_that_is_asked_for_and_refused(cluster, writer):
     writer.write("events", [1])
@@ -305,6 +309,7 @@ def test_a_protocol_that_shares_out_badly(cluster, give, text):
     yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_two_members(cluster, writer):
     first = App((yield member_of(cluster, "group", ["events"], **SHORT)), "events")
@@ -335,6 +340,7 @@ def test_heartbeats_go_on_while_a_batch_is_handled(cluster, writer):
 # Calls
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_member_without_a_partition_waits_and_does_not_spin(cluster, writer):
     first = App((yield member_of(cluster, "group", ["events"], **SHORT)), "events")
@@ -349,6 +355,7 @@ def test_a_member_without_a_partition_waits_and_does_not_spin(cluster, writer):
     yield [app.stop() for app in apps]
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_any_topic(cluster, writer):
     cluster.create_topic("others", 1)

@@ -28,6 +28,7 @@ def told(consumer, topic=None, seconds=3):
 
 
 @pytest.mark.parametrize("topic", [None, "t"])
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_whatever_a_callback_raises_is_told(logbook, topic):
     def after(consumer, old, new):
@@ -48,6 +49,7 @@ def test_whatever_a_callback_raises_is_told(logbook, topic):
 # Topics that are refused, or deleted
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_refused_topic_is_told_by_calls_for_any():
     with scripted_group(brokers=1) as cluster:
@@ -62,6 +64,7 @@ def test_a_refused_topic_is_told_by_calls_for_any():
         yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_refused_topic_keeps_no_other_from_being_handed_out():
     with scripted_group(brokers=1) as cluster:
@@ -82,6 +85,7 @@ def test_a_refused_topic_keeps_no_other_from_being_handed_out():
         yield app.stop()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_deleted_topic_is_told_once_by_calls_for_any(logbook):
     with scripted_group(brokers=1) as cluster:
@@ -159,6 +163,7 @@ def test_each_of_several_calls_hears_of_an_error_that_stays():
         yield other.stop()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_group_without_offsets_is_told_until_a_seek_where_there_is_no_reset():
     with scripted_group(brokers=1) as cluster:

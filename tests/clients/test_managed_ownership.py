@@ -56,6 +56,7 @@ def rebalanced(cluster, consumer, topic="events"):
 
 
 @pytest.mark.parametrize("how", ["commit_offsets", "acknowledge"])
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_what_close_gives_up_can_be_committed_by_the_callback(cluster, writer, how):
     seen = []
@@ -82,6 +83,7 @@ def test_what_close_gives_up_can_be_committed_by_the_callback(cluster, writer, h
     yield another.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_callback_may_seek_and_pause_before_anything_is_handed_out(cluster, writer):
     positions = []
@@ -102,6 +104,7 @@ def test_a_callback_may_seek_and_pause_before_anything_is_handed_out(cluster, wr
     yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_nothing_is_handed_out_before_the_callback_has_ended(cluster, writer):
     ended = []
@@ -122,6 +125,7 @@ def test_nothing_is_handed_out_before_the_callback_has_ended(cluster, writer):
     yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_callback_that_does_not_end_holds_up_nothing_for_ever(cluster, writer, logbook):
     @gen.coroutine
@@ -137,6 +141,7 @@ def test_a_callback_that_does_not_end_holds_up_nothing_for_ever(cluster, writer,
     yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_callback_that_outlasts_close_is_told_of(cluster, logbook):
     @gen.coroutine
@@ -150,6 +155,7 @@ def test_a_callback_that_outlasts_close_is_told_of(cluster, logbook):
     logbook.expect("before is still running after the consumer was closed")
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_callback_can_not_wait_for_close(cluster, logbook):
     refused = []
@@ -269,6 +275,7 @@ def test_what_came_up_later_is_not_lost_when_its_first_member_dies(cluster, writ
 
 
 @pytest.mark.parametrize("topics", [["events", "late"], re.compile("events|late")])
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_what_comes_up_later_begins_with_its_first_record(cluster, writer, logbook, topics):
     writer.write("events", ["before"])
@@ -286,6 +293,7 @@ def test_what_comes_up_later_begins_with_its_first_record(cluster, writer, logbo
 
 
 @pytest.mark.parametrize("how", ["sought", "lost"])
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_partitions_that_change_while_the_others_find_no_offset(cluster, monkeypatch, how):
     """Of many it is looked at what the group has committed in slices; here each partition is one of its own."""
@@ -309,6 +317,7 @@ def test_partitions_that_change_while_the_others_find_no_offset(cluster, monkeyp
     yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_topic_that_is_made_again_while_it_is_given_up(cluster, monkeypatch):
     """Many partitions are given up in slices: here some at a time are one."""
@@ -327,6 +336,7 @@ def test_a_topic_that_is_made_again_while_it_is_given_up(cluster, monkeypatch):
     yield consumer.close()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_what_an_earlier_leader_took_is_committed_on_an_embedded_cluster(writer, cluster):
     writer.write("events", [1, 2, 3])
@@ -380,6 +390,7 @@ def test_a_topic_that_was_out_of_sight_goes_on(cluster, writer, logbook):
     yield [leader.stop(), follower.stop()]
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_topic_that_is_made_again_is_committed_from_its_beginning(cluster, writer):
     writer.write("events", [1, 2, 3])

@@ -35,6 +35,7 @@ def test_a_group_that_has_committed_nothing_starts_where_it_is_told(versions, to
 
 
 @pytest.mark.parametrize("error, kind", [(17, InvalidTopicError), (29, AuthorizationError)])
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_topic_that_is_refused_fails_in_time_and_alone(error, kind):
     with scripted_group(brokers=1) as cluster:
@@ -59,6 +60,7 @@ def test_a_topic_that_is_refused_fails_in_time_and_alone(error, kind):
         yield bad.stop()
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_topic_is_deleted_while_others_flow_and_then_made_again(logbook):
     with scripted_group(brokers=1) as cluster:
@@ -92,6 +94,7 @@ def test_a_topic_is_deleted_while_others_flow_and_then_made_again(logbook):
 
 
 @pytest.mark.parametrize("hears", [True, False])
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_the_next_member_reads_a_topic_that_was_made_again_from_its_beginning(hears):
     """Before Kafka 4.1 commits go by names: an offset of the old topic counts for the new one."""

@@ -40,6 +40,7 @@ def test_offsets_of_a_lost_partition_are_not_committed_when_they_are_tried_again
     logbook.expect("lost membership of generation")
 
 
+@pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_an_answer_that_comes_when_the_transaction_is_aborted_already(cluster, logbook):
     with Writer(cluster) as writer:
