@@ -3,6 +3,7 @@ import asyncio
 import gc
 import statistics
 import uuid
+from typing import Any, Collection, Dict, List
 
 import kiel
 from benchmarks.partitions import PARTITIONS_A_TOPIC, Ticker
@@ -16,8 +17,8 @@ DESCRIPTION = (
 )
 
 
-async def longest_block(brokers, topics, group_protocol):
-    options = dict(group_protocol=group_protocol, auto_offset_reset="earliest", api_timeout_ms=120000)
+async def longest_block(brokers: List[str], topics: Collection[str], group_protocol: str) -> float:
+    options: Dict[str, Any] = dict(group_protocol=group_protocol, auto_offset_reset="earliest", api_timeout_ms=120000)
     async with kiel.ManagedConsumer(brokers, uuid.uuid4().hex, list(topics), **options) as consumer:
         ticker = Ticker()
         for topic in topics:
@@ -26,8 +27,8 @@ async def longest_block(brokers, topics, group_protocol):
     return ticker.worked
 
 
-def compare(brokers, topics, runs):
-    blocks = {"classic": [], "consumer": []}
+def compare(brokers: List[str], topics: Collection[str], runs: int) -> List[Any]:
+    blocks: Dict[str, List[float]] = {"classic": [], "consumer": []}
     # A full collection takes longer than either protocol, and falls into a run by chance.
     gc.disable()
     try:
@@ -40,7 +41,7 @@ def compare(brokers, topics, runs):
     return [row("classic protocol", classic), row("consumer protocol", consumer, at_most=round(1000 * classic, 1))]
 
 
-def measure(port, smoke):
+def measure(port: int, smoke: bool) -> List[Any]:
     topics = {"large-%d" % number: 2 if smoke else PARTITIONS_A_TOPIC for number in range(10)}
     with spawn(topics) as brokers:
         return compare(brokers, topics, 1 if smoke else 5)

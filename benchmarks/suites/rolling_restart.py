@@ -1,11 +1,13 @@
 """How long a rolling restart stalls the partitions of a KIP-848 group."""
 import asyncio
-import contextlib
 import itertools
+import shutil
 import statistics
 import tempfile
 import time
 import uuid
+from contextlib import ExitStack, closing
+from typing import Any, Dict, List, Tuple
 
 from benchmarks.suites.rebalance import row
 from tests.support import admin, group_log
@@ -22,7 +24,7 @@ DESCRIPTION = (
 MEMBERS, PARTITIONS, RESTART_SECONDS = 10, 30, 2.5
 # A longer gap between two records of a partition means that the producer or the broker was stalled.
 PRODUCER_GAP_SECONDS = 0.12
-CLIENTS = {
+CLIENTS: Dict[str, Tuple[str, Dict[str, Any]]] = {
     "kiel": (
         "tests.support.group_member",
         {"protocol": None, "options": {"group_protocol": "consumer", "auto_offset_reset": "earliest"}},
@@ -34,19 +36,24 @@ CLIENTS = {
 }
 
 
-class RestartedGroup(contextlib.ExitStack):
-    def __init__(self, client, brokers, topic, flow):
-        super().__init__()
+class RestartedGroup:
+    def __init__(self, client: str, brokers: List[str], topic: str, flow: Flow) -> None:
         self._program, settings = CLIENTS[client]
         self._settings = dict(settings, brokers=brokers, topic=topic, group="%s-%s" % (topic, client))
-        self._directory = self.enter_context(tempfile.TemporaryDirectory())
-        self._flow, self._members, self._events, self._standing = flow, [], [], Standing()
+        self._directory = tempfile.mkdtemp()
+        self._flow, self._standing = flow, Standing()
+        self._members: List[MemberProcess] = []
+        self._events: List[Dict[str, Any]] = []
 
-    def _start_member(self):
+    def close(self) -> None:
+        for member in self._members:
+            member.close()
+        shutil.rmtree(self._directory)
+
+    def _start_member(self) -> None:
         self._members.append(MemberProcess(self._directory, "m%d" % len(self._members), self._settings, self._program))
-        self.callback(self._members[-1].close)
 
-    async def _settle(self, count):
+    async def _settle(self, count: int) -> None:
         names, since = [member.name for member in self._members[-count:]], time.time()
         while not self._standing.is_settled(names, PARTITIONS, since, self._flow.ends, range(PARTITIONS)):
             await asyncio.sleep(0.1)
@@ -54,12 +61,12 @@ class RestartedGroup(contextlib.ExitStack):
                 self._events.append(event)
                 self._standing.follow(event)
 
-    async def start(self, count):
+    async def start(self, count: int) -> None:
         for _ in range(count):
             self._start_member()
         await self._settle(count)
 
-    async def restart(self):
+    async def restart(self) -> None:
         old = list(self._members)
         for member in old:
             member.terminate()
@@ -67,9 +74,12 @@ class RestartedGroup(contextlib.ExitStack):
             await asyncio.sleep(RESTART_SECONDS)
         await self._settle(len(old))
 
-    def stalls(self, began):
+    def stalls(self, began: float) -> Tuple[List[float], List[float]]:
         """Return the stalls of moved partitions and of retained ones since `began`, in seconds."""
-        tenures, previous, moved, retained = group_log.tenures(self._events), {}, [], []
+        tenures = group_log.tenures(self._events)
+        previous: Dict[int, float] = {}
+        moved: List[group_log.Standstill] = []
+        retained: List[group_log.Standstill] = []
         for batch in group_log.handlings(self._events):
             before, previous[batch.partition] = previous.get(batch.partition, began), batch.time
             if batch.time > began:
@@ -82,12 +92,12 @@ class RestartedGroup(contextlib.ExitStack):
         return list(map(group_log.seconds, moved)), list(map(group_log.seconds, retained))
 
 
-async def restart_groups(brokers, topic, clients, members):
+async def restart_groups(brokers: List[str], topic: str, clients: List[str], members: int) -> Dict[str, Any]:
     flow = Flow(brokers, topic)
     flow.partitions = PARTITIONS
     flowing = flow.run()
-    with contextlib.ExitStack() as stack:
-        groups = [stack.enter_context(RestartedGroup(client, brokers, topic, flow)) for client in clients]
+    with ExitStack() as stack:
+        groups = [stack.enter_context(closing(RestartedGroup(each, brokers, topic, flow))) for each in clients]
         await asyncio.gather(*[group.start(members) for group in groups])
         began = time.time()
         await asyncio.gather(*[group.restart() for group in groups])
@@ -96,7 +106,7 @@ async def restart_groups(brokers, topic, clients, members):
     return {client: group.stalls(began) for client, group in zip(clients, groups)}
 
 
-def measure(port, smoke):
+def measure(port: int, smoke: bool) -> List[Any]:
     topic = "restart-" + uuid.uuid4().hex
     admin.create_topic(port, topic, PARTITIONS, 1, {"message.timestamp.type": "LogAppendTime"})
     clients, members = (["kiel"], 1) if smoke else (list(CLIENTS), MEMBERS)

@@ -293,8 +293,9 @@ async def test_static_member_restarts_without_moving_partitions(scene, logbook):
     async with scene:
         other, app = await scene.member(), await scene.observed(group_instance_id="pod-1")
         await assigned([other, app], 1, 1)
-        allocation, rebalances = app.consumer.allocation, other.consumer.metrics()["group"]["rebalances"]
+        allocation = app.consumer.allocation
         await app.stop()
+        rebalances = other.consumer.metrics()["group"]["rebalances"]
         assert scene.heartbeats[-1].member_epoch == -2
         # After a lost response, the member itself holds the instance id.
         scene.lose_once(lambda response: response.member_epoch > 0)
