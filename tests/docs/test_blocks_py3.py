@@ -90,6 +90,12 @@ def test_a_member(application, code):
     assert application.has_handled_each_once()
 
 
+@plays("docs/group_protocols.rst", "while serving:")
+def test_auto_selects_the_consumer_protocol(application, code, caplog):
+    test_a_member(application, code)
+    assert "using the consumer group protocol" in caplog.text
+
+
 @plays("docs/processing.rst", "charge(record.value)")
 def test_a_handler_for_each_record(application, kiel_cluster, code):
     kiel_cluster.create_topic("dlq.billing.orders")
