@@ -293,7 +293,7 @@ class Producer(Client):
             else:
                 self.check_usable()
 
-        many = ProduceMany(self, check, self._intake, self._outcomes, self._take, self._serialize)
+        many = ProduceMany(self, check, self._intake, self._outcomes, self._take, serialized)
         reading = self._read_many(many, tally, topic, messages, key, partition)
         if not reading.done() and is_sized(messages):
             self._collections[tally] = reading
@@ -446,7 +446,9 @@ class Producer(Client):
                 key = key_maker(message)
                 if type(key) not in _PLAIN_KEYS:
                     callbacks.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
-            value = self._serialize(message, topic)
+            value = message
+            if message is not None and (self.serializer is not bytes or type(message) is not bytes):
+                value = serialized(message, self.serializer, topic)
             if key is not None and self.key_serializer is not None:
                 key = serialized(key, self.key_serializer, topic, True)
             deferred = None
@@ -481,11 +483,6 @@ class Producer(Client):
         """Begin the record's span: its headers with those of the trace, unless they alone would make it too large."""
         traced = waiter.begin(self.client_id, topic, key, value, headers)
         return traced if records.record_size(key, value, traced) <= self.max_request_bytes else headers
-
-    def _serialize(self, message, topic):
-        if message is None or self.serializer is bytes and type(message) is bytes:
-            return message
-        return serialized(message, self.serializer, topic)
 
     def handle_produce_response(self, response):
         """Acknowledge, fail or retry each batch of the request."""

@@ -28,7 +28,7 @@ class ProduceMany(object):
     :param intake: its Intake
     :param outcomes: its Outcomes
     :param take: the producer's way to take a single message, with whatever it has
-    :param serialize: its way to make bytes of a message
+    :param serialize: ``serialize(message, serializer, topic)`` returns bytes or a Deferred
     """
 
     def __init__(self, client, check, intake, outcomes, take, serialize):
@@ -91,16 +91,17 @@ class ProduceMany(object):
         """
         timestamp, before = int(time.time() * 1000), tally.taken
         chosen, generation, most, room = self._intake.room(topic, partition)
-        is_raw, now, size_of = self._client.serializer is bytes, clock.now, records.record_size
+        serializer, serialize = self._client.serializer, self._serialize
+        is_raw, now, size_of = serializer is bytes, clock.now, records.record_size
         values, cost, last = [], 0, None
         try:
             for message in itertools.islice(messages, most):
                 tally.taken += 1
                 try:
-                    if is_raw and type(message) is bytes:
+                    if (is_raw and type(message) is bytes) or message is None:
                         value = message
                     else:
-                        value = self._serialize(message, topic.name)
+                        value = serialize(message, serializer, topic.name)
                         if type(value) is Deferred:
                             last = value, size_of(None, placeholder(value), None)
                             break
