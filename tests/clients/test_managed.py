@@ -233,12 +233,12 @@ def test_what_is_told_at_once(cluster, writer, error):
 @on_loop()
 def test_too_many_failures(cluster, writer):
     writer.write("events", [1])
-    cluster.push_errors("join_group", ["COORDINATOR_NOT_AVAILABLE"] * 3)
+    cluster.push_errors("join_group", ["REQUEST_TIMED_OUT"] * 3)
     consumer = yield member_of(
         cluster, "group", ["events"], rebalance_max_retries=3, **dict(SHORT, rebalance_backoff_ms=20)
     )
     error = yield failure(handled(consumer, "events", 1))
-    assert isinstance(error, RebalanceError) and "COORDINATOR_NOT_AVAILABLE" in str(error)
+    assert isinstance(error, RebalanceError) and "REQUEST_TIMED_OUT" in str(error)
     assert (yield handled(consumer, "events", 1)) == [1]
     yield consumer.close()
 
