@@ -16,7 +16,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 LEAST_WAIT_MS = 50
 
 # The response size limit, unless `max_bytes` is larger. It bounds what one broker can deliver per round trip.
-RESPONSE_BYTES = 4 * 1024 * 1024
+RESPONSE_BYTES = 2 * 1024 * 1024
 
 # Limits encoding and decoding time, which blocks the event loop. A session gets the remaining partitions in the
 # following requests. Without a session, requests rotate through the partitions.

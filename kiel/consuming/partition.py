@@ -63,7 +63,7 @@ class Chunk(object):
     def _keep(self, size):
         """Keep no more than `size` bytes, and not the whole response for the sake of a small part of it."""
         start, end = self.span.start, self.span.start + size
-        if 5 * size < len(self.span.data):
+        if 4 * size < len(self.span.data):
             self.span = Span(self.span.data[start:end], 0, size)
         else:
             self.span = Span(self.span.data, start, end)
