@@ -6,7 +6,7 @@ import six
 from tornado import gen
 from tornado.ioloop import IOLoop
 
-from kiel import callbacks, futures, loops
+from kiel import callbacks, clock, futures, loops
 from kiel.exc import UsageError
 
 if False:  # Python 2.7 has no typing module.
@@ -61,6 +61,9 @@ class LoopThread(object):
         except Exception as error:
             started.set_exception(error)
             return
+        if six.PY3:
+            # Long polls must end even while an application's test freezes time.monotonic().
+            loop.asyncio_loop.time = clock.now
         loop.add_callback(started.set_result, loop)
         loop.start()
         loop.close(all_fds=True)
