@@ -178,7 +178,7 @@ class GroupOffsets(object):
                 raise gen.Return(left)
             yield self._tasks.sleep_unless_closed(pause)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def commit(self, offsets, metadata, seconds, done=None):
         """Commit `offsets` ({tp: offset}); the first error that no trying mends in `seconds` is raised.
 
