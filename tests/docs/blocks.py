@@ -29,6 +29,6 @@ def python(name):
 
 # What each block of some pages has, and no other one there
 TRANSACTIONS = '"shop-1"', '"sums", ["numbers"]', "async def convert", "gen.coroutine", "async def add_up"
-WEB = "PAGE", "class MyFlights", "class Orders", "HealthHandler, health"
+WEB = "PAGE", "class MyFlights", "class Orders", "HealthHandler, health", "def routing_keys", "def log_out"
 METRICS = "MetricsHandler", "set_meter_provider"
 TRACING = "class Orders", "async def bill", "tracing.extract"
