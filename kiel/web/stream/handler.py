@@ -230,8 +230,10 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     def cut_off(self) -> None:
         """Disconnect a stalled browser without waiting for pending writes."""
-        if not self._finished:
-            self.request.connection.close()  # type: ignore[union-attr]  # an HTTP1Connection
+        connection: Any = self.request.connection
+        # A write's Future completes some iterations after the socket has taken its bytes.
+        if not self._finished and connection.stream.writing():
+            connection.close()
         self.end()
 
     # -- sending
