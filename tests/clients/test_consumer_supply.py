@@ -58,7 +58,7 @@ def test_fetching_goes_on_while_the_application_is_busy_and_is_bounded(cluster, 
     assert len(cluster.requests("fetch")) == 2
     # What is there is handed out without any broker.
     cluster.broker_down()
-    values = yield gathered(consumer, "events", 1)
+    values = yield gathered(consumer, "events", 9)
     assert values == list(range(1, 1 + len(values))) and len(values) <= 15
     cluster.broker_up()
     values += yield gathered(consumer, "events", 39 - len(values))
