@@ -84,8 +84,11 @@ def test_commits_are_no_closer_than_the_interval(cluster, writer):
     for number in range(20):
         writer.write("events", [number])
         assert (yield handled(consumer, "events", 1)) == [number]
+        if number == 1:
+            # Otherwise one commit could cover all the records.
+            yield until(lambda: cluster.requests("offset_commit"))
     consumer.acknowledge()
-    yield until(lambda: not consumer._group.offsets.commits.pending)
+    yield until(lambda: len(cluster.requests("offset_commit")) > 1 and not consumer._group.offsets.commits.pending)
     times = [request.timestamp for request in cluster.requests("offset_commit")]
     assert min(later - time for time, later in zip(times, times[1:])) > 300
     yield consumer.close()

@@ -73,6 +73,8 @@ def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(o
         await consumer.close()
         await processing
         release.set()
+        # Python 3.8's asyncio logs an error if a thread finishes after the event loop has closed.
+        pool.shutdown()
 
     with ThreadPoolExecutor(1) as pool:
         asyncio.run(scene(pool))
