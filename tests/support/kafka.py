@@ -217,15 +217,16 @@ class KafkaServers(object):
         template = cache.entry("storage-%s-%s" % (self.version, cache.digest(*self._storage)), self._format)
         for broker_id in self._ports:
             # Formatted storage differs between brokers and clusters only in meta.properties.
-            shutil.copytree(template, self._path(broker_id, "data"))
-            with open(self._path(broker_id, "data", "meta.properties"), "w") as target:
+            log_dir = self._settings(broker_id)["log.dirs"]
+            shutil.copytree(template, log_dir)
+            with open(os.path.join(log_dir, "meta.properties"), "w") as target:
                 parts = ("1", cluster_id, broker_id, random_id())
                 target.write("version=%s\ncluster.id=%s\nnode.id=%s\ndirectory.id=%s\n" % parts)
 
     def _format(self, target):
         args = ["format", "--cluster-id", random_id(), "--config", self._path(1, "server.properties")]
         process.run(self._java("kafka.tools.StorageTool") + args + self._storage, timeout=START_SECONDS)
-        shutil.move(self._path(1, "data"), target)
+        shutil.move(self._settings(1)["log.dirs"], target)
 
     def _settings(self, broker_id):
         port, controller_port = self._ports[broker_id]
