@@ -44,11 +44,11 @@ def __getattr__(name):
     elif name in ("PartitionAllocator", "naive_allocator", "steady_allocator", "zookeeper"):
         import kiel.zookeeper as module
     elif name in ("Attempt", "current_attempt"):
-        import kiel.processing.attempts as module
+        import kiel.processing.current_attempt as module
     elif name in ("ShareConsumer", "ShareRecord"):
         import kiel.clients.share as module
     elif name == "Message":
-        import kiel.processing.messages as module
+        import kiel.processing.output_records as module
     elif name == "ProcessingEvent":
         import kiel.processing.events as module
     elif name == "run_until_stopped":

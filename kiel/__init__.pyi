@@ -58,10 +58,10 @@ from kiel.groups import RangeProtocol as RangeProtocol
 from kiel.groups import RoundRobinProtocol as RoundRobinProtocol
 from kiel.groups import StickyProtocol as StickyProtocol
 from kiel.groups import Subscription as Subscription
-from kiel.processing.attempts import Attempt as Attempt
-from kiel.processing.attempts import current_attempt as current_attempt
+from kiel.processing.current_attempt import Attempt as Attempt
+from kiel.processing.current_attempt import current_attempt as current_attempt
 from kiel.processing.events import ProcessingEvent as ProcessingEvent
-from kiel.processing.messages import Message as Message
+from kiel.processing.output_records import Message as Message
 from kiel.sasl import Mechanism
 from kiel.serde import Serde
 from kiel.web.stopping import run_until_stopped as run_until_stopped

@@ -5,7 +5,7 @@ import sys
 import six
 
 from kiel import __version__
-from kiel.cli import doctor, examples, messages, options
+from kiel.cli import doctor, error_rewriting, help_examples, options
 from kiel.cli.arguments import Parser
 from kiel.exc import AuthenticationError, KielError, NoBrokersError, text_of
 
@@ -23,7 +23,7 @@ def parser():
     commands.required = True
     for command in (doctor,) + COMMANDS:
         command.add_to(commands)
-    examples.add_to(root)
+    help_examples.add_to(root)
     return root
 
 
@@ -37,7 +37,7 @@ def main(arguments=None):
     except KeyboardInterrupt:
         return 130
     except KielError as error:
-        text = messages.with_flags(text_of(error)) + _hint(error, chosen)
+        text = error_rewriting.with_flags(text_of(error)) + _hint(error, chosen)
         sys.stderr.write(six.ensure_str("kiel %s: %s\n" % (chosen.command, text)))
         return 1
 

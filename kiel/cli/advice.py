@@ -1,5 +1,5 @@
 """What to do about an address that can't be used: the errors say what is wrong, and this is where to look."""
-from kiel.cli import messages
+from kiel.cli import error_rewriting
 from kiel.exc import AuthenticationError
 
 RESOLVE = "Check name resolution: getent hosts %s. The host must be in DNS or /etc/hosts."
@@ -36,7 +36,7 @@ OWN = ("localhost", "127.0.0.1", "::1", "0.0.0.0")
 
 def on(stage, error, problem, host, settings):
     """Where to look when the `stage` of an examination has failed with `error`, whose text is `problem`."""
-    flags = messages.FLAGS + (("remove sasl", "--sasl-mechanism"),)
+    flags = error_rewriting.FLAGS + (("remove sasl", "--sasl-mechanism"),)
     named = ["%s is %s" % (flag, name.split()[-1]) for name, flag in flags if name in problem]
     if named:
         return "In an application, %s." % ", ".join(named)

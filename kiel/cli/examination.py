@@ -14,7 +14,7 @@ import time
 from tornado import gen
 
 from kiel import clock, futures
-from kiel.cli import advice, messages
+from kiel.cli import advice, error_rewriting
 from kiel.connection import attempts, handshake
 from kiel.exc import AuthenticationError, KielError, text_of
 from kiel.protocol import releases
@@ -99,7 +99,7 @@ def examine(host, port, settings):
     if error is not None:
         stage = finding["stages"][-1]["stage"]
         problem = getattr(error, "reason", None) or text_of(error)
-        finding["problem"] = messages.with_flags(problem)
+        finding["problem"] = error_rewriting.with_flags(problem)
         finding["advice"] = advice.on(stage, error, problem, host, settings)
         if stage == "metadata" and settings.sasl is None:
             finding.update((yield _offer(host, port, settings)))

@@ -24,7 +24,7 @@ from kiel.clients.transaction.slot import TransactionSlot
 from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
-from kiel.producing import batching, sender, transaction_requests
+from kiel.producing import batching, sender, transaction_protocol
 from kiel.producing import partitioner as partitioning
 from kiel.producing.broker_availability import Availability
 from kiel.producing.intake import Intake
@@ -491,7 +491,7 @@ class Producer(Client):
     def handle_init_producer_id_response(self, response):
         """Store the producer id, or return the BrokerError."""
         if response.request.transactional_id is not None:
-            return transaction_requests.read_error(response)
+            return transaction_protocol.read_error(response)
         return self._sender.take_init_producer_id_response(response)
 
     def handle_group_coordinator_response(self, response):
@@ -504,19 +504,19 @@ class Producer(Client):
 
     def handle_add_offsets_to_txn_response(self, response):
         """Return the response, or the BrokerError."""
-        return transaction_requests.read_error(response)
+        return transaction_protocol.read_error(response)
 
     def handle_txn_offset_commit_response(self, response):
         """Return the most severe partition error, or None."""
-        return transaction_requests.read_offsets(response)
+        return transaction_protocol.read_offsets(response)
 
     def handle_end_txn_response(self, response):
         """Return the response, or the BrokerError."""
-        return transaction_requests.read_error(response)
+        return transaction_protocol.read_error(response)
 
     def handle_describe_transactions_response(self, response):
         """Return an error while the previous transaction is still completing, otherwise None."""
-        return transaction_requests.read_completion(response)
+        return transaction_protocol.read_completion(response)
 
     def _fail_everything(self, error):
         self._intake.fail_all(error)

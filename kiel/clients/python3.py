@@ -16,7 +16,7 @@ class Admin(_Python3):
 
 
 class Message(_Python3):
-    """See kiel.processing.messages."""
+    """See kiel.processing.output_records."""
 
 
 class run_until_stopped(_Python3):  # noqa: N801
@@ -28,11 +28,11 @@ class ProcessingEvent(_Python3):
 
 
 class Attempt(_Python3):
-    """See kiel.processing.attempts."""
+    """See kiel.processing.current_attempt."""
 
 
 class current_attempt(_Python3):  # noqa: N801
-    """See kiel.processing.attempts."""
+    """See kiel.processing.current_attempt."""
 
 
 class ShareConsumer(_Python3):
@@ -40,4 +40,4 @@ class ShareConsumer(_Python3):
 
 
 class ShareRecord(_Python3):
-    """See kiel.share.records."""
+    """See kiel.share.record_decoder."""

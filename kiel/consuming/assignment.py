@@ -7,7 +7,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Collection, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.consuming.delivered_offsets import DeliveredOffsets, Uncommitted  # noqa: F401
-    from kiel.consuming.processor import Processor  # noqa: F401
+    from kiel.consuming.processor_interface import Processor  # noqa: F401
 
     TP = Tuple[str, int]
 

@@ -1,5 +1,5 @@
 """Tracks the records delivered since a transaction began or since the last offset commit."""
-from kiel.consuming.batch_owners import BatchOwners
+from kiel.consuming.batch_task_tracker import BatchOwners
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Dict, Iterable, Sequence, Set, Tuple  # noqa: F401

@@ -8,7 +8,7 @@ from tornado import gen, util
 from kiel import backoff, clock, futures
 from kiel.cluster import coordinator
 from kiel.coordination.group_offsets import CommitGeneration
-from kiel.coordination.member import Member
+from kiel.coordination.member_interface import Member
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.groups import actions, events
 from kiel.groups.machine import Settings

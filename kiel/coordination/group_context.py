@@ -12,7 +12,7 @@ from kiel.exc import UnknownTopicError
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Optional  # noqa: F401
 
-    from kiel.coordination.member import Member  # noqa: F401
+    from kiel.coordination.member_interface import Member  # noqa: F401
     from kiel.exc import BrokerError  # noqa: F401
 
 

@@ -4,12 +4,12 @@ import logging
 from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
 from kiel.groups import verdict
-from kiel.producing.transaction_requests import CommittingMember
+from kiel.producing.transaction_protocol import CommittingMember
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Collection, Dict, Optional, Set, Tuple  # noqa: F401
 
-    from kiel.consuming.batch_owners import Owner  # noqa: F401
+    from kiel.consuming.batch_task_tracker import Owner  # noqa: F401
     from kiel.coordination.commits import Committed  # noqa: F401
 
     TP = Tuple[str, int]

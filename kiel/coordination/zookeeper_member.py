@@ -11,7 +11,7 @@ from tornado import gen
 from kiel import clock
 from kiel.cluster import coordinator
 from kiel.coordination import group_offsets
-from kiel.coordination.member import Member
+from kiel.coordination.member_interface import Member
 from kiel.exc import BrokerError, KielError
 from kiel.groups import verdict
 from kiel.protocol import errors

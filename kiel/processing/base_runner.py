@@ -20,9 +20,9 @@ from kiel.processing.deserialization import Deserialization
 from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handlers import Handlers
-from kiel.processing.messages import NotSentError
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
+from kiel.processing.output_records import NotSentError
 from kiel.processing.partition import RUNNING, TO_FOLLOW, Task
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.schedule import Schedule

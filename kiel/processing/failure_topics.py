@@ -5,7 +5,7 @@ import logging
 from typing import Any, Awaitable, Callable, List, Optional, Sequence, Set
 
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
-from kiel.processing.messages import Message
+from kiel.processing.output_records import Message
 from kiel.processing.partition import Partition
 from kiel.processing.topic_admin import TopicAdmin
 from kiel.processing.topic_names import RENAME, TopicNames

@@ -10,10 +10,10 @@ from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
 
 from kiel import clock, futures
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
-from kiel.processing.attempts import CURRENT_TASKS
 from kiel.processing.callback_results import RefusedResultError, is_work, resolve
+from kiel.processing.current_attempt import CURRENT_TASKS
 from kiel.processing.deserialization import Deserialization
-from kiel.processing.messages import NotSentError, are_any
+from kiel.processing.output_records import NotSentError, are_any
 from kiel.processing.partition import Task
 from kiel.processing.spans import Spans
 from kiel.processing.time_slices import SLICE_SECONDS, TimeSlices

@@ -23,8 +23,8 @@ from kiel.exc import (
     UnknownTopicError,
 )
 from kiel.processing.failure_topics import FailureTopics
-from kiel.processing.messages import Message
 from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit, Partition
 from kiel.producing.batching import may_pass
 

@@ -7,8 +7,8 @@ import itertools
 from typing import Any, Callable, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
 
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
+from kiel.processing.key_backlog import Overflow
 from kiel.processing.key_queues import KeyQueues
-from kiel.processing.overflow import Overflow
 
 TP = Tuple[str, int]
 

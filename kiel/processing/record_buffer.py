@@ -4,7 +4,7 @@ from __future__ import annotations
 import math
 from typing import Hashable, Optional
 
-from kiel.processing.overflow import Overflow
+from kiel.processing.key_backlog import Overflow
 from kiel.processing.partition import NONE, Partition, Task
 
 # A key with fewer waiting records is deferred only when memory is short, because rereading is expensive.

@@ -11,10 +11,10 @@ from kiel.consuming.deserializing import RecordDeserializer
 from kiel.processing.base_runner import BaseRunner, new_schedule
 from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.messages import to_messages, with_schema_ids
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.outbox import TransactionalOutput
+from kiel.processing.output_records import to_messages, with_schema_ids
 from kiel.processing.partition import TP, Task
 from kiel.processing.rebalancer import Rebalancer
 from kiel.processing.record_buffer import RecordBuffer

@@ -19,8 +19,8 @@ from kiel.processing.partition import DONE, RUNNING, Task
 from kiel.processing.record_feeder import FINAL
 from kiel.processing.retry_topics import RetryTopics
 from kiel.share.fetcher import ShareFetcher
-from kiel.share.ledger import ACCEPT, REJECT, RELEASE, Acquisition
-from kiel.share.records import RecordSlice
+from kiel.share.lock_tracker import ACCEPT, REJECT, RELEASE, Acquisition
+from kiel.share.record_decoder import RecordSlice
 
 log = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ from kiel.exc import (
 from kiel.producing import transaction_state
 from kiel.producing.batch import Identity
 from kiel.producing.coordinators import Coordinators
-from kiel.producing.transaction_requests import NoWayBackError, TransactionRequests, refused_partitions
+from kiel.producing.transaction_protocol import NoWayBackError, TransactionRequests, refused_partitions
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
@@ -29,7 +29,7 @@ if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
 
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
-    from kiel.producing.transaction_requests import CommittingMember  # noqa: F401
+    from kiel.producing.transaction_protocol import CommittingMember  # noqa: F401
 
 log = logging.getLogger(__name__)
 

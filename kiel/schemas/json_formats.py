@@ -8,7 +8,7 @@ from urllib.parse import unquote
 from kiel import libraries
 from kiel.clients.json_values import from_json
 from kiel.schemas import models
-from kiel.schemas.formats import Format, Read, References, RegistryFormat, Strategy, T, Write, json_source, mismatch
+from kiel.schemas.base_format import Format, Read, References, RegistryFormat, Strategy, T, Write, json_source, mismatch
 from kiel.schemas.registry import Registry, ResolvedSchema
 
 # Relative references need a base URI. Nothing is ever requested from it.

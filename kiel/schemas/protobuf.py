@@ -7,7 +7,7 @@ from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Type, c
 from kiel import libraries
 from kiel.exc import ConfigurationError
 from kiel.schemas import models, wire_format
-from kiel.schemas.formats import RegistryFormat, Strategy, T, Write
+from kiel.schemas.base_format import RegistryFormat, Strategy, T, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 
 # Every registry has these files.

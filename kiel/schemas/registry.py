@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from kiel import clock, settings
 from kiel.exc import SchemaError, SchemaMismatchError
-from kiel.schemas.lookups import LookupCache, NotRegistered, UnknownSchemaId
+from kiel.schemas.lookup_cache import LookupCache, NotRegistered, UnknownSchemaId
 from kiel.schemas.transport import RegistryTransport
 from kiel.serde import NotReady
 

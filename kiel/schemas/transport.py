@@ -16,7 +16,7 @@ from tornado.simple_httpclient import SimpleAsyncHTTPClient
 from kiel import callbacks, futures, settings
 from kiel.connection import tls
 from kiel.exc import ConfigurationError, SchemaError
-from kiel.schemas.lookups import NotRegistered, RegistryUnavailable
+from kiel.schemas.lookup_cache import NotRegistered, RegistryUnavailable
 
 log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, de
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import DeserializationError, SchemaError
 from kiel.serde import NotReady
-from kiel.share.ledger import REJECT, RELEASE
-from kiel.share.records import RecordSlice
+from kiel.share.lock_tracker import REJECT, RELEASE
+from kiel.share.record_decoder import RecordSlice
 
 log = logging.getLogger(__name__)
 

@@ -14,8 +14,8 @@ from kiel.consuming.wait_policy import FETCHES, POSITIONS, WaitPolicy
 from kiel.exc import UsageError
 from kiel.share.buffer import ShareBuffer
 from kiel.share.fetcher import ShareFetcher
-from kiel.share.ledger import ACCEPT, RELEASE
-from kiel.share.records import RecordSlice
+from kiel.share.lock_tracker import ACCEPT, RELEASE
+from kiel.share.record_decoder import RecordSlice
 
 log = logging.getLogger(__name__)
 

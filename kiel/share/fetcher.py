@@ -16,8 +16,8 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import ConfigurationError, ProtocolError
 from kiel.share.leader import LeaderLink
-from kiel.share.ledger import FAILED, HELD, OUTCOMES, RELEASE, Acks, Ledger, SharePartition
-from kiel.share.records import AcquiredDecoder, RecordSlice
+from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, Ledger, SharePartition
+from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
 
 log = logging.getLogger(__name__)

@@ -9,8 +9,8 @@ from tornado import gen
 from kiel import clock, futures
 from kiel.exc import BrokerConnectionError, KielError, ProtocolError
 from kiel.protocol import errors
-from kiel.share.ledger import AckRange, Acks, Ledger, SharePartition
-from kiel.share.records import AcquiredDecoder
+from kiel.share.lock_tracker import AckRange, Acks, Ledger, SharePartition
+from kiel.share.record_decoder import AcquiredDecoder
 from kiel.share.session import ShareSession
 
 LANE = "share"

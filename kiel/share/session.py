@@ -10,7 +10,7 @@ from kiel.protocol.share_acknowledge import (
     ShareAcknowledgeRequest,
 )
 from kiel.protocol.share_fetch import ShareFetchRequest, ShareForgottenTopic
-from kiel.share.ledger import RENEW, Acks, SharePartition
+from kiel.share.lock_tracker import RENEW, Acks, SharePartition
 
 OPEN_EPOCH, CLOSE_EPOCH, MAX_EPOCH = 0, -1, 2**31 - 1
 

@@ -9,7 +9,7 @@ from kiel.exc import ConfigurationError, KielError, UsageError
 from kiel.protocol import coordinator, errors, records
 from kiel.testing import apis, names
 from kiel.testing.apis import offsets, produce, transactions
-from kiel.testing.executors import InlineExecutor, LoopThread
+from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.faults import EmbeddedBroker, FaultPlan, SeenRequest
 from kiel.testing.helpers import MAX_INT32, ClusterHelpers
 from kiel.testing.server import BrokerTimers

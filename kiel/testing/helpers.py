@@ -15,7 +15,7 @@ from kiel.clients.serializing import serialized
 from kiel.clients.times import milliseconds
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner
-from kiel.testing.executors import InlineExecutor, LoopThread
+from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
 if False:  # Python 2.7 has no typing module.

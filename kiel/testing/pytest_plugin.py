@@ -24,7 +24,7 @@ def kiel_cluster(request):
     With ``--kiel-brokers``, it has the same helpers for that cluster.
     """
     from kiel.testing import EmbeddedCluster
-    from kiel.testing.external import ExternalCluster
+    from kiel.testing.real_cluster import ExternalCluster
 
     marker = request.node.get_closest_marker("kiel_cluster")
     args, options = (marker.args, marker.kwargs) if marker else ((), {})

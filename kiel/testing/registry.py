@@ -8,7 +8,7 @@ import six
 from tornado import gen, httpserver, netutil, web
 
 from kiel import settings
-from kiel.testing.executors import LoopThread
+from kiel.testing.cluster_loop import LoopThread
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Deque, Dict, List, Optional, Tuple  # noqa: F401

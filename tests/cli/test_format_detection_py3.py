@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from kiel.cli.commands.files import csv_format, format_detection, text_decoding
+from kiel.cli.commands.files import csv_to_json, format_detection, text_decoding
 from kiel.exc import ConfigurationError, UsageError
 
 ANN, BOB = {"id": "1", "name": "Ann"}, {"id": "2", "name": "Bob"}
@@ -279,7 +279,7 @@ def test_a_quote_that_is_not_closed_costs_its_own_line_alone():
 
 
 def test_a_quote_that_is_never_closed_ends_somewhere(monkeypatch):
-    monkeypatch.setattr(csv_format, "LONGEST_CELL", 100)
+    monkeypatch.setattr(csv_to_json, "LONGEST_CELL", 100)
     text = 'id,name\n1,"Ann\n' + "2,Bob\n" * 100
     found = read(text, "people.csv", 50)
     assert len(found[0]) == 100 and [line for line, _ in found[3]] == [2]

@@ -1,7 +1,7 @@
 """Argument parsing, help, and the sources of connection options. No test here opens a connection."""
 import pytest
 
-from kiel.cli import examples, messages, options
+from kiel.cli import error_rewriting, help_examples, options
 from kiel.cli.commands import acls
 from kiel.exc import ConfigurationError
 
@@ -127,7 +127,7 @@ def test_help_starts_with_example_and_own_options(parser):
         if not page.subcommands:
             own, shared = text.split("\nconnection:\n")
             assert "--brokers" not in own and "--json" not in shared and "--format" not in shared
-    for line in examples.EXAMPLES:
+    for line in help_examples.EXAMPLES:
         assert callable(parser.parse_args(line.split()).run)
 
 
@@ -141,4 +141,4 @@ def test_help_starts_with_example_and_own_options(parser):
     ],
 )
 def test_messages_name_flags(text, expected):
-    assert messages.with_flags(text) == expected
+    assert error_rewriting.with_flags(text) == expected

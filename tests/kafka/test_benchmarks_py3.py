@@ -6,6 +6,7 @@ import pytest
 from benchmarks import goals, report
 from benchmarks.__main__ import main
 from benchmarks.scenarios import SCENARIOS
+from tests.support import needs
 
 MACHINE = {
     "date": "2026-12-01", "python": "3.13.0", "cores": 2, "kafka": "4.4.0", "kiel": "1.0", "records": "compiled",
@@ -33,11 +34,12 @@ RESULTS = {
 
 
 @pytest.mark.slow
-def test_failed_scenario_keeps_the_other_results(kafka, tmpdir, monkeypatch, capsys):
+def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
+    needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
     path, working = str(tmpdir.join("results.json")), ["consume-1", "produce-futures", "transactions-1"]
     options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
-    assert main(["--port", str(kafka.port(1))] + options) == 1
+    assert main(options) == 1
     assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")
     assert [name for name, clients in report.load(path)["results"].items() if clients["kiel"]] == working
 

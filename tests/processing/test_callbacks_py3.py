@@ -8,7 +8,7 @@ import kiel
 from kiel.clients.serializing import serialized
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
-from kiel.processing.messages import to_messages
+from kiel.processing.output_records import to_messages
 from tests.support.handling import SOON, committed, member, sent, until
 
 pytestmark = pytest.mark.embedded

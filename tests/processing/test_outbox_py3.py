@@ -10,9 +10,9 @@ import pytest
 from kiel.exc import KielError, ProduceError, TransactionAbortedError, UnknownTopicError
 from kiel.processing import outbox
 from kiel.processing.committer import TransactionalCommitter
-from kiel.processing.messages import Message
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.outbox import Outbox
+from kiel.processing.output_records import Message
 from kiel.processing.schedule import Schedule
 from kiel.protocol import errors
 from tests.support.transactional_producer import Producer

@@ -10,5 +10,5 @@ def registry(kiel_registry):
 
 @pytest.fixture(autouse=True)
 def short_backoff(monkeypatch):
-    monkeypatch.setattr("kiel.schemas.lookups.FIRST_BACKOFF_SECONDS", 0.01)
-    monkeypatch.setattr("kiel.schemas.lookups.MAX_BACKOFF_SECONDS", 0.1)
+    monkeypatch.setattr("kiel.schemas.lookup_cache.FIRST_BACKOFF_SECONDS", 0.01)
+    monkeypatch.setattr("kiel.schemas.lookup_cache.MAX_BACKOFF_SECONDS", 0.1)

@@ -8,7 +8,7 @@ import pytest
 
 import kiel
 from kiel import clock
-from kiel.schemas import Avro, Registry, lookups, transport
+from kiel.schemas import Avro, Registry, lookup_cache, transport
 from kiel.serde import NotReady
 from kiel.testing import EmbeddedRegistry
 from tests.support.certificates import Authority, server_context
@@ -91,13 +91,13 @@ async def test_unknown_id_names_registry_and_is_remembered(kiel_registry, monkey
         kiel_registry.register("s", '"int"')
     assert len(kiel_registry.requests()) > 1
     now = clock.now
-    monkeypatch.setattr(clock, "now", lambda: now() + lookups.REFUSAL_SECONDS + 1)
+    monkeypatch.setattr(clock, "now", lambda: now() + lookup_cache.REFUSAL_SECONDS + 1)
     assert await decode(form, framed(1, b"\2")) == 1
 
 
 @async_test
 async def test_slow_caller_sees_refusal(kiel_registry, monkeypatch):
-    monkeypatch.setattr(lookups, "REFUSAL_SECONDS", 0)
+    monkeypatch.setattr(lookup_cache, "REFUSAL_SECONDS", 0)
     with pytest.raises(kiel.SchemaMismatchError):
         await decode(Avro(Registry(kiel_registry.url, missing_ms=20)), framed(1))
 
@@ -113,7 +113,7 @@ async def test_missing_ms_none_waits_for_schema(kiel_registry, logbook):
 
 @async_test
 async def test_refusal_cache_is_bounded(kiel_registry, monkeypatch):
-    monkeypatch.setattr(lookups, "MAX_UNRESOLVED", 4)
+    monkeypatch.setattr(lookup_cache, "MAX_UNRESOLVED", 4)
     form = Avro(Registry(kiel_registry.url, missing_ms=0))
     for schema_id in [*range(1, 11), 10, 1]:
         with pytest.raises(kiel.SchemaMismatchError):

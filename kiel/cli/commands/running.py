@@ -12,7 +12,7 @@ import sys
 from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Iterable, List, Mapping, Sequence, Tuple
 
 from kiel import Admin
-from kiel.cli import messages, options
+from kiel.cli import error_rewriting, options
 from kiel.cli.commands import output
 from kiel.clients.admin.results import by_topic
 from kiel.exc import AdminError, ConfigurationError, KielError, UsageError
@@ -24,7 +24,7 @@ CLOSED_PIPE = 128 + 13
 def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True) -> int:
     """Run an async function that returns the exit status, or None for 0."""
     handler = logging.StreamHandler()
-    handler.setFormatter(messages.FlagFormatter())
+    handler.setFormatter(error_rewriting.FlagFormatter())
     logging.basicConfig(handlers=[handler], level=logging.WARNING if says_warnings else logging.CRITICAL)
     try:
         status = asyncio.run(work())

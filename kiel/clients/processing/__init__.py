@@ -12,16 +12,16 @@ from kiel.clients.processing.assigned_consumer import AssignedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.serializing import serialized
 from kiel.consuming.deserializing import RecordDeserializer
-from kiel.consuming.processor import Processor
+from kiel.consuming.processor_interface import Processor
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ClosedError, KielError, UnsupportedVersionError
 from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_topics import FailureTopics
-from kiel.processing.messages import Message
 from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.outbox import TransactionalOutput
+from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import Runner

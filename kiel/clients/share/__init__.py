@@ -12,7 +12,7 @@ from kiel import clock, constants, settings
 from kiel.clients.client import Client
 from kiel.clients.group import PARTING_SECONDS, check_name
 from kiel.clients.json_values import from_json
-from kiel.clients.share import arguments
+from kiel.clients.share import unsupported_settings
 from kiel.cluster import coordinator
 from kiel.consuming.consume_call import closed_error
 from kiel.consuming.deserializer_holds import Holds
@@ -22,9 +22,9 @@ from kiel.metrics.durations import HANDLER
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 from kiel.share.delivery import ShareDelivery
 from kiel.share.fetcher import ShareFetcher
-from kiel.share.ledger import ACCEPT, REJECT, RELEASE
+from kiel.share.lock_tracker import ACCEPT, REJECT, RELEASE
 from kiel.share.member import ShareContext, check_broker
-from kiel.share.records import ShareRecord
+from kiel.share.record_decoder import ShareRecord
 
 __all__ = ["ShareConsumer", "ShareRecord"]
 
@@ -70,7 +70,7 @@ class ShareConsumer(Client):
         key_deserializer: Optional[Callable[[bytes], Any]] = None,
         **client_settings: Any,
     ) -> None:
-        arguments.refuse_consumer_group_settings(client_settings)
+        unsupported_settings.refuse_consumer_group_settings(client_settings)
         super().__init__(brokers, **client_settings)
         self.group_name: str = check_name("group", group)
         if not isinstance(topics, (list, tuple, set, frozenset)) or not topics:
@@ -78,7 +78,7 @@ class ShareConsumer(Client):
         self._subscription = Subscription(topics)
         self.deserializer = settings.function("deserializer", deserializer) or from_json
         self.key_deserializer = settings.function("key_deserializer", key_deserializer)
-        self.max_records: int = settings.whole("max_records", max_records, 1, arguments.MAX_RECORDS)
+        self.max_records: int = settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
         self.on_error = on_error if callable(on_error) else settings.one_of("on_error", on_error, ("skip", "raise"))
         self.max_wait_time = settings.number("max_wait_time", max_wait_time, 1)
         self.max_bytes = settings.whole("max_bytes", max_bytes, 1, constants.MAX_FRAME_BYTES // 2)
@@ -187,7 +187,7 @@ class ShareConsumer(Client):
             if len(self._subscription.topics) > 1:
                 raise UsageError("a ShareConsumer returns the records of all its topics together; omit the topic")
         if max_records is not None:
-            settings.whole("max_records", max_records, 1, arguments.MAX_RECORDS)
+            settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
         call: asyncio.Future[Any] = self._delivery.start(max_records or self.max_records, as_records)
         return call
 

@@ -7,7 +7,7 @@ from typing import Any, Dict, Optional
 from kiel import futures
 from kiel.clients.group import GroupConsumer
 from kiel.clients.processing import failure_topics, unless_closed
-from kiel.clients.share.arguments import UNSUPPORTED_OPTIONS
+from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.exc import UnknownSettingError
 from kiel.processing import options
 from kiel.processing.base_runner import INITIAL_HEALTH
@@ -15,7 +15,7 @@ from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_topics import FailureTopics
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.share_runner import ShareRunner
-from kiel.share.ledger import RELEASE
+from kiel.share.lock_tracker import RELEASE
 
 
 def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:

@@ -6,7 +6,7 @@ from typing import Any, Callable, Dict, Optional, Set, Tuple
 
 from kiel.schemas.avro import writing
 from kiel.schemas.avro.schema import NAME_MARKER, AvroSchema, AvroType, NamedRecord, codec, parse, short_name
-from kiel.schemas.formats import Read
+from kiel.schemas.base_format import Read
 from kiel.schemas.models import FieldError, Model, inside
 from kiel.schemas.wire_format import read_zigzag
 

@@ -12,7 +12,7 @@ import uuid
 from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple
 
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, parse, short_name
-from kiel.schemas.formats import Write
+from kiel.schemas.base_format import Write
 from kiel.schemas.models import FieldError, Model, fields_of, inside
 
 Check = Callable[[Any], Any]

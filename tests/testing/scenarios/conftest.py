@@ -2,7 +2,7 @@ import pytest
 import six
 
 from kiel.testing import EmbeddedCluster
-from kiel.testing.external import ExternalCluster
+from kiel.testing.real_cluster import ExternalCluster
 
 BACKENDS = [pytest.param("embedded", marks=pytest.mark.embedded)]
 if six.PY3:

@@ -7,7 +7,7 @@ import re
 from typing import Any, List, NamedTuple, Optional
 
 from kiel.cli.commands import output
-from kiel.cli.commands.files import csv_format, dump_format, text_decoding
+from kiel.cli.commands.files import csv_to_json, dump_parser, text_decoding
 from kiel.cli.commands.files.line_formats import NOTHING, JsonLines, PlainLines, Records, nature
 from kiel.cli.commands.files.text_decoding import BINARY
 from kiel.exc import ConfigurationError, UsageError
@@ -136,11 +136,11 @@ class Reader:
         _check_format(self._settings, form)
         encoding, key = self._decoder.encoding, self._settings.key
         if form == CSV:
-            self._format = csv_format.Table(self._settings.delimiter, key, self._settings.header, encoding)
+            self._format = csv_to_json.Table(self._settings.delimiter, key, self._settings.header, encoding)
         elif self._settings.restore:
-            self._format = dump_format.DumpLines(encoding)
+            self._format = dump_parser.DumpLines(encoding)
         elif form == JSON:
-            self.hint = dump_format.HINT if dump_format.is_dump(line) else None
+            self.hint = dump_parser.HINT if dump_parser.is_dump(line) else None
             self._format = JsonLines(key, encoding)
         else:
             self._format = PlainLines(self._settings.delimiter, encoding, self._settings.null_marker)

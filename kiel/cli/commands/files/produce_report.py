@@ -6,7 +6,7 @@ import asyncio
 import sys
 from typing import Any, Dict, List, Optional
 
-from kiel.cli import messages
+from kiel.cli import error_rewriting
 from kiel.cli.commands import output
 from kiel.cli.commands.files.background_reader import BackgroundReader
 from kiel.cli.commands.files.record_sender import RecordSender
@@ -62,7 +62,7 @@ class Report:
             if missing:
                 document["not_acknowledged"] = missing
             if error is not None:
-                document["error"] = messages.with_flags(str(error))
+                document["error"] = error_rewriting.with_flags(str(error))
             output.show_json(document)
             return
         text = "%d record%s sent to %s" % (sender.sent, "" if sender.sent == 1 else "s", self._topic)

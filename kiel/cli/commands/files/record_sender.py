@@ -8,7 +8,7 @@ import itertools
 from typing import Any, Callable, Iterator, List, Optional, Sequence, Set, Tuple
 
 from kiel import Producer
-from kiel.cli import messages
+from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
 
@@ -113,7 +113,7 @@ class RecordSender:
         for line, result in zip(lines, results):
             if isinstance(result, ProduceError) and _is_record_error(result):
                 self.refused += 1
-                self._refuse(line, messages.with_flags(text_of(result.cause)))
+                self._refuse(line, error_rewriting.with_flags(text_of(result.cause)))
             elif isinstance(result, Exception):
                 self._record_failure(line, result)
             else:
@@ -132,7 +132,7 @@ class RecordSender:
             self._record_failure(lines[0], error)
             return
         self.refused += error.failed
-        cause = messages.with_flags(text_of(error.cause))
+        cause = error_rewriting.with_flags(text_of(error.cause))
         if error.failed == len(lines):
             for line in lines:
                 self._refuse(line, cause)

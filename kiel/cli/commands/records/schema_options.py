@@ -41,13 +41,15 @@ class RecordTranscoder:
 
     def __init__(self, chosen: Any) -> None:
         # Most commands run without a registry, and need not import its client.
-        from kiel.schemas import Registry, formats, transcoder
+        from kiel.schemas import Registry, base_format, json_transcoder
 
         ssl_options = {"ca_certs": chosen.schema_ca} if chosen.schema_ca else None
         registry, path = Registry(chosen.schema_registry, _auth(), ssl_options), chosen.schema_file
-        source = formats.json_source("AVRO" if path.endswith(".avsc") else "JSON", _read(path), None) if path else None
-        self.values = transcoder.JsonTranscoder(registry, source)
-        self.keys = transcoder.JsonTranscoder(registry) if chosen.schema_keys else None
+        source = None
+        if path:
+            source = base_format.json_source("AVRO" if path.endswith(".avsc") else "JSON", _read(path), None)
+        self.values = json_transcoder.JsonTranscoder(registry, source)
+        self.keys = json_transcoder.JsonTranscoder(registry) if chosen.schema_keys else None
         self._topic, self._timeout_ms = chosen.topic, chosen.timeout_ms
 
     async def encode(self, records: Any) -> Any:

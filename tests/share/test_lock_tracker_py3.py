@@ -4,8 +4,8 @@ import collections
 import pytest
 
 from kiel.protocol.primitives import Span
-from kiel.share.ledger import ACCEPT, GAP, REJECT, RENEW, Ledger, SharePartition
-from kiel.share.records import AcquiredDecoder
+from kiel.share.lock_tracker import ACCEPT, GAP, REJECT, RENEW, Ledger, SharePartition
+from kiel.share.record_decoder import AcquiredDecoder
 from kiel.testing.state.batches import at_offset
 from tests.support.batches import batch
 

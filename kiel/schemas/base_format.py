@@ -10,7 +10,7 @@ from typing import Any, Callable, Dict, Generic, Iterable, Literal, Mapping, Opt
 from kiel import settings
 from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
 from kiel.schemas import models, wire_format
-from kiel.schemas.lookups import LookupCache
+from kiel.schemas.lookup_cache import LookupCache
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaReference, SchemaSource
 from kiel.serde import Deferred, NotReady, Serde
 

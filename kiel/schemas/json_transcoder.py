@@ -8,7 +8,7 @@ from kiel.exc import SchemaError
 from kiel.schemas import json_formats, models
 from kiel.schemas.avro import reading, writing
 from kiel.schemas.avro.schema import AvroSchema
-from kiel.schemas.formats import Read, RegistryFormat, Write
+from kiel.schemas.base_format import Read, RegistryFormat, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 
 

@@ -6,8 +6,8 @@ from tornado import gen
 import kiel
 from kiel import clock, settings
 from kiel.exc import BrokerError, DeadlineError, ProduceError, UsageError
+from kiel.testing.cluster_loop import LoopThread
 from kiel.testing.embedded import EmbeddedCluster
-from kiel.testing.executors import LoopThread
 from kiel.testing.helpers import POLL_SECONDS, ClusterHelpers
 from kiel.testing.state.cluster import DEFAULT_PARTITIONS
 from kiel.testing.state.errors import ApiError, codes

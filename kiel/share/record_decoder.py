@@ -9,7 +9,7 @@ from typing import Any, Callable, Iterator, List, NamedTuple, Optional, Tuple
 from kiel.consuming.partition import TIMESTAMP_TYPES, UNREADABLE
 from kiel.exc import CorruptRecordError
 from kiel.protocol import records
-from kiel.share.ledger import GAP, RELEASE, Acquisition
+from kiel.share.lock_tracker import GAP, RELEASE, Acquisition
 
 # Small batches are decoded together, up to this decompressed size.
 RUN_BYTES = 256 * 1024
