@@ -59,6 +59,12 @@ class HeartbeatMembership(MembershipMachine):
         """The assigned topic ids whose names are unknown."""
         return [topic_id for topic_id in self._partitions.missing if topic_id not in self._topic_names]
 
+    @property
+    def is_stale(self):
+        # type: () -> bool
+        """Whether the member has left the group because max_poll_interval passed."""
+        return self.state == "away"
+
     def _apply(self, event):
         # type: (Any) -> None
         _HANDLERS[type(event)](self, event)
