@@ -47,7 +47,7 @@ class ShareDelivery:
         self._wait = WaitPolicy(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
         self._fetcher.wake()
         # Always yielding to the event loop keeps acknowledgements and renewals flowing.
-        self._timer = asyncio.get_running_loop().call_soon(self._poll)
+        self._timer = self._client.loop.asyncio_loop.call_soon(self._poll)
         return call
 
     @property
@@ -66,8 +66,19 @@ class ShareDelivery:
         return self._limit - len(self.buffer)
 
     def receive(self, slices: List[RecordSlice]) -> None:
-        self.buffer.add(slices)
-        self._poll()
+        if self._limit:
+            self.buffer.add(slices)
+            self._poll()
+        else:
+            # A process() that has ended requested these, and no consume() may ever follow.
+            for each in slices:
+                each.acknowledge(RELEASE)
+
+    def suspend(self) -> List[RecordSlice]:
+        """Release the batch, and return the undelivered records for ``process()``."""
+        self.settle(RELEASE)
+        self._limit = 0
+        return self.buffer.clear()
 
     def _poll(self) -> None:
         call = self.call
@@ -89,7 +100,7 @@ class ShareDelivery:
         if remaining <= 0:
             return self._deliver()
         self._cancel_timer()
-        self._timer = asyncio.get_running_loop().call_later(max(0, min(remaining, due - now)), self._poll)
+        self._timer = self._client.loop.asyncio_loop.call_later(max(0, min(remaining, due - now)), self._poll)
         self._fetcher.wake()
 
     def _deliver(self) -> None:

@@ -5,7 +5,6 @@ than the receiver could take when they were sent.
 """
 from __future__ import annotations
 
-import asyncio
 import collections
 import logging
 import math
@@ -45,8 +44,6 @@ class Receiver(Protocol):
 
 
 class ShareFetcher:
-    """``failed`` is {partition: reason} for the acknowledgements that failed since the last ``commit()``."""
-
     receiver: Receiver
 
     def __init__(self, client: Any, tasks: Any) -> None:
@@ -54,8 +51,10 @@ class ShareFetcher:
         self.links: Dict[int, LeaderLink] = {}
         self.outcomes: Counter[str] = collections.Counter(dict.fromkeys([*OUTCOMES.values(), FAILED], 0))
         self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
-        self.failed: Dict[TP, str] = {}
         self.has_fetched = False
+        # {partition: reason} for the failed acknowledgements: those not yet reported, and those of each pending flush
+        self._unreported: Dict[TP, str] = {}
+        self._flushes: Dict[object, Dict[TP, str]] = {}
         self._assigned: FrozenSet[TP] = frozenset()
         self._retry_at: Dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
@@ -93,7 +92,8 @@ class ShareFetcher:
         self._route_at = min(self._retry_at.values(), default=math.inf)
         for broker_id in by_leader.keys() - self.links.keys():
             session = ShareSession(self.client.group_name, self.member_id)
-            ledger = Ledger(self.outcomes, self.wake, self._acknowledgement_failed)
+            max_idle = self.client.connections_max_idle_ms / 1000.0
+            ledger = Ledger(self.outcomes, self.wake, self._acknowledgement_failed, max_idle)
             self.links[broker_id] = LeaderLink(self, broker_id, session, ledger)
         for broker_id, link in self.links.items():
             link.assigned = frozenset(by_leader.get(broker_id, ()))
@@ -108,7 +108,7 @@ class ShareFetcher:
         """Dispatch in the next event-loop iteration, so that this one's acknowledgements share a request."""
         if not (self._is_scheduled or self.client.cluster.stopped):
             self._is_scheduled = True
-            asyncio.get_running_loop().call_soon(self._dispatch)
+            self.client.loop.asyncio_loop.call_soon(self._dispatch)
 
     def _dispatch(self) -> None:
         self._is_scheduled, now = False, clock.now()
@@ -223,7 +223,8 @@ class ShareFetcher:
             log.warning(text + "share.renew.acknowledge.enable (further refusals are not logged): %s", error)
 
     def _acknowledgement_failed(self, tp: SharePartition, count: int, reason: str) -> None:
-        self.failed[tp[:2]] = reason
+        for failed in (self._unreported, *self._flushes.values()):
+            failed[tp[:2]] = reason
         text = "share group %s: could not acknowledge %d records of %s[%d], which may be redelivered: %s"
         self._warnings.warn(tp.topic, text, self.client.group_name, count, tp.topic, tp.partition, reason)
 
@@ -244,10 +245,17 @@ class ShareFetcher:
         for link in self.links.values():
             link.ledger.release_all()
 
-    async def flush(self, deadline: float) -> bool:
-        """Wait until the acknowledgements made so far have succeeded or failed. Return False at the deadline."""
-        pending = [each for link in self.links.values() for each in link.ledger.pending]
-        return await self._until(lambda: not any(each in each.ledger.pending for each in pending), deadline)
+    async def flush(self, deadline: float) -> Optional[Dict[TP, str]]:
+        """Wait for the acknowledgements made so far. Return {partition: reason} of failures, or None on a timeout."""
+        pending, key = [each for link in self.links.values() for each in link.ledger.pending], object()
+        failed = self._flushes[key] = dict(self._unreported)
+        try:
+            if not await self._until(lambda: not any(each in each.ledger.pending for each in pending), deadline):
+                return None
+        finally:
+            del self._flushes[key]
+        self._unreported.clear()
+        return failed
 
     async def close(self, deadline: float) -> None:
         """Release what is held, and close the sessions. A fetch that was abandoned instead could still lock records."""

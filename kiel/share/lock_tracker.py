@@ -68,12 +68,14 @@ class Ledger:
     :param counts: receives the number of records for each outcome
     :param changed: called when there is a new acknowledgement to send
     :param failed: called with the partition, the number of records and the reason when acknowledgements fail
+    :param max_idle: the seconds without a request after which the connection closes, which ends its locks
     """
 
     def __init__(
-        self, counts: Counter[str], changed: Callable[[], None], failed: Callable[[SharePartition, int, str], None]
-    ) -> None:
-        self._counts, self._changed, self._failed = counts, changed, failed
+        self, counts: Counter[str], changed: Callable[[], None], failed: Callable[[SharePartition, int, str], None],
+        max_idle: float = math.inf,
+    ) -> None:  # fmt: skip
+        self._counts, self._changed, self._failed, self._max_idle = counts, changed, failed, max_idle
         self.lock_seconds = 30.0
         self.held: Dict[SharePartition, Set[Acquisition]] = {}
         self.pending: Set[Acquisition] = set()
@@ -125,15 +127,19 @@ class Ledger:
     def has_unacknowledged(self) -> bool:
         return any(HELD in each.states for held in self.held.values() for each in held)
 
+    @property
+    def _renew_interval(self) -> float:
+        return min(self.lock_seconds, self._max_idle) / 2
+
     def renew_at(self) -> float:
-        """Return when the oldest lock has used half of its time."""
-        return min([each.locked_at for each in self._renewable()], default=math.inf) + self.lock_seconds / 2
+        """Return when the oldest lock is due for renewal."""
+        return min([each.locked_at for each in self._renewable()], default=math.inf) + self._renew_interval
 
     def due(self, now: float) -> Acks:
         """Return the ascending ranges to send now. Locks that are nearly due join a renewal."""
         chosen = dict.fromkeys(self.pending, _PENDING_RUNS)
         if now >= self.renew_at():
-            before = now - self.lock_seconds / 4
+            before = now - self._renew_interval / 2
             chosen.update((each, _UNSETTLED_RUNS) for each in self._renewable() if each.locked_at <= before)
         acks: Acks = collections.defaultdict(list)
         for each, runs in chosen.items():

@@ -98,7 +98,7 @@ class ShareContext:
     def member_changed(self) -> None:
         if self.member.machine.is_in_doubt != self._was_in_doubt:
             self._assign(self.assigned)
-        if self.member.machine.state == "away":
+        if self.member.machine.is_stale:
             self._on_absence()
 
     def tell(self, error: Exception) -> None:

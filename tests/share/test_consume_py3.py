@@ -1,11 +1,14 @@
 """ShareConsumer's batches, acknowledgements and settings, and the administration of its group."""
 import asyncio
+import contextlib
 import re
 
 import pytest
+from tornado import ioloop
 
 import kiel
-from tests.share.harness_py3 import BOTH, EMBEDDED, batch, collect, outcomes, scenario
+from kiel.testing import EmbeddedCluster
+from tests.share.harness_py3 import BOTH, EMBEDDED, JobQueue, batch, collect, outcomes, scenario
 from tests.support.waiting import until
 
 
@@ -76,6 +79,46 @@ async def test_refused_renewal_warns_once_and_keeps_the_lock(queue, logbook):
     await consumer.close(acknowledge=True)
     assert outcomes(consumer) == {"accepted": 2}
     assert len(logbook.expect("share.renew.acknowledge.enable")) == 1
+
+
+@scenario()
+async def test_locks_outlast_connections_max_idle_ms(queue):
+    await queue.put([0])
+    consumer = await queue.consumer(connections_max_idle_ms=2000)
+    await batch(consumer)
+    await asyncio.sleep(5)
+    await consumer.close(acknowledge=True)
+    assert outcomes(consumer).keys() == {"accepted", "renewed"}
+
+
+@scenario()
+async def test_concurrent_commits_all_report_a_failure(queue, logbook):
+    await queue.put([0])
+    consumer = await queue.consumer()
+    await batch(consumer)
+    queue.cluster.push_errors("share_acknowledge", ["SHARE_SESSION_NOT_FOUND"])
+    consumer.acknowledge()
+    results = await asyncio.gather(consumer.commit(), consumer.commit(), return_exceptions=True)
+    assert [type(each) for each in results] == [kiel.CommitFailedError] * 2
+    await consumer.commit()
+    logbook.expect("could not acknowledge 1 records")
+
+
+@pytest.mark.real_time
+def test_acknowledgements_between_event_loop_runs():
+    with EmbeddedCluster() as cluster, contextlib.closing(ioloop.IOLoop(make_current=False)) as loop:
+        queue = JobQueue(cluster.brokers)
+        try:
+            loop.run_sync(queue.create)
+            loop.run_sync(lambda: queue.put(range(2)))
+            consumer = loop.run_sync(queue.consumer)
+            consumer.reject(loop.run_sync(lambda: batch(consumer, 1))[0])
+            loop.run_sync(lambda: batch(consumer))
+            consumer.acknowledge()
+            loop.run_sync(consumer.commit)
+            assert outcomes(consumer) == {"accepted": 1, "rejected": 1}
+        finally:
+            loop.run_sync(queue.cleanup.aclose)
 
 
 @scenario()

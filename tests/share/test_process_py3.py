@@ -75,6 +75,22 @@ async def test_raise_releases_the_record(queue, logbook):
     logbook.expect("bad job")
 
 
+@scenario()
+async def test_record_acquired_after_cancellation_is_released(queue):
+    proxy, consumer = await queue.proxied()
+
+    async def cancel_meanwhile(request, forward):
+        proxy.hooks.clear()
+        processing.cancel()
+        await asyncio.wait([processing])
+        await queue.put([0])
+        return await forward()
+
+    proxy.hooks["share_fetch"] = cancel_meanwhile
+    processing = consumer.process(fail)
+    await until(lambda: outcomes(consumer) == {"released": 1}, 5)
+
+
 @scenario(record_lock_duration_ms=2000)
 async def test_outage_acquires_only_probes_and_drops_nothing(queue, logbook):
     await queue.put(range(100))

@@ -228,10 +228,10 @@ class ShareConsumer(Client):
         :raises DeadlineError: there was no result within `api_timeout_ms`
         """
         self.check_usable()
-        if not await self._fetcher.flush(clock.now() + self.api_timeout_ms / 1000.0):
+        failed = await self._fetcher.flush(clock.now() + self.api_timeout_ms / 1000.0)
+        if failed is None:
             text = "share group %s: acknowledgements were not confirmed within %d ms (api_timeout_ms)"
             raise DeadlineError(text % (self.group_name, self.api_timeout_ms))
-        failed, self._fetcher.failed = self._fetcher.failed, {}
         if failed:
             reason = "acknowledgements failed (%s), so records may be redelivered" % next(iter(failed.values()))
             raise CommitFailedError(self.group_name, set(failed), reason)

@@ -15,7 +15,6 @@ from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_topics import FailureTopics
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.share_runner import ShareRunner
-from kiel.share.lock_tracker import RELEASE
 
 
 def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
@@ -63,8 +62,7 @@ class ShareProcessing:
         runner = ShareRunner(fetcher, member, consumer._holds, self._handler, self._options, dead_letters, retries)
         self._runner = fetcher.receiver = runner
         try:
-            delivery.settle(RELEASE)
-            runner.receive(delivery.buffer.clear())
+            runner.receive(delivery.suspend())
             await runner.run()
         finally:
             fetcher.receiver = delivery
