@@ -20,8 +20,9 @@ except ImportError:
 
 _sorting = json.JSONEncoder(sort_keys=True)
 _encode, _encode_as_it_is = _sorting.encode, json.JSONEncoder().encode
-# Calling json's C encoder directly saves a quarter of the time for small values. On Python 2.7 it cannot sort keys.
+# Reusing json's C encoders saves a third of the time for small values. On Python 2.7 they cannot sort keys.
 _make_encoder = getattr(json.encoder, "c_make_encoder", None) if six.PY3 else None
+_idle_encoders = []
 _refuse, _quote = _sorting.default, json.encoder.encode_basestring_ascii
 _scan = json.JSONDecoder().scan_once
 
@@ -39,8 +40,15 @@ def to_json(message):
     try:
         if _make_encoder is None:
             return _encode(message).encode("utf-8")
-        # (markers, default, string encoder, indent, separators, sort_keys, skipkeys, allow_nan)
-        return "".join(_make_encoder({}, _refuse, _quote, None, ": ", ", ", True, False, True)(message, 0)).encode()
+        try:
+            encoder = _idle_encoders.pop()
+        except IndexError:
+            # (markers, default, string encoder, indent, separators, sort_keys, skipkeys, allow_nan)
+            encoder = _make_encoder({}, _refuse, _quote, None, ": ", ", ", True, False, True)
+        value = "".join(encoder(message, 0)).encode()
+        # An encoder that raised is dropped, because its cycle detection still holds parts of the message.
+        _idle_encoders.append(encoder)
+        return value
     except TypeError:
         # Keys can't be compared if they are numbers and texts, say. (What can't be JSON at all fails again.)
         return _encode_as_it_is(_sorted_by_text(message)).encode("utf-8")

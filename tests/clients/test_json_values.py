@@ -178,6 +178,14 @@ def test_keys_that_are_numbers_and_texts():
         json_values.to_json({"a": 1, (1, 2): 2})
 
 
+def test_message_can_be_serialized_after_a_failed_attempt():
+    message = {"a": [Unknown()]}
+    with pytest.raises(TypeError):
+        json_values.to_json(message)
+    message["a"][0] = 1
+    assert json_values.to_json(message) == b'{"a": [1]}'
+
+
 def dumped(message):
     return json.dumps(message, sort_keys=True).encode("ascii")
 
