@@ -105,6 +105,11 @@ class Connection(object):
         return self.state == "ready" and self.versions in (old_brokers.KAFKA_0_8_2, old_brokers.KAFKA_0_9)
 
     @property
+    def round_trip(self):
+        """The seconds that a ready connection's version handshake took, as an estimate of its network latency."""
+        return self.since["authenticating"] - self.since["handshaking"]
+
+    @property
     def socket(self):
         """The socket of a connection that is ready, an SSLSocket with TLS; nobody may read from it or write to it."""
         return self._stream.socket

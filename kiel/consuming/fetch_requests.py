@@ -13,10 +13,13 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     TP = Tuple[str, int]
 
 # The minimum broker-side wait, so that a short max_wait_time does not cause busy polling.
-LEAST_WAIT_MS = 50
+MIN_WAIT_MS = 50
 
 # The response size limit, unless `max_bytes` is larger. It bounds what one broker can deliver per round trip.
 RESPONSE_BYTES = 2 * 1024 * 1024
+
+# With a round trip this long, waiting for a response takes longer than decoding it, so the limit is doubled.
+DISTANT_SECONDS = 0.005
 
 # Limits encoding and decoding time, which blocks the event loop. A session gets the remaining partitions in the
 # following requests. Without a session, requests rotate through the partitions.
@@ -28,21 +31,21 @@ BOUNDED, IN_SESSIONS = 3, 7
 # The session id and epoch of a fetch outside of any session
 NO_SESSION = (0, -1)
 
-Asked = collections.namedtuple("Asked", ("reader", "moves", "fetch_offset", "leader_epoch", "topic_id", "max_bytes"))
+FetchEntry = collections.namedtuple("FetchEntry", "reader moves fetch_offset leader_epoch topic_id max_bytes")
 
 
 class FetchRequests(object):
     """The request state for one broker.
 
-    ``asked`` is {(topic, partition): Asked} for the request in flight. ``are_more`` means that some partitions did not
-    fit into it.
+    ``asked`` is {(topic, partition): FetchEntry} for the request in flight. ``are_more`` means that some partitions
+    did not fit into it.
 
     :param client: the consumer
     """
 
     def __init__(self, client, broker_id):
         # type: (Any, int) -> None
-        self.asked = {}  # type: Dict[TP, Asked]
+        self.asked = {}  # type: Dict[TP, FetchEntry]
         self.session = FetchSession()
         self._client, self._broker_id = client, broker_id
         self._pending_changes = collections.OrderedDict()  # type: OrderedDict[TP, Optional[PartitionReader]]
@@ -57,7 +60,7 @@ class FetchRequests(object):
         self._pending_changes[reader.topic, reader.partition] = reader if is_ready else None
 
     def over(self):
-        # type: () -> Dict[TP, Asked]
+        # type: () -> Dict[TP, FetchEntry]
         """End the request in flight and return the partitions that it covered."""
         asked, self.asked = self.asked, {}
         return asked
@@ -67,26 +70,26 @@ class FetchRequests(object):
         """Return the name of a topic that was requested by id, or an empty string."""
         return self._names_outside.get(topic_id) or self._names.get(topic_id, u"")
 
-    def next(self, readers, are_all, are_some_full, free):
+    def next(self, readers, is_complete, any_full, free):
         # type: (Collection[PartitionReader], bool, bool, int) -> FetchRequest
         """Build the FetchRequest for `readers`. In a session, it lists only the changes.
 
-        `are_all`: these are all the fetchable readers. `are_some_full`: others are waiting for buffer space. `free`:
+        `is_complete`: these are all the fetchable readers. `any_full`: others are waiting for buffer space. `free`:
         the total free buffer space in bytes.
         """
         client, session = self._client, self.session
-        forgotten = {}  # type: Dict[TP, Asked]
+        forgotten = {}  # type: Dict[TP, FetchEntry]
         self._names_outside = {}
-        if are_all and self._has_sessions():
+        if is_complete and self._has_sessions():
             listed, forgotten = self._session_changes(readers)
             self.asked, names = session.wishes, self._names
             (session_id, epoch), has_topic_ids = (session.id, session.epoch), session.has_topic_ids
         else:
             listed = self.asked = self._entries(readers)
             (session_id, epoch), has_topic_ids, names = NO_SESSION, _have_topic_ids(listed), self._names_outside
-        most = max(client.max_bytes, RESPONSE_BYTES)
+        most = max(client.max_bytes, self._response_bytes())
         request = FetchRequest(
-            max_wait_ms=0 if are_some_full or not are_all else self._wait_ms(len(readers)),
+            max_wait_ms=0 if any_full or not is_complete else self._wait_ms(len(readers)),
             min_bytes=client.min_bytes,
             max_bytes=min(free if free > 0 else client.max_bytes, client.max_bytes * len(readers), most),
             isolation_level=int(client._reads_committed),
@@ -103,18 +106,24 @@ class FetchRequests(object):
                 names.pop(topic.topic_id, None)
         return request
 
+    def _response_bytes(self):
+        # type: () -> int
+        connection = self._client.cluster.connected(self._broker_id)
+        is_distant = connection is not None and connection.round_trip >= DISTANT_SECONDS
+        return 2 * RESPONSE_BYTES if is_distant else RESPONSE_BYTES
+
     def _wait_ms(self, count):
         # type: (int) -> int
         """Return the broker-side wait for `count` fetchable partitions."""
-        whole = max(LEAST_WAIT_MS, self._client.max_wait_time / 2.0)
+        whole = max(MIN_WAIT_MS, self._client.max_wait_time / 2.0)
         if not self.are_more:
             return int(whole)
         # A session gets the remaining partitions immediately. Otherwise a full rotation must fit into the wait.
         return 0 if self.session.is_open else int(whole * MAX_PARTITIONS / count)
 
     def _session_changes(self, readers):
-        # type: (Collection[PartitionReader]) -> Tuple[Dict[TP, Asked], Dict[TP, Asked]]
-        """Return the updated and the forgotten partitions of the session's next request, each as {tp: Asked}."""
+        # type: (Collection[PartitionReader]) -> Tuple[Dict[TP, FetchEntry], Dict[TP, FetchEntry]]
+        """Return the updated and the forgotten partitions of the session's next request, each as {tp: FetchEntry}."""
         session = self.session
         if session.is_new:
             # Queue the partitions that the first request left out. Doing so before the broker grants a session could
@@ -144,10 +153,10 @@ class FetchRequests(object):
         A session reports an unchanged end offset only once, so a replacement reader would miss it. Topic ids cannot
         change in a session, and either all of its topics have one or none does.
         """
-        wish = self.session.wishes.get(tp)
-        if wish is None:
+        entry = self.session.wishes.get(tp)
+        if entry is None:
             return self.session.has_topic_ids and reader.topic_id == NO_UUID
-        return wish.reader is not reader or wish.topic_id != reader.topic_id
+        return entry.reader is not reader or entry.topic_id != reader.topic_id
 
     def _has_sessions(self):
         # type: () -> bool
@@ -160,26 +169,26 @@ class FetchRequests(object):
         return False
 
     def _entries(self, readers):
-        # type: (Collection[PartitionReader]) -> Dict[TP, Asked]
-        """Return {tp: Asked} for as many readers as fit, rotating the first one for fairness."""
-        wishes = collections.OrderedDict()  # type: Dict[TP, Asked]
-        share = self._partition_bytes(min(len(readers), MAX_PARTITIONS))
+        # type: (Collection[PartitionReader]) -> Dict[TP, FetchEntry]
+        """Return {tp: FetchEntry} for as many readers as fit, rotating the first one for fairness."""
+        entries = collections.OrderedDict()  # type: Dict[TP, FetchEntry]
+        limit = self._partition_bytes(min(len(readers), MAX_PARTITIONS))
         extra = max(self._client.max_bytes, RESPONSE_BYTES)
         self.are_more = len(readers) > MAX_PARTITIONS
         self._turn += MAX_PARTITIONS if self.are_more else 1
         for reader in _rotated(list(readers), self._turn)[:MAX_PARTITIONS]:
-            if reader.cut_size > share:
-                if wishes and reader.cut_size > extra:
+            if reader.cut_size > limit:
+                if entries and reader.cut_size > extra:
                     # Its large batch is fetched in a later rotation.
                     continue
                 extra -= reader.cut_size
-            wishes[reader.topic, reader.partition] = self._entry(reader, max(share, reader.cut_size))
-        return wishes
+            entries[reader.topic, reader.partition] = self._entry(reader, max(limit, reader.cut_size))
+        return entries
 
     def _entry(self, reader, max_bytes=None):
-        # type: (PartitionReader, Optional[int]) -> Asked
+        # type: (PartitionReader, Optional[int]) -> FetchEntry
         max_bytes = max_bytes or self._client.max_bytes
-        return Asked(reader, reader.moves, reader.fetch_offset, reader.leader_epoch, reader.topic_id, max_bytes)
+        return FetchEntry(reader, reader.moves, reader.fetch_offset, reader.leader_epoch, reader.topic_id, max_bytes)
 
     def _partition_bytes(self, count):
         # type: (int) -> int
@@ -193,9 +202,9 @@ class FetchRequests(object):
         return most if supported is None or supported >= BOUNDED else min(most, max(most, RESPONSE_BYTES) // count)
 
 
-def _have_topic_ids(wishes):
-    # type: (Dict[TP, Asked]) -> bool
-    return all(asked.topic_id != NO_UUID for asked in wishes.values())
+def _have_topic_ids(entries):
+    # type: (Dict[TP, FetchEntry]) -> bool
+    return all(asked.topic_id != NO_UUID for asked in entries.values())
 
 
 def _rotated(readers, turn):
@@ -205,17 +214,17 @@ def _rotated(readers, turn):
 
 
 def _by_topic(tps):
-    # type: (Dict[TP, Asked]) -> Iterable[Tuple[str, List[Tuple[int, Asked]]]]
+    # type: (Dict[TP, FetchEntry]) -> Iterable[Tuple[str, List[Tuple[int, FetchEntry]]]]
     """[(topic, [(partition, value)])] for {(topic, partition): value}."""
-    topics = collections.OrderedDict()  # type: Dict[str, List[Tuple[int, Asked]]]
+    topics = collections.OrderedDict()  # type: Dict[str, List[Tuple[int, FetchEntry]]]
     for (topic, partition), value in tps.items():
         topics.setdefault(topic, []).append((partition, value))
     return topics.items()
 
 
 def _fetch_topic(topic, partitions):
-    # type: (str, List[Tuple[int, Asked]]) -> FetchTopic
-    """The FetchTopic for [(partition, Asked)]."""
+    # type: (str, List[Tuple[int, FetchEntry]]) -> FetchTopic
+    """The FetchTopic for [(partition, FetchEntry)]."""
     return FetchTopic(
         topic=topic,
         topic_id=partitions[0][1].topic_id,
@@ -232,8 +241,8 @@ def _fetch_topic(topic, partitions):
 
 
 def _forgotten_topic(topic, partitions):
-    # type: (str, List[Tuple[int, Asked]]) -> ForgottenTopic
-    """The ForgottenTopic for [(partition, Asked)]."""
+    # type: (str, List[Tuple[int, FetchEntry]]) -> ForgottenTopic
+    """The ForgottenTopic for [(partition, FetchEntry)]."""
     return ForgottenTopic(
         topic=topic, topic_id=partitions[0][1].topic_id, partitions=[partition for partition, _ in partitions]
     )

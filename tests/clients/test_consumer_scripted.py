@@ -662,12 +662,25 @@ def test_what_is_fetched_ahead_is_bounded():
 
 @pytest.mark.parametrize("max_bytes, asked_for", [(2 ** 20, 2 ** 21), (2 ** 22, 2 ** 22)])
 @on_loop()
-def test_responses_are_not_so_large_that_reading_one_holds_the_loop(max_bytes, asked_for):
+def test_responses_are_not_so_large_that_reading_one_holds_the_loop(max_bytes, asked_for, monkeypatch):
+    monkeypatch.setattr("kiel.consuming.fetch_requests.DISTANT_SECONDS", 1)
     with ScriptedBroker() as broker:
         broker.topics = {"t": {number: 1 for number in range(32)}}
         consumer = yield impatient(broker, max_bytes=max_bytes)
         yield consumer.consume("t", start=BEGINNING)
         assert {call.body.max_bytes for call in broker.seen("fetch")} == {asked_for}
+        yield consumer.close()
+
+
+@on_loop()
+def test_distant_broker_gets_larger_fetches():
+    with ScriptedBroker() as broker:
+        broker.topics = {"t": {number: 1 for number in range(32)}}
+        broker.on("api_versions", scripted.Late(0.02))
+        consumer = yield impatient(broker)
+        yield consumer.consume("t", start=BEGINNING)
+        yield until(lambda: broker.seen("fetch"))
+        assert {call.body.max_bytes for call in broker.seen("fetch")} == {2 ** 22}
         yield consumer.close()
 
 
