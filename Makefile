@@ -35,8 +35,10 @@ test-slow: $(VENV)/test.stamp
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
 	$(VENV)/bin/pytest -n 4 --dist loadfile --no-loadscope-reorder -m "slow and not soak"
 
+TOX_OPTIONS := $(if $(CI),--skip-missing-interpreters=false)
 test-pythons: $(TOOLS)/stamp
-	$(TOOLS)/bin/tox $(if $(CI),--skip-missing-interpreters=false)
+	$(TOOLS)/bin/tox run-parallel --parallel 3 --notest $(TOX_OPTIONS)
+	$(TOOLS)/bin/tox run --skip-pkg-install $(TOX_OPTIONS)
 
 # The full fault trials. Run those of the subject that you changed: make soak TESTS=tests/kafka/test_group_trial.py
 soak: $(VENV)/test.stamp
