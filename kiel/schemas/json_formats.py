@@ -150,4 +150,5 @@ def _validator(schema: ResolvedSchema) -> Any:
 
     has_draft = isinstance(root, dict) and "$schema" in root
     build = _library().validator_for if has_draft else _library().Draft7Validator
-    return build(root, retriever=retrieve, validate_formats=False, base_uri=BASE_URI)
+    # Errors are logged, so the mask keeps record contents out of them.
+    return build(root, retriever=retrieve, validate_formats=False, base_uri=BASE_URI, mask="the value")

@@ -124,6 +124,11 @@ def test_reader_defaults_are_decoded_and_not_shared():
     )
 
 
+def test_reader_drops_array():
+    old = record("R", scores=array("double"), id="int")
+    assert read(old, write(old, {"scores": [0.5], "id": 1}), record("R", id="int")) == {"id": 1}
+
+
 def test_aliases_and_enum_default():
     reader = dict(record("New", status=dict(STATE, symbols=["NEW"], default="NEW")), aliases=["Old"])
     reader["fields"][0]["aliases"] = ["state"]
@@ -148,6 +153,9 @@ def test_named_type_moves_between_versions():
     (ORDER, b"\2\0", record("shop.Order", total="int"), "total"),
     (array("null"), b"\x80\x92\xf4\x01\0", None, "2000000 items are too many"),
     (array(record("Empty")), b"\x80\x92\xf4\x01\0", None, "too many"),
+    (record("R", old=array("double")), b"\x80" * 8 + b"\1", record("R"), r"field old: \d+ items are too many"),
+    (record("R", at=TIMESTAMP), b"\x80" * 8 + b"\1", None, "field at: invalid timestamp-millis"),
+    ('"bytes"', b"raw", ORDER, "bytes cannot be read as shop.Order"),
     pytest.param(CHAIN, b"\2" * 200000 + b"\0", None, "nested more than", id="deep"),
 ])  # fmt: skip
 @async_test

@@ -1,6 +1,7 @@
 """Decodes Avro payloads with schema resolution, and finds the field at which an invalid one fails."""
 from __future__ import annotations
 
+import functools
 import io
 from typing import Any, Callable, Dict, Optional, Set, Tuple
 
@@ -23,10 +24,9 @@ _PROMOTIONS = {
 
 
 def compile_reader(writer: AvroSchema, reader: Optional[AvroSchema] = None, model: Optional[Model] = None) -> Read:
-    if writer.root.kind == "bytes" and "logicalType" not in writer.root.definition:
-        # Confluent's format omits the length.
-        return bytes.decode if reader is not None and reader.root.kind == "string" else bytes
     target = reader or writer
+    if writer.root.kind == "bytes" and "logicalType" not in writer.root.definition:
+        return functools.partial(_read_raw_bytes, writer.root, target.root, model)
     wrap, marked = writer.root.kind != "record" or target.root.kind != "record", target.ambiguous_records()
     written_types: Dict[str, Any] = {}
     wanted_types: Dict[str, Any] = {}
@@ -42,7 +42,8 @@ def compile_reader(writer: AvroSchema, reader: Optional[AvroSchema] = None, mode
     rebuild = _rebuilder(model, marked) if marked or has_mutable_defaults else None
     arrays = [each for each in writer.types if each.kind == "array"]
     must_scan = writer.is_recursive or any(_is_empty(each.children[0]) for each in arrays)
-    decode, open_stream = codec().schemaless_reader, io.BytesIO
+    decode = codec().schemaless_reader
+    open_stream = CheckedStream if _skips_fixed_width_array(writer, target) else io.BytesIO
 
     def read(data: bytes) -> Any:
         if must_scan:
@@ -52,9 +53,9 @@ def compile_reader(writer: AvroSchema, reader: Optional[AvroSchema] = None, mode
             value = decode(stream, written, wanted)
         except Exception:
             # fastavro's errors do not name the field.
-            PayloadScanner(data).scan(writer.root, target.root)
+            PayloadScanner(data, checks_logical_types=True).scan(writer.root, target.root)
             raise
-        if stream.read(1):
+        if stream.read():
             raise ValueError("bytes remain after the value, so it was written with another schema")
         if wrap:
             value = value["value"]
@@ -63,6 +64,35 @@ def compile_reader(writer: AvroSchema, reader: Optional[AvroSchema] = None, mode
         return value if model is None else model.from_plain(value)
 
     return read
+
+
+def _read_raw_bytes(written: AvroType, wanted: AvroType, model: Optional[Model], data: bytes) -> Any:
+    """Confluent's format omits the length of top-level bytes."""
+    value = data.decode() if wanted.kind != "bytes" and _resolve(written, wanted).kind == "string" else data
+    return value if model is None else model.from_plain(value)
+
+
+class CheckedStream(io.BytesIO):
+    """Raises EOFError instead of returning too few bytes."""
+
+    def read(self, size: Any = -1) -> bytes:
+        data = super().read(size)
+        if len(data) < size:
+            raise EOFError("the payload is truncated")
+        return data
+
+
+def _skips_fixed_width_array(writer: AvroSchema, reader: AvroSchema) -> bool:
+    """Whether the reader may drop such an array. fastavro 1.9 skips all declared items, even past the payload."""
+    kept = {(each.name, field["name"]) for each in reader.types for field, _ in each.fields()}
+    written = {(each.name, field["name"]): child for each in writer.types for field, child in each.fields()}
+    dropped = [child for name, child in written.items() if name not in kept]
+    seen = set(dropped)
+    for node in dropped:
+        dropped += set(node.children) - seen
+        seen.update(node.children)
+    kinds = {each.kind for each in seen}
+    return "array" in kinds and not kinds.isdisjoint(("boolean", "float", "double", "fixed"))
 
 
 def _by_name(parsed: Any) -> Any:
@@ -137,7 +167,9 @@ def _resolve(written: AvroType, wanted: AvroType) -> AvroType:
 class PayloadScanner:
     """Walks a payload without building values. It raises FieldError where the payload is invalid or unsafe."""
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data: bytes, checks_logical_types: bool = False) -> None:
+        self._checks_logical_types = checks_logical_types
+        self._parsed: Dict[AvroType, Any] = {}
         self._data, self._position, self._items_left = data, 0, len(data) + MAX_EMPTY_ITEMS
 
     def scan(self, node: AvroType, wanted: AvroType, depth: int = 0) -> None:
@@ -148,6 +180,7 @@ class PayloadScanner:
             node = self._choose(node.children)
         if wanted is not node:
             wanted = _resolve(node, wanted)
+        start = self._position
         if node.kind in ("record", "array", "map"):
             for step, child, wanted_child in (self._fields if node.kind == "record" else self._items)(node, wanted):
                 try:
@@ -166,6 +199,16 @@ class PayloadScanner:
             self._take(self._long())
         else:
             self._take(node.definition["size"] if node.kind == "fixed" else _WIDTHS[node.kind])
+        if self._checks_logical_types and "logicalType" in node.definition:
+            self._check_logical_type(node, self._data[start : self._position])
+
+    def _check_logical_type(self, node: AvroType, data: bytes) -> None:
+        if node not in self._parsed:
+            self._parsed[node] = parse(node, True)
+        try:
+            codec().schemaless_reader(io.BytesIO(data), self._parsed[node])
+        except (ValueError, ArithmeticError) as error:
+            raise FieldError(f"invalid {node.definition['logicalType']}: {error}") from None
 
     def _fields(self, node: AvroType, wanted: AvroType) -> Any:
         by_name = {field["name"]: child for field, child in wanted.fields()}
