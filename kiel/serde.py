@@ -8,19 +8,25 @@ from kiel import clock, futures
 from kiel.exc import DeadlineError, Retry
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterable, Optional, Tuple  # noqa: F401
+    from typing import Any, Callable, Iterable, Optional, Sequence, Tuple  # noqa: F401
 
 
 class NotReady(Retry):
     """A schema is not available yet. Call again when ``future`` resolves, or after ``after_ms``.
 
-    The Future is shared and never fails. ``attempts`` counts the failed requests so far.
+    The Future is shared and never fails. ``attempts`` counts the failed requests so far. ``requests`` are the asyncio
+    Tasks that this call started. The caller cancels them when it closes, and any other waiter then starts its own.
     """
 
-    def __init__(self, message, future, after_ms, attempts):
-        # type: (str, Any, float, int) -> None
+    def __init__(self, message, future, after_ms, attempts, requests):
+        # type: (str, Any, float, int, Sequence[Any]) -> None
         super(NotReady, self).__init__(message, after_ms)
-        self.future, self.attempts = future, attempts
+        self.future, self.attempts, self.requests = future, attempts, requests
+
+    def cancel(self):
+        # type: () -> Any
+        """Cancel the requests, and return a Future that resolves when they have ended."""
+        return futures.ended([each for each in self.requests if each.cancel()])
 
 
 class Deferred(object):
@@ -52,8 +58,9 @@ class Serde(object):
         raise NotImplementedError
 
     def prefetch(self, upcoming, is_key):
-        # type: (Iterable[Tuple[Optional[bytes], Any]], bool) -> None
-        """Request the schemas of the upcoming (data, headers), so that the waits for them overlap."""
+        # type: (Iterable[Tuple[Optional[bytes], Any]], bool) -> Sequence[Any]
+        """Request the schemas of the upcoming (data, headers), so that their waits overlap. Return the new Tasks."""
+        return ()
 
     def to_json(self, value):
         # type: (Any) -> bytes
@@ -86,4 +93,5 @@ def when_ready(function, timeout_ms):
         try:
             yield futures.within(deadline - clock.now(), waiting.future)
         except gen.TimeoutError:
+            yield waiting.cancel()
             raise DeadlineError("timed out after %d ms while %s" % (timeout_ms, waiting))

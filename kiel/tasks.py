@@ -5,7 +5,7 @@ import random
 from kiel import backoff, futures
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Set  # noqa: F401
+    from typing import Any, Callable, Iterable, Set  # noqa: F401
 
 log = logging.getLogger(__name__)
 
@@ -17,7 +17,8 @@ class Tasks(object):
         # type: (Any) -> None
         self._client = client
         self._running = set()  # type: Set[Any]
-        self._closed = futures.Bell()
+        self._cancellable = set()  # type: Set[Any]
+        self._closed, self._has_closed = futures.Bell(), False
 
     def spawn(self, task):
         # type: (Any) -> None
@@ -35,6 +36,15 @@ class Tasks(object):
 
         self._running.add(future)
         future.add_done_callback(ended)
+
+    def cancel_on_close(self, tasks):
+        # type: (Iterable[Any]) -> None
+        """Track asyncio Tasks that close() cancels and then waits for."""
+        for task in tasks:
+            self._cancellable.add(task)
+            self.when_ended(task, self._cancellable.discard)
+            if self._has_closed:
+                task.cancel()
 
     def _ended(self, task):
         # type: (Any) -> None
@@ -66,7 +76,10 @@ class Tasks(object):
 
     def stop_sleeping(self):
         # type: () -> None
-        """Wake all sleeping tasks, because the client has closed."""
+        """Wake all sleeping tasks and cancel the cancellable ones, because the client has closed."""
+        self._has_closed = True
+        for task in self._cancellable:
+            task.cancel()
         self._closed.ring()
 
     def ended(self):

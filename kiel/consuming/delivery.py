@@ -250,7 +250,8 @@ class Delivery(object):
     def _handle_failure(self, reader, piece, cause):
         """Apply `on_error` to the reader's next record. Returns a Future to wait for, or None."""
         if isinstance(cause, NotReady):
-            self._deserializer.prefetch(as_records(reader, piece, piece.columns.values[piece.start :]))
+            upcoming = as_records(reader, piece, piece.columns.values[piece.start :])
+            self._fetcher.holds.request_schemas(cause, self._deserializer, upcoming)
             reader.hold.wait_for_schema(cause)
             self.has_held = True
             return None

@@ -84,6 +84,11 @@ class Holds(object):
         self.bytes_kept = 0
         self.warnings = TopicWarnings(log)
 
+    def request_schemas(self, error, deserializer, upcoming):
+        # type: (NotReady, Any, Iterable[Any]) -> None
+        """Request the schemas of the `upcoming` raw Records too. close() cancels these requests and that of `error`."""
+        self.tasks.cancel_on_close(list(error.requests) + deserializer.prefetch(upcoming))
+
     def end_all(self):
         # type: () -> None
         for hold in list(self.active):
@@ -115,6 +120,9 @@ class Hold(object):
     def begin_attempt(self, obstacle):
         # type: (Any) -> None
         """Keep the exception that the deserializer raised, or run the awaitable that it returned."""
+        if isinstance(obstacle, NotReady):
+            # The consumer may close before a call collects this error.
+            self._holds.tasks.cancel_on_close(obstacle.requests)
         if isinstance(obstacle, Exception):
             self._error = obstacle
         else:

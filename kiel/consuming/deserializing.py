@@ -132,13 +132,14 @@ class RecordDeserializer(object):
         return lambda pair: None if pair[0] is None else decode(*pair), zip(values, headers)
 
     def prefetch(self, upcoming):
-        # type: (Iterable[Any]) -> None
-        """Request the schemas of the next raw Records."""
-        records = list(itertools.islice(upcoming, PREFETCH_RECORDS))
+        # type: (Iterable[Any]) -> List[Any]
+        """Request the schemas of the next raw Records, and return the new Tasks."""
+        records, requests = list(itertools.islice(upcoming, PREFETCH_RECORDS)), []  # type: List[Any], List[Any]
         if isinstance(self.key_deserializer, Serde):
-            self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True)
+            requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True)
         if isinstance(self.deserializer, Serde):
-            self.deserializer.prefetch([(each.value, each.headers) for each in records], False)
+            requests += self.deserializer.prefetch([(each.value, each.headers) for each in records], False) or ()
+        return requests
 
 
 def _decoder(deserializer, topic, is_key):

@@ -5,7 +5,7 @@ import asyncio
 import contextlib
 import copy
 import json
-from typing import Any, Callable, Dict, Generic, Iterable, Literal, Mapping, Optional, Tuple, TypeVar
+from typing import Any, Callable, Dict, Generic, Iterable, List, Literal, Mapping, Optional, Tuple, TypeVar
 
 from kiel import settings
 from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
@@ -79,7 +79,7 @@ class RegistryFormat(Format[T]):
         size = sum(len(each.text) + sum(len(text) for _, text in each.referenced) for each in schemas)
         if size <= MAX_INLINE_CHARACTERS:
             return run()
-        return self._compiled.get(what, what, lambda _: asyncio.get_running_loop().run_in_executor(None, run))
+        return self._compiled.get(what, what, lambda: asyncio.get_running_loop().run_in_executor(None, run))
 
     def _subject(self, topic: Optional[str], is_key: bool) -> Optional[str]:
         if self._strategy == "record":
@@ -158,12 +158,14 @@ class RegistryFormat(Format[T]):
         read = self._readers[encoded_id] = self._compile(f"schema id {schema_id}", self._compile_reader, *schemas)
         return read
 
-    def prefetch(self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool) -> None:
+    def prefetch(self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool) -> List[Any]:
+        requests: List[Any] = []
         found = [wire_format.locate(data, headers, is_key)[0] for data, headers in upcoming if data is not None]
         for encoded_id in dict.fromkeys(found):
             # An invalid id is reported when its record is decoded.
             with contextlib.suppress(ValueError):
-                self._store.prefetch(wire_format.parse_id(encoded_id))
+                requests += self._store.prefetch(wire_format.parse_id(encoded_id))
+        return requests
 
 
 @contextlib.contextmanager

@@ -1,6 +1,7 @@
 """Caches the results of asynchronous lookups for synchronous callers.
 
-Callers drive the retries: a lookup makes another attempt only if somebody still asks for it. Nothing needs closing.
+Callers drive the retries: a lookup makes another attempt only if somebody still asks for it. An attempt belongs to the
+caller that started it, so the cache needs no closing.
 """
 from __future__ import annotations
 
@@ -19,8 +20,7 @@ REFUSAL_SECONDS = 30.0
 # Beyond this many unresolved lookups, refused and abandoned ones are evicted.
 MAX_UNRESOLVED = 1024
 
-# Receives the number of failed attempts.
-Operation = Callable[[int], Awaitable[Any]]
+Operation = Callable[[], Awaitable[Any]]
 
 
 class RegistryUnavailable(KielError):
@@ -49,7 +49,7 @@ class SchemaLookup:
         self._began = self._failed_at = self._retry_at = self._used_at = clock.now()
         self._attempts, self._expires_at = 0, math.inf
         self._error: Optional[Exception] = None
-        self._wait: Optional[asyncio.Future[None]] = None
+        self._waits: Dict[asyncio.AbstractEventLoop, asyncio.Future[None]] = {}
         self.refusal: Optional[KielError] = None
 
     @property
@@ -72,24 +72,27 @@ class SchemaLookup:
         except RuntimeError:
             return SchemaError(f"{self._what} is not cached, and fetching it requires a running event loop")
         now = self._used_at = clock.now()
-        wait = self._wait
-        if wait is None or wait.done() or wait.get_loop() is not loop:
+        wait, requests = self._waits.get(loop), []
+        if wait is None or wait.done():
+            wait = loop.create_future()
+            # Other threads may be reading the dict, so it is replaced.
+            self._waits = {**{other: each for other, each in self._waits.items() if not other.is_closed()}, loop: wait}
             if now < self._retry_at:
-                wait = loop.create_future()
                 loop.call_later(self._retry_at - now, futures.resolve, wait, None)
             else:
-                wait = loop.create_task(self._attempt())
-            self._wait = wait
+                requests.append(loop.create_task(self._attempt()))
+                requests[0].add_done_callback(lambda _: futures.resolve(wait, None))
         seconds = max(self._retry_at - now, min((now - self._began) / 4, MAX_POLL_SECONDS), MIN_POLL_SECONDS)
         text = f"waiting for {self._what}" + (f": {self._error}" if self._error else "")
-        return NotReady(text, wait, seconds * 1000, self._attempts)
+        return NotReady(text, wait, seconds * 1000, self._attempts, requests)
 
     async def _attempt(self) -> None:
         if isinstance(self._error, NotRegistered):
             # An outage does not count towards missing_ms.
             self._missing_left -= clock.now() - self._failed_at
+            self._failed_at = clock.now()
         try:
-            self._store(await self._operation(self._attempts))
+            self._store(await self._operation())
         except RegistryUnavailable as error:
             self._back_off(error, MAX_BACKOFF_SECONDS)
         except NotRegistered as error:

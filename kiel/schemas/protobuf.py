@@ -70,8 +70,9 @@ class Protobuf(RegistryFormat[T]):
 
         return decode
 
-    def prefetch(self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool) -> None:
+    def prefetch(self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool) -> List[Any]:
         """Decoding needs no schemas."""
+        return []
 
     def to_json(self, value: Any) -> bytes:
         return models.display_json(self._to_dict(value, preserving_proto_field_name=True))

@@ -90,11 +90,15 @@ class SchemaStore:
 
         return self._get(schema_id, f"schema id {schema_id}", fetch, self._missing_seconds)
 
-    def prefetch(self, schema_id: SchemaId) -> None:
-        """Request a schema early. Any error is raised when its record is decoded."""
-        if self._cache.has_capacity(schema_id):
-            with contextlib.suppress(NotReady, SchemaError, SchemaMismatchError):
-                self.by_id(schema_id)
+    def prefetch(self, schema_id: SchemaId) -> Sequence[Any]:
+        """Request a schema early, and return the new Tasks. Any error is raised when its record is decoded."""
+        try:
+            if self._cache.has_capacity(schema_id):
+                with contextlib.suppress(SchemaError, SchemaMismatchError):
+                    self.by_id(schema_id)
+        except NotReady as waiting:
+            return waiting.requests
+        return ()
 
     def latest(self, subject: str) -> Tuple[int, ResolvedSchema]:
         async def fetch(url: str) -> Tuple[int, ResolvedSchema]:
@@ -116,8 +120,7 @@ class SchemaStore:
         return self._get((subject, source, register), f"the schema's id in subject {subject}", fetch)
 
     def _get(self, key: Hashable, what: str, fetch: Callable[[str], Awaitable[Any]], missing_seconds: float = 0) -> Any:
-        urls, first = self._transport.urls, self._transport.preferred
-        return self._cache.get(key, what, lambda failures: fetch(urls[(first + failures) % len(urls)]), missing_seconds)
+        return self._cache.get(key, what, self._transport.with_failover(fetch), missing_seconds)
 
     async def _resolve(self, url: str, source: SchemaSource) -> ResolvedSchema:
         texts: Dict[SchemaReference, str] = {}

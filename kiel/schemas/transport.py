@@ -3,36 +3,34 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import contextlib
 import json
 import logging
 import re
 import threading
-from typing import Any, Dict, List, Optional, Set
+from typing import Any, Awaitable, Callable, Dict, List, Optional, Set
 from urllib.parse import urlsplit
 
-from tornado.simple_httpclient import SimpleAsyncHTTPClient
-
-from kiel import callbacks, futures, settings
+from kiel import callbacks, clock, settings
 from kiel.connection import tls
+from kiel.consuming.deserializing import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
-from kiel.schemas.lookup_cache import NotRegistered, RegistryUnavailable
+from kiel.schemas import http_request
+from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable
 
 log = logging.getLogger(__name__)
 
 CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
 TIMEOUT_SECONDS = 10.0
 MAX_CONCURRENT_REQUESTS = 4
-MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
 
 
 class RegistryTransport:
-    """Sends single requests, without retries. ``preferred`` is the index of the URL that last succeeded."""
+    """Sends single requests, without retries. It prefers one URL until a request to it fails."""
 
     def __init__(self, url: Any, auth: Any, ssl_options: Any) -> None:
-        self.urls, self.preferred = _parse_urls(url), 0
-        uses_tls = any(urlsplit(each).scheme == "https" for each in self.urls)
+        self._urls, self._preferred = _parse_urls(url), 0
+        uses_tls = any(urlsplit(each).scheme == "https" for each in self._urls)
         if ssl_options is not None and not uses_tls:
             raise ConfigurationError("TLS options require a registry URL that starts with https://")
         self._context = tls.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
@@ -42,10 +40,32 @@ class RegistryTransport:
         self._failures = 0
         self._logged_levels: Set[int] = set()
 
+    def with_failover(self, fetch: Callable[[str], Awaitable[Any]]) -> Operation:
+        """Return a function that makes one attempt of ``fetch(url)``, at another URL after each failure."""
+        skipped, count = 0, len(self._urls)
+
+        async def attempt() -> Any:
+            nonlocal skipped
+            async with self._slots():
+                # Choosing only now keeps queued attempts away from a URL that has failed meanwhile.
+                index = (self._preferred + skipped) % count
+                try:
+                    return await fetch(self._urls[index])
+                except NotRegistered:
+                    skipped += 1  # This replica may lag.
+                    raise
+                except RegistryUnavailable:
+                    if index == self._preferred:
+                        self._preferred = (index + 1) % count
+                    elif skipped % count:
+                        skipped += 1
+                    raise
+
+        return attempt
+
     async def request(self, url: str, path: str, expected: Dict[str, type], body: Any = None) -> Dict[str, Any]:
         """GET `path`, or POST `body` to it. Return a response that has the `expected` fields."""
-        async with self._slots():
-            response = await self._fetch(url, path, body)
+        response = await self._fetch(url, path, body)
         status, answer = response.code, _parse_object(response.body)
         if status == 200 and all(isinstance(answer.get(name), kind) for name, kind in expected.items()):
             self._succeeded(url)
@@ -76,17 +96,12 @@ class RegistryTransport:
         authorization = self._authorization = self._authorization or await self._bearer(url)
         if authorization is not None:
             headers["Authorization"] = authorization
-        # The shared client would queue these requests behind the application's.
-        client = SimpleAsyncHTTPClient(force_instance=True, max_body_size=MAX_RESPONSE_BYTES)
         try:
-            with contextlib.closing(client):
-                context = self._context and await tls.current(self._context)
-                fetching = client.fetch(
-                    url + path, method="GET" if body is None else "POST", body=body and json.dumps(body),
-                    headers=headers, ssl_options=context, connect_timeout=TIMEOUT_SECONDS,
-                    request_timeout=TIMEOUT_SECONDS, follow_redirects=False, raise_error=False,
-                )  # fmt: skip
-                return await futures.shielded(fetching)
+            context = self._context and await tls.current(self._context)
+            return await http_request.fetch(
+                url + path, context, TIMEOUT_SECONDS, method="GET" if body is None else "POST",
+                body=body and json.dumps(body), headers=headers,
+            )  # fmt: skip
         except Exception as error:  # Tornado raises socket, TLS, HTTP and decompression errors.
             raise self._failed(url, f"is unreachable ({type(error).__name__}: {error})") from None
 
@@ -96,7 +111,8 @@ class RegistryTransport:
         try:
             token = self._token_provider()
             if callbacks.is_awaitable(token):
-                token = await futures.within(TIMEOUT_SECONDS, callbacks.as_future(token))
+                running = RunningCallback(token, None)
+                token = await http_request.result_by(clock.now() + TIMEOUT_SECONDS, running.future, running.cancel)
         except Exception as error:  # The application's error message may contain a secret.
             raise self._failed(url, f"needs a token, but auth() raised {type(error).__name__}", logging.ERROR) from None
         if not isinstance(token, str) or not re.fullmatch(r"[!-~]+", token):
@@ -115,7 +131,7 @@ class RegistryTransport:
     def _succeeded(self, url: str) -> None:
         if self._failures:
             log.info("the registry at %s is available after %d failed requests", url, self._failures)
-        self.preferred, self._failures = self.urls.index(url), 0
+        self._failures = 0
         self._logged_levels.clear()
 
 
@@ -137,6 +153,8 @@ def _parse_urls(given: Any) -> List[str]:
     urls = [each.strip().rstrip("/") for each in urls]
     if not all(re.fullmatch(r"https?://([\w.-]+|\[[\da-fA-F:.]+\])(:\d{1,5})?(/[^\s?#]*)?", each) for each in urls):
         raise ConfigurationError("the registry URL must have the form http[s]://HOST[:PORT][/PATH]")
+    for port in re.findall(r"//[^/ ]*:(\d+)[/ ]", " ".join(urls) + " "):
+        settings.whole("the registry's port", int(port), 1, 65535)
     return urls
 
 

@@ -85,7 +85,7 @@ async def test_json_schema_validates_both_directions(registry):
     form = JsonSchema(registry, JSON_ORDER)
     assert await encode(form, {"id": 1, "at": NOON}) == framed(1, b'{"id":1,"at":"2024-05-06T12:00:00+00:00"}')
     for attempt in encode(form, {"id": "x"}), decode(JsonSchema(registry), framed(1, b'{"id": "x"}')):
-        with pytest.raises(kiel.SchemaMismatchError, match="subject orders-value: field id: "):
+        with pytest.raises(kiel.SchemaMismatchError, match="subject orders-value: field id: the value is not"):
             await attempt
     with pytest.raises(kiel.SchemaMismatchError, match="has type JSON, not AVRO"):
         await decode(Avro(registry), framed(1, b"{}"))
@@ -155,6 +155,7 @@ def test_invalid_arguments(kiel_registry, registry):
         (lambda: Json(object), "model must be"),
         (lambda: Json(base_model("Order", line="Undefined")), "Order"),
         (lambda: Registry("localhost:8081"), "must have the form"),
+        (lambda: Registry("http://localhost:80811"), "port"),
         (lambda: Registry("http://user:hunter2@localhost"), "credentials"),
         (lambda: Registry(kiel_registry.url, auth="hunter2"), "auth must be"),
         (lambda: Registry(kiel_registry.url, ssl_options=True), "https"),

@@ -140,6 +140,42 @@ async def test_failover_keeps_working_url(kiel_registry, logbook):
 
 
 @async_test
+async def test_queued_requests_avoid_failed_url(kiel_registry, logbook):
+    with EmbeddedRegistry() as broken:
+        broken.down()
+        form = Avro(Registry([broken.url, kiel_registry.url]), "int")
+        await asyncio.gather(*[encode(form, 1, f"topic-{number}") for number in range(12)])
+        assert len(broken.requests()) == transport.MAX_CONCURRENT_REQUESTS
+    logbook.expect("unreachable")
+
+
+@async_test
+async def test_unknown_id_is_requested_from_every_url(kiel_registry, logbook):
+    kiel_registry.register("s", '"int"')
+    with EmbeddedRegistry() as lagging, EmbeddedRegistry() as broken:
+        broken.down()
+        assert await decode(Avro(Registry([lagging.url, broken.url, kiel_registry.url])), framed(1, b"\2")) == 1
+    logbook.expect("unreachable")
+
+
+def test_each_event_loop_has_one_request(registry):
+    async def poll():
+        with pytest.raises(NotReady) as caught:
+            form(framed(1))
+        return caught.value
+
+    async def cancel(waiting):
+        await waiting.cancel()
+
+    form, loops = Avro(registry), [asyncio.new_event_loop() for _ in range(2)]
+    errors = [loop.run_until_complete(poll()) for loop in loops * 2]
+    for loop, error in zip(loops, errors):
+        loop.run_until_complete(cancel(error))
+        loop.close()
+    assert [len(each.requests) for each in errors] == [1, 1, 0, 0]
+
+
+@async_test
 async def test_silent_registry_times_out(monkeypatch, logbook):
     monkeypatch.setattr(transport, "TIMEOUT_SECONDS", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:

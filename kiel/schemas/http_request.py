@@ -1,0 +1,93 @@
+"""Makes a request of Tornado's HTTP client cancellable. Tornado would keep its socket open until it times out."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from typing import Any, List, Optional, Tuple
+from urllib.parse import urlsplit
+
+from tornado.httpclient import HTTPResponse
+from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
+from tornado.simple_httpclient import SimpleAsyncHTTPClient
+
+from kiel import clock, futures
+from kiel.connection import reaching
+
+MAX_RESPONSE_BYTES = 16 * 1024 * 1024
+# How long an abandoned step may take to end
+CLEANUP_SECONDS = 1.0
+
+
+async def fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **options: Any) -> HTTPResponse:
+    """Return the response, whatever its status. No socket stays open after a timeout or a cancellation."""
+    deadline, parts = clock.now() + seconds, urlsplit(url)
+    host, uses_tls = str(parts.hostname), parts.scheme == "https"
+    resolving = reaching.resolve(host, parts.port or (443 if uses_tls else 80))
+    addresses = await result_by(deadline, resolving, resolving.cancel)
+    connector = HttpConnector(host, context if uses_tls else None)
+    # The shared client would queue this request behind the application's.
+    client: Any = SimpleAsyncHTTPClient(force_instance=True, max_body_size=MAX_RESPONSE_BYTES)
+    client.tcp_client = connector
+    with contextlib.closing(client):
+        await connector.open(addresses, deadline)
+        fetching = client.fetch(url, ssl_options=context, follow_redirects=False, raise_error=False, **options)
+        return await result_by(deadline, fetching, connector.close)
+
+
+async def result_by(deadline: float, future: Any, abort: Any) -> Any:
+    """Return the Future's result. On a timeout or a cancellation, call `abort`, and wait for the Future to end."""
+    try:
+        await asyncio.wait([futures.keep_quiet(future)], timeout=max(0, deadline - clock.now()))
+        if not future.done():
+            raise TimeoutError("no response")
+        if future.cancelled():
+            # A CancelledError would end the caller's attempt without backoff.
+            raise ConnectionAbortedError("cancelled")
+        return future.result()
+    finally:
+        if not future.done():
+            abort()
+            await asyncio.wait([future], timeout=CLEANUP_SECONDS)
+
+
+class HttpConnector:
+    """Replaces the HTTP client's TCPClient for one request, and owns its sockets."""
+
+    def __init__(self, host: str, context: Optional[ssl.SSLContext]) -> None:
+        self._host, self._context, self._is_closed = host, context, False
+        self._streams: List[IOStream] = []
+
+    async def open(self, addresses: List[Any], deadline: float) -> None:
+        """Connect to the first (family, address) that answers."""
+        racing = futures.first_answer(
+            addresses, lambda each: asyncio.ensure_future(self._open(*each)), lambda _: reaching.STAGGER, IOStream.close
+        )  # fmt: skip
+        self._connected, failures = await result_by(deadline, racing, self.close)
+        errors = [error for _, error in failures]
+        if errors:
+            # A TLS error explains more than another address's refusal.
+            raise max(errors, key=lambda each: isinstance(each, ssl.SSLError))
+
+    async def _open(self, family: int, address: Any) -> Tuple[Any, Optional[BaseException]]:
+        try:
+            if self._is_closed:
+                raise StreamClosedError()
+            sock = socket.socket(family)
+            stream = IOStream(sock) if self._context is None else SSLIOStream(sock, ssl_options=self._context)
+            self._streams.append(stream)
+            return await stream.connect(address, server_hostname=self._host), None
+        except (OSError, asyncio.CancelledError) as error:  # asyncio.run() cancels every task when it ends.
+            return address, getattr(error, "real_error", None) or error
+
+    async def connect(self, *args: Any, **kwargs: Any) -> IOStream:
+        """Hand the open stream to the HTTP client."""
+        if self._connected.closed():
+            raise StreamClosedError(self._connected.error)
+        return self._connected
+
+    def close(self) -> None:
+        self._is_closed = True
+        for stream in self._streams:
+            stream.close()
