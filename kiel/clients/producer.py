@@ -378,7 +378,7 @@ class Producer(Client):
         return super(Producer, self).close(timeout_ms)
 
     def _close(self, timeout_ms):
-        self._outcomes.say_rest()
+        self._outcomes.log_suppressed()
         self._close_timeout_ms = timeout_ms
         # The flush below has its own end, so that the records are failed before the connections are.
         return super(Producer, self)._close(timeout_ms + 1000)
@@ -522,7 +522,7 @@ class Producer(Client):
         self._intake.fail_all(error)
         self._sender.stop()
         self._outcomes.settle(self._accumulator.fail_all(error))
-        self._outcomes.tell_all()
+        self._outcomes.report_all()
 
 
 def _check_partition(topic, partition):

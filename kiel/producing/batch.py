@@ -28,12 +28,12 @@ class Identity(collections.namedtuple("Identity", ("producer_id", "epoch"))):
 NO_IDENTITY = Identity(-1, -1)
 
 
-class Unfit(Exception):
+class UnsupportedRecords(Exception):
     """The message format cannot represent some records of a batch; ``errors`` is {index: KielError}."""
 
     def __init__(self, errors):
         # type: (Dict[int, KielError]) -> None
-        super(Unfit, self).__init__(errors)
+        super(UnsupportedRecords, self).__init__(errors)
         self.errors = errors
 
 
@@ -82,7 +82,7 @@ class Batch(object):
         # type: (int) -> Iterator[None]
         """Compress the batch in short steps (a generator), so that `build` is fast.
 
-        Re-encodes the records first if the leader requires another message format. Raises Unfit if some cannot be.
+        Re-encodes the records first if the leader requires another message format. Raises UnsupportedRecords if some cannot be.
         """
         if self.builder.magic != magic:
             for _ in self._rewrite(magic):
@@ -106,7 +106,7 @@ class Batch(object):
                 # Share one error, so that it is reported once.
                 refused[index] = next(iter(refused.values()), error)
         if refused:
-            raise Unfit(refused)
+            raise UnsupportedRecords(refused)
         self.builder = other
 
     def regroup(self, groups):
@@ -162,7 +162,7 @@ class Queue(object):
 
     __slots__ = (
         "topic", "partition", "waiting", "in_flight", "unresolved", "identity", "sequence", "was_sent_to",
-        "takes_numbers", "confirmed", "confirmed_at", "end_offset",
+        "supports_sequences", "confirmed", "confirmed_at", "end_offset",
     )  # fmt: skip
 
     def __init__(self, topic, partition):
@@ -171,7 +171,7 @@ class Queue(object):
         self.waiting = collections.deque()  # type: Deque[Batch]
         self.in_flight, self.unresolved = [], []  # type: List[Batch], List[Batch]
         self.identity, self.sequence = None, 0  # type: Optional[Identity], int
-        self.was_sent_to, self.takes_numbers = False, True
+        self.was_sent_to, self.supports_sequences = False, True
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
         self.confirmed_at, self.end_offset = 0.0, 0
 
@@ -216,7 +216,7 @@ def needed(headers, waiter):
     return None if getattr(waiter, "are_headers_optional", False) else headers
 
 
-def parted(count, number):
+def split_indexes(count, number):
     # type: (int, int) -> List[List[int]]
     """The indexes of `count` records in `number` groups of about the same size."""
     bounds = [count * index // number for index in range(number + 1)]

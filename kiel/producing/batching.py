@@ -37,7 +37,7 @@ class Accumulator(object):
     :param max_in_flight: the maximum number of in-flight requests per broker
 
     ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` says whether batches
-    wait for one. ``generation`` counts flushes. No batch lingers while ``is_room_wanted``. ``windows`` is
+    wait for one. ``generation`` counts flushes. No batch lingers while ``is_buffer_full``. ``windows`` is
     {broker id: its latest PipelineWindow estimate}.
     """
 
@@ -51,7 +51,7 @@ class Accumulator(object):
         self._completion = completion.BatchCompletion(numbering, backoff, self._release)
         self.used_bytes = 0
         self.generation = 0
-        self.lacks_leader = self.is_room_wanted = False
+        self.lacks_leader = self.is_buffer_full = False
         self._queues = {}
         # {topic: SizeLimit}, where a batch was too large
         self._limits = {}
@@ -130,7 +130,7 @@ class Accumulator(object):
 
         No more than `room` has said: else the batch is larger than it should be.
         """
-        is_news = self.append(
+        needs_wakeup = self.append(
             topic, partition, timestamp, None, values[0], None, cost, cost, waiter, now, deadline, generation
         )  # fmt: skip
         queue = self._queues[topic, partition]
@@ -142,7 +142,7 @@ class Accumulator(object):
         batch.timestamps.extend([timestamp] * (len(values) - 1))
         batch.is_full = batch.is_full or self._is_filled(batch)
         self._update(queue)
-        return is_news or batch.is_full
+        return needs_wakeup or batch.is_full
 
     def unacknowledged(self, topic, partition):
         """What Queue.unacknowledged gives for the partition."""
@@ -233,7 +233,7 @@ class Accumulator(object):
         """When a batch may be sent: at once, after its linger, or for a new try after its back-off."""
         if batch.attempts:
             return batch.retry_at
-        if batch.is_full or batch.generation < self.generation or len(queue.waiting) > 1 or self.is_room_wanted:
+        if batch.is_full or batch.generation < self.generation or len(queue.waiting) > 1 or self.is_buffer_full:
             return 0
         return batch.created + self._linger
 
@@ -276,7 +276,7 @@ class Accumulator(object):
 
     # -- answers come in
 
-    def is_to_try(self, broker_id):
+    def has_retry_for(self, broker_id):
         """Whether a batch waits that was sent to this broker last."""
         return any(queue.waiting[0].broker_id == broker_id for queue in six.itervalues(self._sendable))
 

@@ -46,7 +46,7 @@ class Availability(object):
         return left > 0
 
     @property
-    def is_any_owing(self):
+    def has_outstanding(self):
         # type: () -> bool
         """Whether any broker has a response outstanding, and so could be late."""
         return bool(self._since)

@@ -15,7 +15,7 @@ import collections
 import logging
 
 from kiel.exc import BrokerError, RecordTooLargeError
-from kiel.producing.batch import NO_SEQUENCE, parted
+from kiel.producing.batch import NO_SEQUENCE, split_indexes
 from kiel.protocol import errors
 from kiel.protocol.incremental import finish
 
@@ -235,7 +235,7 @@ class BatchCompletion(object):
         if kind == OLD_FORMAT and batch.sequence != NO_SEQUENCE and not self._sequences.is_needed:
             text = "%s: producing without idempotence, so retries may create duplicates: %s"
             log.info(text, batch.partition_name, error)
-            queue.takes_numbers = False
+            queue.supports_sequences = False
             batch.clear_sequence()
             return self._retry(queue, batch, now)
         return self._fail(queue, batch, result)
@@ -257,7 +257,7 @@ class BatchCompletion(object):
         # type: (Queue, Batch, KielError, str) -> List[Outcome]
         """Split an oversized batch, or fail its only record."""
         if batch.builder.count > 1:
-            groups = parted(batch.builder.count, 2)
+            groups = split_indexes(batch.builder.count, 2)
             return self._split(queue, batch, groups, finish(batch.regroup(groups)))
         size = "%d bytes" % batch.builder.size
         if batch.builder.codec:

@@ -62,7 +62,7 @@ class Intake(object):
         self._turns, self._outcomes, self._by_key = turns, outcomes, by_key
         self._line = collections.deque()
         self._lookup_wakeup = futures.Bell()
-        outcomes.on_told.append(self.admit_line)
+        outcomes.on_reported.append(self.admit_waiting)
 
     def join(self, waiter, topic, timestamp, value, size, cost):
         """Have a record follow the one before it into the same batch, as most do; gives whether it could."""
@@ -131,17 +131,17 @@ class Intake(object):
             is_in_turn = partition is None
             if is_in_turn:
                 partition = self._turns.choose(topic, size, generation, now)
-            is_news = self._accumulator.append(
+            needs_wakeup = self._accumulator.append(
                 topic.name, partition, timestamp, key, value, headers, size, cost, waiter, now, deadline, generation
             )
         except Exception as error:  # the partitioner is the application's: any error of its may come
-            self._outcomes.count_off(generation, 1)
+            self._outcomes.reduce_unsent(generation, 1)
             self._outcomes.refuse([waiter], topic.name, partition, error, True)
             return
         if is_in_turn and self._turns.joined(topic, partition):
             # The sender ends turns, even if there is nothing to send.
-            is_news = True
-        if is_news:
+            needs_wakeup = True
+        if needs_wakeup:
             self.sender.schedule()
 
     def put_run(self, topic, tally, partition, is_in_turn, timestamp, values, cost, generation):
@@ -149,18 +149,18 @@ class Intake(object):
         topic.used_at = now = clock.now()
         self._outcomes.unsent[generation] += len(values)
         try:
-            is_news = self._accumulator.extend(
+            needs_wakeup = self._accumulator.extend(
                 topic.name, partition, timestamp, values, cost, tally, now,
                 now + self._client.delivery_timeout_ms / 1000.0, generation,
             )  # fmt: skip
         except KielError as error:  # the leader takes no batch of this codec
-            self._outcomes.count_off(generation, len(values))
+            self._outcomes.reduce_unsent(generation, len(values))
             self._outcomes.refuse([tally] * len(values), topic.name, partition, error, False)
             return
         if is_in_turn and self._turns.joined(topic, partition):
             # The sender ends turns, even if there is nothing to send.
-            is_news = True
-        if is_news:
+            needs_wakeup = True
+        if needs_wakeup:
             self.sender.schedule()
 
     def room(self, topic, partition=None):
@@ -210,7 +210,7 @@ class Intake(object):
                 else:
                     break
         finally:
-            self.admit_line()
+            self.admit_waiting()
 
     def _encode_first(self, line):
         """Replace the first record's Deferred key and value with bytes, fail the record, or raise NotReady."""
@@ -224,7 +224,7 @@ class Intake(object):
         except (SchemaError, SchemaMismatchError, RecordTooLargeError) as error:
             line.popleft()
             self.waiting_bytes -= entry.cost
-            self._outcomes.count_off(entry.generation, 1)
+            self._outcomes.reduce_unsent(entry.generation, 1)
             is_record_at_fault = not isinstance(error, SchemaError)
             self._outcomes.refuse([entry.waiter], entry.topic.name, entry.partition, error, is_record_at_fault)
             self._outcomes.progress.ring()
@@ -243,7 +243,7 @@ class Intake(object):
     def _wake_lookups(self, _=None):
         self._lookup_wakeup.ring()
 
-    def admit_line(self):
+    def admit_waiting(self):
         """Put those who waited into the accumulator, for as long as a slice; the sender's next round goes on."""
         if not self._line:
             return
@@ -271,7 +271,7 @@ class Intake(object):
         while line and (overdue is None or line[0].deadline <= overdue):
             entry = line.popleft()
             self.waiting_bytes -= entry.cost
-            self._outcomes.count_off(entry.generation, 1)
+            self._outcomes.reduce_unsent(entry.generation, 1)
             self._outcomes.reject([entry.waiter], entry.topic.name, entry.partition, error, False)
             tps[entry.topic.name, entry.partition] += 1
             self._outcomes.progress.ring()
@@ -284,14 +284,14 @@ class Intake(object):
         if self.sender.dropping is not None:
             self.fail_all(self.sender.dropping)
         if not self._line:
-            self._accumulator.is_room_wanted = False
+            self._accumulator.is_buffer_full = False
             return batching.NEVER
         error = DeadlineError("delivery_timeout_ms expired while waiting for buffer space (buffer_bytes)")
         self._fail_line(self._line, error, now)
         if self._may_admit():
-            self.admit_line()
+            self.admit_waiting()
             self._outcomes.progress.ring()
-        self._accumulator.is_room_wanted = bool(self._line) and not self._may_admit()
+        self._accumulator.is_buffer_full = bool(self._line) and not self._may_admit()
         return self._line[0].deadline if self._line else batching.NEVER
 
     def metadata_changed(self):
@@ -314,7 +314,7 @@ class Intake(object):
                 del self.topics[name]
                 self._client.cluster.forget(name)
 
-    def has_line(self, topic):
+    def has_backlog(self, topic):
         """Whether the next record for the topic would have to wait behind others."""
         return bool(self._line or topic in self.topics and self.topics[topic].line)
 

@@ -1,4 +1,4 @@
-"""What has become of records, told to those who wait for them."""
+"""Delivery reports: resolves the Futures of finished records, and logs failures."""
 import collections
 import logging
 
@@ -9,13 +9,13 @@ log = logging.getLogger(__name__)
 
 # The same failure is logged again no sooner than this, and counted meanwhile: where a topic that refuses them gets the
 # log itself, each line would be the next record that fails.
-SAY_AGAIN_SECONDS = 10.0
+LOG_INTERVAL_SECONDS = 10.0
 
 # So many different failures are kept in mind.
-MOST_SAID = 1000
+MAX_LOGGED_FAILURES = 1000
 
 # So many Futures take half a millisecond, with what waits for them.
-_TOLD_AT_A_TIME = 500
+_FUTURES_PER_STEP = 500
 
 
 class Tally(object):
@@ -35,9 +35,9 @@ class Tally(object):
 class Outcomes(object):
     """``unsent`` is {generation of the accumulator: number of its records of which nothing has become yet}.
 
-    ``progress`` rings whenever records have ended, or a line of the Intake has moved. The functions in ``on_told`` are
-    called after some were told: there may be room for others; ``on_failure`` is None, or a function that is called with
-    the cause when some fail, and gives the one to tell.
+    ``progress`` rings whenever records have ended, or a line of the Intake has moved. The functions in ``on_reported`` are
+    called after each report, since buffer space may be free; ``on_failure`` is None, or a function that is called with
+    the cause when some fail, and returns the one to report.
 
     :param client: the producer
     :param metadata: the class of what the Future of an acknowledged record gives
@@ -46,17 +46,17 @@ class Outcomes(object):
 
     def __init__(self, client, metadata, counts):
         self.unsent = collections.defaultdict(int)
-        self.progress, self.on_told, self.on_failure = futures.Bell(), [], None
+        self.progress, self.on_reported, self.on_failure = futures.Bell(), [], None
         self._client, self._metadata, self._counts = client, metadata, counts
-        # {(partition's name, failure): (when it may be said again, records since)}, the oldest first
-        self._said = collections.OrderedDict()
+        # {(partition's name, failure): (when it may be logged again, records since)}, the oldest first
+        self._logged = collections.OrderedDict()
         # Outcomes of records whose Futures don't know of it yet.
         self._ended = collections.deque()
 
     def settle(self, outcomes):
-        """Tell those who wait for records what has become of them.
+        """Count, log and report the Outcomes.
 
-        Some at a time: so the loop isn't held for long, and the first of them have sent more while others are told.
+        Reporting in steps keeps the event loop responsive, and lets the first callers produce again sooner.
         """
         for each in outcomes:
             if each.error is None:
@@ -66,25 +66,25 @@ class Outcomes(object):
                 self.log_failure(len(each.waiters), each.topic, each.partition, each.error)
         self._ended.extend(outcomes)
         if outcomes:
-            self._tell()
+            self._report()
 
-    def _tell(self):
-        told = 0
-        while self._ended and told < _TOLD_AT_A_TIME:
+    def _report(self):
+        resolved = 0
+        while self._ended and resolved < _FUTURES_PER_STEP:
             each = self._ended.popleft()
             if each.waiters[0].__class__ is not Tally:
-                if len(each.waiters) > _TOLD_AT_A_TIME:
-                    each, others = each.split(_TOLD_AT_A_TIME)
+                if len(each.waiters) > _FUTURES_PER_STEP:
+                    each, others = each.split(_FUTURES_PER_STEP)
                     self._ended.appendleft(others)
-                told += len(each.waiters)
-            self.count_off(each.generation, len(each.waiters))
+                resolved += len(each.waiters)
+            self.reduce_unsent(each.generation, len(each.waiters))
             if each.error is not None:
                 self.reject(each.waiters, each.topic, each.partition, each.error, each.is_record_at_fault)
             else:
                 self._acknowledge(each)
         if self._ended:
-            self._client.loop.add_callback(self._tell)
-        for listener in self.on_told:
+            self._client.loop.add_callback(self._report)
+        for listener in self.on_reported:
             listener()
         self.progress.ring()
 
@@ -101,8 +101,8 @@ class Outcomes(object):
             if waiter.__class__ is Tally:
                 waiter.acknowledged += 1
             elif not waiter.done():
-                told = timestamp if append_time < 0 else append_time
-                waiter.set_result(new(metadata, (topic, partition, offset, told)))
+                stored_at = timestamp if append_time < 0 else append_time
+                waiter.set_result(new(metadata, (topic, partition, offset, stored_at)))
             offset += step
 
     # -- records that end elsewhere
@@ -110,7 +110,7 @@ class Outcomes(object):
     def refuse(self, waiters, topic, partition, cause, is_record_at_fault):
         """They were not sent, and won't be."""
         self.count_refused(len(waiters), cause)
-        self._say("cannot be sent", len(waiters), topic, partition, cause)
+        self._warn("cannot be sent", len(waiters), topic, partition, cause)
         self.reject(waiters, topic, partition, cause, is_record_at_fault, False)
 
     def count_refused(self, count, cause):
@@ -118,29 +118,29 @@ class Outcomes(object):
         self._counts.refused[error_name(cause)] += count
 
     def log_failure(self, count, topic, partition, cause):
-        self._say("were not acknowledged", count, topic, partition, cause)
+        self._warn("were not acknowledged", count, topic, partition, cause)
 
-    def _say(self, what, count, topic, partition, cause):
+    def _warn(self, what, count, topic, partition, cause):
         if isinstance(cause, TransactionAbortedError):
-            # (Whoever has the transaction knows, or is told.)
+            # The transaction's owner receives this error.
             return
-        now, said = clock.now(), (partition_name(topic, partition), text_of(cause))
-        again_at, more = self._said.get(said, (now, 0))
-        if now < again_at:
-            self._said[said] = again_at, more + count
+        now, key = clock.now(), (partition_name(topic, partition), text_of(cause))
+        next_log_at, more = self._logged.get(key, (now, 0))
+        if now < next_log_at:
+            self._logged[key] = next_log_at, more + count
             return
-        self._said.pop(said, None)
-        self._said[said] = now + SAY_AGAIN_SECONDS, 0
-        if len(self._said) > MOST_SAID:
-            self._said.popitem(last=False)
+        self._logged.pop(key, None)
+        self._logged[key] = now + LOG_INTERVAL_SECONDS, 0
+        if len(self._logged) > MAX_LOGGED_FAILURES:
+            self._logged.popitem(last=False)
         since = ", plus %d since the last warning" % more if more else ""
-        log.warning("%s: %d records %s%s: %s", said[0], count, what, since, said[1])
+        log.warning("%s: %d records %s%s: %s", key[0], count, what, since, key[1])
 
-    def say_rest(self):
+    def log_suppressed(self):
         """Log what was only counted so far."""
-        for (name, failure), (again_at, more) in list(self._said.items()):
+        for (name, failure), (next_log_at, more) in list(self._logged.items()):
             if more:
-                self._said[name, failure] = again_at, 0
+                self._logged[name, failure] = next_log_at, 0
                 log.warning("%s: %d more records failed: %s", name, more, failure)
 
     def reject(self, waiters, topic, partition, cause, is_record_at_fault, were_sent=True):
@@ -154,15 +154,15 @@ class Outcomes(object):
             elif not waiter.done():
                 # One error each: a traceback grows on it wherever it is raised.
                 waiter.set_exception(ProduceError(topic, partition, cause, was_sent=were_sent))
-                # The log has told, so a Future that nobody looks at need not.
+                # The failure is logged, so an unawaited Future need not log it again.
                 waiter.exception()
 
-    def count_off(self, generation, count):
+    def reduce_unsent(self, generation, count):
         self.unsent[generation] -= count
         if not self.unsent[generation]:
             del self.unsent[generation]
 
-    def tell_all(self):
-        """Have nobody wait any more."""
+    def report_all(self):
+        """Report all remaining Outcomes immediately."""
         while self._ended:
-            self._tell()
+            self._report()

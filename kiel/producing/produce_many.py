@@ -62,7 +62,7 @@ class ProduceMany(object):
             self._check()
             # What is read in this half is put into batches in the other.
             end = clock.now() + constants.SLICE_SECONDS / 2
-            while clock.now() < end and not tally.is_over and not self._intake.has_line(topic):
+            while clock.now() < end and not tally.is_over and not self._intake.has_backlog(topic):
                 known = self._intake.topics.get(topic)
                 if known is not None and known.partitions and key_maker is None and self._client.partitioner is None:
                     is_more = self._read_run(tally, known, messages, partition, end)
@@ -71,7 +71,7 @@ class ProduceMany(object):
                 if not is_more:
                     return
             yield gen.moment
-            while self._intake.has_line(topic) and not tally.is_over:
+            while self._intake.has_backlog(topic) and not tally.is_over:
                 yield self._outcomes.progress.wait(self._client.delivery_timeout_ms / 1000.0)
 
     def _read_each(self, tally, topic, messages, partition, key_maker, end):

@@ -12,7 +12,7 @@ from tornado import gen, locks
 from kiel import clock, constants
 from kiel.exc import BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
 from kiel.producing import batching, completion
-from kiel.producing.batch import Identity, Unfit, parted
+from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
 from kiel.producing.leader_checks import LeaderChecks
 from kiel.producing.pipelining import PipelineWindow
 from kiel.producing.request_limits import RequestLimits
@@ -38,7 +38,7 @@ class Sender(object):
     :param acks: -1, 0 or 1
     :param ack_timeout_ms: how long a broker may wait for replicas
     :param is_idempotence_wanted: whether batches that can't be numbered fail; else they then go without numbers
-    :param turns: what chooses partitions by what is told here
+    :param turns: the StickyPartitioner
     :param counts: a ProducerCounts
 
     ``transactions`` is the TransactionManager or None. Unless ``dropping`` is None, all batches that are not in flight
@@ -61,9 +61,9 @@ class Sender(object):
         self._windows = {}
         self._checks, self._limits = LeaderChecks(), RequestLimits(client, tasks)
         self._loading, self._slice_started = locks.Lock(), 0
-        self._is_scheduled = self._is_healing = self._is_asking = False
+        self._is_scheduled = self._is_refreshing = self._is_asking = False
         self._timer, self._timer_at = None, None
-        self._heal_attempt = self._identity_attempt = self._ask_identity_at = 0
+        self._refresh_attempt = self._identity_attempt = self._ask_identity_at = 0
 
     def schedule(self):
         """Have the pump run soon."""
@@ -112,7 +112,7 @@ class Sender(object):
                 self._send(broker_id, batches)
             if not (ready and self._accumulator.are_waiting):
                 break
-        if self._accumulator.lacks_leader and not self._is_healing:
+        if self._accumulator.lacks_leader and not self._is_refreshing:
             self._tasks.spawn(self._find_leaders())
         if self.transactions is not None:
             self.transactions.tend()
@@ -122,7 +122,7 @@ class Sender(object):
             else:
                 wake_at = min(wake_at, self._ask_identity_at)
         for broker_id in self._availability.silent():
-            if broker_id not in self._reaching and not self._accumulator.is_to_try(broker_id):
+            if broker_id not in self._reaching and not self._accumulator.has_retry_for(broker_id):
                 self._tasks.spawn(self._reach(broker_id))
         self._wake(min(wake_at, self._accumulator.wake_at(), self._turns.end_some(now)))
 
@@ -284,14 +284,14 @@ class Sender(object):
         request.magic, request.codec = magic, batches[0].builder.codec
         for batch in list(batches):
             yield
-            unfit = {}
+            unsupported = {}
             try:
                 if batch.waiters and (batch.builder.codec or batch.builder.magic != magic):
                     for _ in batch.prepare(magic):
                         yield
-            except Unfit as error:
-                unfit = error.errors
-            if batch.waiters and not unfit:
+            except UnsupportedRecords as error:
+                unsupported = error.errors
+            if batch.waiters and not unsupported:
                 is_transactional = request.transactional_id is not None
                 data = PartitionProduceData(index=batch.partition, records=batch.build(is_transactional))
                 number = self._accumulator.parts(batch)
@@ -301,14 +301,14 @@ class Sender(object):
                         request.topic_data.append(topics[batch.topic])
                     topics[batch.topic].partition_data.append(data)
                     continue
-                groups = parted(batch.builder.count, number)
+                groups = split_indexes(batch.builder.count, number)
                 for builders in batch.regroup(groups):
                     yield
             batches.remove(batch)
-            if batch.waiters and not unfit:
+            if batch.waiters and not unsupported:
                 self._complete(batch, completion.SPLIT, None, (groups, builders))
             elif batch.waiters:
-                self._complete(batch, completion.BAD_RECORDS, unfit[min(unfit)], unfit)
+                self._complete(batch, completion.BAD_RECORDS, unsupported[min(unsupported)], unsupported)
             else:
                 # Its time was over before it was written.
                 self._complete(batch, completion.FAILED, _NO_ANSWER, None)
@@ -354,7 +354,7 @@ class Sender(object):
         self._accumulator.windows[broker_id] = window.update(round_trip)
 
     def _note_check(self, broker_id, batch, answer):
-        """A broker has answered though acks=0: it leads the partition or not. What it says of offsets isn't told."""
+        """Record a successful leader check. Hide its offset, because acks=0 reports none."""
         if not answer.error_code:
             tp = batch.topic, batch.partition
             self._checks.passed(broker_id, self._client.cluster.connected(broker_id), tp)
@@ -400,13 +400,13 @@ class Sender(object):
 
     @gen.coroutine
     def _find_leaders(self):
-        self._is_healing = True
+        self._is_refreshing = True
         try:
             yield self._client.cluster.heal()
-            yield self._tasks.sleep_unless_closing(self._tasks.backoff(self._heal_attempt))
-            self._heal_attempt = self._heal_attempt + 1 if self._accumulator.lacks_leader else 0
+            yield self._tasks.sleep_unless_closing(self._tasks.backoff(self._refresh_attempt))
+            self._refresh_attempt = self._refresh_attempt + 1 if self._accumulator.lacks_leader else 0
         finally:
-            self._is_healing = False
+            self._is_refreshing = False
         self.schedule()
 
     @gen.coroutine

@@ -39,7 +39,7 @@ class Sequences(object):
     def number(self, queue, batch):
         # type: (Queue, Batch) -> bool
         """Assign a sequence number unless the batch has one. Return False if it must wait."""
-        if not self.is_on or batch.sequence != NO_SEQUENCE or not queue.takes_numbers:
+        if not self.is_on or batch.sequence != NO_SEQUENCE or not queue.supports_sequences:
             return True
         if not self._is_current(queue):
             if self.identity is None:
@@ -59,7 +59,7 @@ class Sequences(object):
     def continues(self, queue):
         # type: (Queue) -> bool
         """Whether the queue's next batch will continue its current sequence."""
-        return self.is_on and queue.takes_numbers and self._is_current(queue)
+        return self.is_on and queue.supports_sequences and self._is_current(queue)
 
     def release(self, queue, batch):
         # type: (Queue, Batch) -> None

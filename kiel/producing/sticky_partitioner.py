@@ -40,22 +40,22 @@ class StickyState(object):
     number of bytes in the last turn.
     """
 
-    __slots__ = ("partition", "batch", "ends_at", "size", "_got", "_faded_at")
+    __slots__ = ("partition", "batch", "ends_at", "size", "_assigned_bytes", "_faded_at")
 
     def __init__(self):
         # type: () -> None
         self.partition, self.batch = None, None  # type: Any, Optional[Batch]
         self.ends_at, self.size = 0, 0  # type: float, int
         # {partition: recently assigned bytes, or None if it has been late since}
-        self._got, self._faded_at = {}, 0  # type: Dict[int, Optional[float]], float
+        self._assigned_bytes, self._faded_at = {}, 0  # type: Dict[int, Optional[float]], float
 
     def end(self):
         # type: () -> None
         """End the turn and add its bytes to the partition's load."""
         if self.batch is not None:
             self.size = self.batch.builder.size - self.batch.counted_bytes
-            got = self._got.get(self.partition) or self._got_by([self.partition])[0]
-            self._got[self.partition] = got + self.size
+            got = self._assigned_bytes.get(self.partition) or self._assigned_to([self.partition])[0]
+            self._assigned_bytes[self.partition] = got + self.size
             self.batch.counted_bytes += self.size
             self.batch = None
 
@@ -64,25 +64,25 @@ class StickyState(object):
         """Apply exponential decay to the recently assigned bytes."""
         if now - self._faded_at >= 1:
             factor = 0.5 ** min((now - self._faded_at) / _HALF_LIFE, 100)
-            self._got = {partition: got and got * factor for partition, got in self._got.items()}
+            self._assigned_bytes = {partition: got and got * factor for partition, got in self._assigned_bytes.items()}
             self._faded_at = now
 
-    def pass_over(self, partition):
+    def skip(self, partition):
         # type: (int) -> None
         """Skip a late partition. It does not catch up afterwards, which would flood it."""
-        self._got[partition] = None
+        self._assigned_bytes[partition] = None
 
     def loads(self, held):
         # type: (List[Tuple[int, float]]) -> List[Tuple[int, float]]
         """Return [(partition, load)] for [(partition, unacknowledged bytes)]."""
-        got = self._got_by([partition for partition, _ in held])
+        got = self._assigned_to([partition for partition, _ in held])
         return [(partition, size + each) for (partition, size), each in zip(held, got)]
 
-    def _got_by(self, partitions):
+    def _assigned_to(self, partitions):
         # type: (List[int]) -> List[float]
-        got = [self._got.get(partition, 0) for partition in partitions]  # type: List[Any]
+        got = [self._assigned_bytes.get(partition, 0) for partition in partitions]  # type: List[Any]
         if None in got:
-            known = [each for each in self._got.values() if each is not None]
+            known = [each for each in self._assigned_bytes.values() if each is not None]
             mean = sum(known) / len(known) if known else 0
             got = [mean if each is None else each for each in got]
         return got
@@ -168,19 +168,19 @@ class StickyPartitioner(object):
             in_time = []  # type: List[Tuple[int, float]]
             for at in range(start + first, start + min(first + _COMPARED, count)):
                 partition = partitions[at % count]
-                is_late, held = self._standing(topic, partition, now)
+                is_late, held = self._backlog(topic, partition, now)
                 (late if is_late else in_time).append((partition, held))
             if in_time:
                 for partition, _ in late:
-                    turn.pass_over(partition)
+                    turn.skip(partition)
                 return draw(turn.loads(in_time), turn.partition, turn.size, self._chance())
         return draw(turn.loads(late), turn.partition, turn.size, self._chance())
 
-    def _standing(self, topic, partition, now):
+    def _backlog(self, topic, partition, now):
         # type: (Any, int, float) -> Tuple[bool, int]
         """Return (whether the partition is late, its unacknowledged bytes)."""
         sent_at, size = self._accumulator.unacknowledged(topic.name, partition)
         is_late = sent_at is not None and 0 < self.availability.timeout < now - sent_at
-        if not is_late and self.availability.is_any_owing:
+        if not is_late and self.availability.has_outstanding:
             is_late = self.availability.is_late(self._leader(topic.name, partition), now)
         return is_late, size

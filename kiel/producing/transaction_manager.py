@@ -21,7 +21,7 @@ from kiel.exc import (
 from kiel.producing import transaction_state
 from kiel.producing.batch import Identity
 from kiel.producing.coordinators import Coordinators
-from kiel.producing.transaction_protocol import NoWayBackError, TransactionRequests, refused_partitions
+from kiel.producing.transaction_protocol import EpochBumpUnsupportedError, TransactionRequests, refused_partitions
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
@@ -109,10 +109,10 @@ class TransactionManager(object):
     def _prepare(self):
         # type: () -> Any
         machine = self.machine
-        if machine.state == "doomed":
+        if machine.state == "abortable":
             # The last abort was not confirmed.
             yield self._abort()
-            if machine.state == "doomed":
+            if machine.state == "abortable":
                 text = "transactional id %s: the coordinator has not confirmed the previous abort; retry later"
                 raise DeadlineError(text % self._id)
         if machine.state == "ready" and (self._sequences.identity is None or self._has_new_version()):
@@ -134,7 +134,7 @@ class TransactionManager(object):
         try:
             response = yield self._ask(self._requests.epoch, lambda: not self._client.closing)
         except KielError as error:
-            if transaction_state.verdict(error) == transaction_state.FENCED or isinstance(error, NoWayBackError):
+            if transaction_state.verdict(error) == transaction_state.FENCED or isinstance(error, EpochBumpUnsupportedError):
                 self.machine.fence(error)
                 return
             if isinstance(error, BrokerError) and error.name == _TIMEOUT_REFUSED:
@@ -160,7 +160,7 @@ class TransactionManager(object):
             self._is_known, self._is_timed, self._groups = False, False, set()
             self._end_attempts = 0
             may_be_completing = clock.now() < self._ended_at + COMPLETION_SECONDS
-            is_explicit = self._requests.are_partitions_told
+            is_explicit = self._requests.adds_partitions
             self._sequences.begin(is_explicit, may_be_completing and not is_explicit)
 
     def _start_clock(self):
@@ -178,7 +178,7 @@ class TransactionManager(object):
         cause = transaction_state.overdue(self._timeout_ms)
         if self.fail(cause):
             log.warning("transactional id %s: aborting: %s", self._id, cause)
-        if self.machine.state == "doomed":
+        if self.machine.state == "abortable":
             self._tasks.spawn(self._abort_overdue())
 
     # -- records and offsets
@@ -202,7 +202,7 @@ class TransactionManager(object):
         """Fail the transaction because a record failed. Return the cause to report for that record."""
         self.fail(cause)
         error = self.machine.error()
-        return error if error is not None and transaction_state.is_of_all(cause) else cause
+        return error if error is not None and transaction_state.is_transaction_error(cause) else cause
 
     def _failed(self, error):
         # type: (KielError) -> None
@@ -214,7 +214,7 @@ class TransactionManager(object):
             self.machine.fence(error)
             self._sender.drop(self.machine.error())
         else:
-            if transaction_state.calls_for_epoch(error):
+            if transaction_state.requires_new_epoch(error):
                 self._sequences.identity = None
             self.fail(error)
 
@@ -284,7 +284,7 @@ class TransactionManager(object):
         if any(errors.lookup(error.code).reaction == errors.REFRESH_METADATA for error in found.values()):
             # No produce request went to these partitions, so nothing else would trigger a metadata refresh.
             self._client.heal_cluster = True
-        self._refused = {tp: error for tp, error in found.items() if error.name in transaction_state.OF_PARTITIONS}
+        self._refused = {tp: error for tp, error in found.items() if error.name in transaction_state.PARTITION_ERRORS}
         return transaction_state.decisive(found.values())
 
     @gen.coroutine
@@ -336,7 +336,7 @@ class TransactionManager(object):
         try:
             if self._sequences.is_held:
                 yield self._await_completion()
-            if self._requests.are_partitions_told and group not in self._groups:
+            if self._requests.adds_partitions and group not in self._groups:
                 yield self._register(lambda _: self._requests.group(group))
                 self._groups.add(group)
             yield self._coordinators.ask(
@@ -376,7 +376,7 @@ class TransactionManager(object):
                 machine.move("committing")
             if machine.state == "committing":
                 yield self._end(True)
-            if machine.state == "doomed":
+            if machine.state == "abortable":
                 yield self._abort()
             error = machine.error()
             machine.forget()
@@ -409,7 +409,7 @@ class TransactionManager(object):
     def _abort(self):
         # type: () -> Any
         machine = self.machine
-        if machine.state not in ("open", "doomed"):
+        if machine.state not in ("open", "abortable"):
             return
         error = machine.error() or TransactionAbortedError("the application aborted it")
         machine.move("aborting")

@@ -44,7 +44,7 @@ class CommittingMember(collections.namedtuple("CommittingMember", ("generation",
     __slots__ = ()
 
 
-class NoWayBackError(UnsupportedVersionError):
+class EpochBumpUnsupportedError(UnsupportedVersionError):
     """The broker is too old to bump the producer epoch."""
 
 
@@ -62,7 +62,7 @@ class TransactionRequests(object):
         self._one_partition = None  # type: Optional[Tuple[str, str, int]]
 
     @property
-    def are_partitions_told(self):
+    def adds_partitions(self):
         # type: () -> bool
         """Whether the producer must add partitions and groups to the transaction explicitly."""
         return self.version < BY_BROKERS
@@ -80,14 +80,14 @@ class TransactionRequests(object):
 
     def epoch(self, connection):
         # type: (Any) -> Any
-        """Build InitProducerId. Raise NoWayBackError if Kafka is too old to bump the epoch."""
+        """Build InitProducerId. Raise EpochBumpUnsupportedError if Kafka is too old to bump the epoch."""
         self.version = _version_of(connection)
         request = InitProducerIdRequest(
             transactional_id=self._id, transaction_timeout_ms=self._timeout_ms
         )  # type: Any
         if self.identity is not None:
             if connection.versions.get(request.key, (0, 0))[1] < KNOWS_EPOCH:
-                raise NoWayBackError(
+                raise EpochBumpUnsupportedError(
                     "the outcome of some records is unknown, and Kafka before 2.5 cannot bump the producer epoch "
                     "without fencing a newer producer"
                 )

@@ -1,7 +1,7 @@
 """The transactional producer's state machine and error classification, without I/O or clocks.
 
 Brokers identify the newest producer of a transactional id by its epoch (KIP-98). A producer is ``new`` until it has a
-usable epoch. An abortable error moves an ``open`` transaction to ``doomed``, which only an abort ends. A commit with an
+usable epoch. An abortable error moves an ``open`` transaction to ``abortable``, which only an abort ends. A commit with an
 unknown outcome is ``in doubt`` until a broker confirms it. ``fenced`` is final.
 """
 from kiel.exc import BrokerError, DeadlineError, FencedError, KielError, TransactionAbortedError, UsageError
@@ -22,22 +22,22 @@ TRANSITIONS = {
     # The transaction accepts records and offsets.
     ("open", "committing"): "committing",
     ("open", "aborting"): "aborting",
-    ("open", "failed"): "doomed",
+    ("open", "failed"): "abortable",
     ("open", "fenced"): "fenced",
     # An abortable error occurred.
-    ("doomed", "aborting"): "aborting",
-    ("doomed", "failed"): "doomed",
-    ("doomed", "fenced"): "fenced",
+    ("abortable", "aborting"): "aborting",
+    ("abortable", "failed"): "abortable",
+    ("abortable", "fenced"): "fenced",
     # Waiting for the last records, then for the coordinator.
     ("committing", "ended"): "ready",
     ("committing", "unanswered"): "in doubt",
-    ("committing", "failed"): "doomed",
+    ("committing", "failed"): "abortable",
     ("committing", "fenced"): "fenced",
     # The commit timed out. Repeating it reveals the outcome.
     ("in doubt", "committing"): "committing",
     # Unsent records are dropped. Waiting for those in flight, then for the coordinator.
     ("aborting", "ended"): "ready",
-    ("aborting", "unanswered"): "doomed",
+    ("aborting", "unanswered"): "abortable",
     ("aborting", "refused"): "new",
     ("aborting", "fenced"): "fenced",
     # Another producer has its transactional id.
@@ -53,9 +53,9 @@ FENCED = "fenced"  # the producer must be closed
 
 _FENCED = "PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"
 # Produce errors that concern the whole transaction, besides those that require a new epoch
-_OF_ALL = "PRODUCER_FENCED", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
+_TRANSACTION_ERRORS = "PRODUCER_FENCED", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
 # Errors that reject one partition rather than the transaction
-OF_PARTITIONS = "TOPIC_AUTHORIZATION_FAILED", "INVALID_TOPIC_EXCEPTION"
+PARTITION_ERRORS = "TOPIC_AUTHORIZATION_FAILED", "INVALID_TOPIC_EXCEPTION"
 # Reported for one part of a request when another part failed
 _NOT_ATTEMPTED = "OPERATION_NOT_ATTEMPTED"
 
@@ -72,15 +72,15 @@ def verdict(error):
     return LOOK_UP if may_pass(error) else ABORT
 
 
-def is_of_all(error):
+def is_transaction_error(error):
     # type: (KielError) -> bool
     """Whether a record's error concerns the whole transaction rather than that record."""
     if not isinstance(error, BrokerError):
         return isinstance(error, TransactionAbortedError)
-    return error.name in _OF_ALL or calls_for_epoch(error)
+    return error.name in _TRANSACTION_ERRORS or requires_new_epoch(error)
 
 
-def calls_for_epoch(error):
+def requires_new_epoch(error):
     # type: (KielError) -> bool
     """Whether the error invalidates the producer id and epoch."""
     return isinstance(error, BrokerError) and errors.lookup(error.code).reaction == errors.NEW_PRODUCER_ID
@@ -118,7 +118,7 @@ class TransactionState(object):
     def is_at_risk(self):
         # type: () -> bool
         """Whether a response about records or offsets can still affect a transaction."""
-        return self.state in ("open", "committing", "doomed")
+        return self.state in ("open", "committing", "abortable")
 
     def fail(self, cause):
         # type: (KielError) -> bool

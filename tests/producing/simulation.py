@@ -3,7 +3,7 @@ import collections
 import random
 
 from kiel.producing import completion, pipelining
-from kiel.producing.batch import Identity, parted
+from kiel.producing.batch import Identity, split_indexes
 from kiel.producing.sequences import Sequences, TransactionalSequences
 from kiel.protocol.incremental import finish
 from kiel.protocol.produce import BatchIndexAndErrorMessage
@@ -131,7 +131,7 @@ class Simulation(object):
         result = completion.Result(completion.FAILED, HUNG_UP, None)
         if batch.waiters:
             batch.build()
-            groups = parted(batch.builder.count, self.accumulator.parts(batch))
+            groups = split_indexes(batch.builder.count, self.accumulator.parts(batch))
             if len(groups) == 1:
                 return True
             result = completion.Result(completion.SPLIT, None, (groups, finish(batch.regroup(groups))))

@@ -177,10 +177,10 @@ def test_a_new_leader_that_the_old_one_tells_gets_the_batch_at_once():
         # With such a back-off any wait would be seen.
         producer = yield connected(cluster, retry_backoff_ms=5000, retry_backoff_max_ms=5000)
         assert (yield producer.produce("t", b"1")).offset == 0
-        told = api.PartitionProduceResponse(
+        redirect = api.PartitionProduceResponse(
             index=0, error_code=NOT_LEADER, current_leader=api.LeaderIdAndEpoch(leader_id=2, leader_epoch=1)
         )
-        refusal = api.ProduceResponse(responses=[api.TopicProduceResponse(name="t", partition_responses=[told])])
+        refusal = api.ProduceResponse(responses=[api.TopicProduceResponse(name="t", partition_responses=[redirect])])
         cluster.brokers[0].on("produce", [refusal])
         cluster.move("t", 0, 2)
         asked = len(cluster.seen("metadata"))

@@ -134,7 +134,7 @@ def test_the_error_that_says_most_decides(names, expected):
 # -- what an application is told
 
 
-def told(call):
+def error_from(call):
     with pytest.raises(exc.KielError) as caught:
         call()
     return caught.value
@@ -149,7 +149,7 @@ def told(call):
 ])  # fmt: skip
 def test_a_state_in_which_nothing_can_be_added_says_so(state, words):
     machine = machine_in(state)
-    error = told(machine.check_open)
+    error = error_from(machine.check_open)
     assert isinstance(error, exc.UsageError) and words in str(error) and machine.error() is None
 
 
@@ -161,7 +161,7 @@ def test_an_open_transaction_takes_whatever_comes():
 def test_what_has_failed_dooms_a_transaction_and_the_first_cause_is_told_until_the_next():
     machine = machine_in("open")
     assert machine.fail(CAUSE) and not machine.fail(HUNG_UP)
-    first, second = told(machine.check_open), machine.error()
+    first, second = error_from(machine.check_open), machine.error()
     assert isinstance(first, exc.TransactionAbortedError) and first.cause is second.cause is CAUSE
     assert first is not second
     machine.move("aborting")
@@ -178,7 +178,7 @@ def test_what_was_told_is_not_told_again():
     machine.move("aborting")
     machine.move("ended")
     machine.forget()
-    assert machine.error() is None and isinstance(told(machine.check_open), exc.UsageError)
+    assert machine.error() is None and isinstance(error_from(machine.check_open), exc.UsageError)
 
 
 @pytest.mark.parametrize("state", ["new", "ready", "aborting", "in doubt"])
@@ -190,16 +190,16 @@ def test_a_failure_where_no_transaction_can_fail_changes_nothing(state):
 
 def test_a_record_that_fails_during_the_commit_dooms_it():
     machine = machine_in("committing")
-    assert machine.fail(CAUSE) and machine.state == "doomed"
+    assert machine.fail(CAUSE) and machine.state == "abortable"
 
 
-@pytest.mark.parametrize("state", ["new", "open", "doomed", "committing", "aborting", "fenced"])
+@pytest.mark.parametrize("state", ["new", "open", "abortable", "committing", "aborting", "fenced"])
 def test_a_producer_that_is_fenced_is_over_for_good(state):
     machine = machine_in(state)
     machine.fence(broker_error("PRODUCER_FENCED"))
     machine.forget()
     assert not machine.fail(CAUSE)
-    for error in (machine.error(), told(machine.check_open)):
+    for error in (machine.error(), error_from(machine.check_open)):
         assert isinstance(error, exc.FencedError) and error.cause.name == "PRODUCER_FENCED" and "id" in str(error)
 
 

@@ -37,8 +37,8 @@ class Transaction(object):
 
     def __init__(self, turn, consumer, topics=None):
         # type: (TransactionSlot, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
-        self._slot, self._transactor = turn, turn.transactor
-        self._consumer, self._consumers = consumer, TransactionConsumers(turn.transactor, consumer, topics)
+        self._slot, self._manager = turn, turn.manager
+        self._consumer, self._consumers = consumer, TransactionConsumers(turn.manager, consumer, topics)
         self._block = None  # type: Optional[Block]
         # Futures of the produce_many() calls that are still reading their iterables
         self._reading = set()  # type: Set[Any]
@@ -119,7 +119,7 @@ class Transaction(object):
         try:
             if self._consumer is not None:
                 self._consumers.include(self._consumer).begin()
-            yield self._transactor.begin()
+            yield self._manager.begin()
         except Exception:
             self._finish(is_committed=False)
             raise
@@ -149,7 +149,7 @@ class Transaction(object):
         """
         self._check_open()
         self._slot.producer.check_usable()
-        self._transactor.check_open()
+        self._manager.check_open()
         produce_many = self._slot.producer.produce_many
         return self._slot.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
 
@@ -160,7 +160,7 @@ class Transaction(object):
             # type: (Any) -> None
             self._reading.remove(reading)
             if self._slot.transaction is self and (reading.cancelled() or reading.exception() is not None):
-                self._transactor.fail(CancelledError() if reading.cancelled() else reading.exception())
+                self._manager.fail(CancelledError() if reading.cancelled() else reading.exception())
 
         self._reading.add(reading)
         reading.add_done_callback(ended)
@@ -170,7 +170,7 @@ class Transaction(object):
         """Raise if produce_many() must stop reading. It continues while the commit waits for it."""
         if self._slot.transaction is not self:
             self._check_open()
-        self._transactor.check_open()
+        self._manager.check_open()
 
     @futures.public_coroutine
     def send_offsets(self, consumer, offsets=None, metadata=None):
@@ -192,7 +192,7 @@ class Transaction(object):
             arguments.metadata(metadata)
         chosen = None if offsets is None else arguments.tps(offsets)
         self._check_open()
-        self._transactor.check_open()
+        self._manager.check_open()
         yield self._consumers.send_offsets(consumer, chosen, metadata)
 
     def _commit_offsets(self, source, offsets, metadata):
@@ -242,10 +242,10 @@ class Transaction(object):
                 yield self._consumers.send_offsets(self._consumer, None, None)
             while self._reading:
                 yield futures.ended(list(self._reading))
-            yield self._transactor.commit()
+            yield self._manager.commit()
         except UncertainError as error:
             self._state, self._outcome_error = "in doubt", error
-            if self._transactor.is_closing:
+            if self._manager.is_closing:
                 # The outcome can no longer be resolved, so release the consumers.
                 self._leave_inputs()
             raise
@@ -256,7 +256,7 @@ class Transaction(object):
             self._slot.transaction, self._state = None, "fenced"
             raise
         except Exception as error:
-            yield self._transactor.abort()
+            yield self._manager.abort()
             self._finish(is_committed=False)
             raise error
         else:
@@ -298,7 +298,7 @@ class Transaction(object):
             # Rewind first: a cancelled caller consumes again without waiting for the coordinator.
             for source in self._consumers:
                 source.go_back()
-            yield self._transactor.abort()
+            yield self._manager.abort()
         finally:
             self._finish(is_committed=False)
             self._ended.set_result(None)

@@ -20,11 +20,11 @@ class TransactionConsumers(object):
     `consumer` and `topics` are the arguments of ``Producer.transaction()``. ``owner`` is the caller of ``begin()``.
     """
 
-    def __init__(self, transactor, consumer, topics):
+    def __init__(self, manager, consumer, topics):
         # type: (TransactionManager, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
         if consumer is not None:
             check_consumer(consumer)
-        self._transactor, self._consumer = transactor, consumer
+        self._manager, self._consumer = manager, consumer
         self._topics = None if topics is None else _checked_topics(consumer, topics)
         self.owner = None  # type: Optional[Owner]
         # Keyed by id(consumer)
@@ -52,7 +52,7 @@ class TransactionConsumers(object):
         try:
             offsets = source.offsets() if chosen is None else source.checked(chosen)
         except KielError as error:
-            self._transactor.fail(error)
+            self._manager.fail(error)
             raise TransactionAbortedError(error)
         if not offsets:
             return
@@ -65,7 +65,7 @@ class TransactionConsumers(object):
         """Add validated offsets to the transaction, and report a rejection to their TransactionInput."""
         try:
             commits = source.told(offsets, metadata)
-            yield self._transactor.commit_offsets(source.group_name, source.committer, commits, source.may_retry)
+            yield self._manager.commit_offsets(source.group_name, source.committer, commits, source.may_retry)
         except TransactionAbortedError as error:
             source.refused(error.cause)
             raise

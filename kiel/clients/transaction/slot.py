@@ -23,9 +23,9 @@ class TransactionSlot(object):
     :param tasks: the producer's Tasks
     """
 
-    def __init__(self, producer, transactor, tasks):
+    def __init__(self, producer, manager, tasks):
         # type: (Any, TransactionManager, Any) -> None
-        self.producer, self.transactor, self.tasks = producer, transactor, tasks
+        self.producer, self.manager, self.tasks = producer, manager, tasks
         self.scope = TransactionScope(producer.transactional_id)
         self.transaction = None  # type: Any
 
@@ -38,7 +38,7 @@ class TransactionSlot(object):
         """
         previous = self.transaction
         if previous is None or previous._state != "in doubt":
-            yield futures.within(seconds, self.transactor.close())
+            yield futures.within(seconds, self.manager.close())
             return
         committing = previous._commit(True)
         # The commit ends when the connections close, at the latest.
