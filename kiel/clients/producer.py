@@ -419,6 +419,7 @@ class Producer(Client):
             raise
         finally:
             self._sender.stop()
+            self._outcomes.log_suppressed()
 
     @gen.coroutine
     def _abort_open(self):

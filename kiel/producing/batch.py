@@ -46,14 +46,14 @@ class Batch(object):
     partitioner has accounted for.
 
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
-    followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, and ``was_unconfirmed``
-    that one probably was. completion.py explains ``is_pinned``.
+    followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended. completion.py explains
+    ``is_pinned``. A batch with a ``search_range`` of (first offset, end offset) is searched for there instead of sent.
     """
 
     __slots__ = (
         "topic", "partition", "builder", "waiters", "timestamps", "cost", "generation", "created", "deadline",
         "most_bytes", "is_full", "sent_bytes", "sent_at", "broker_id", "attempts", "retry_at", "failure", "identity",
-        "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_pinned", "was_unconfirmed",
+        "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_pinned", "search_range",
     )  # fmt: skip
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -66,8 +66,8 @@ class Batch(object):
         self.broker_id, self.failure = None, None  # type: Optional[int], Optional[KielError]
         self.attempts, self.retry_at = 0, 0  # type: int, float
         self.identity, self.sequence, self.in_doubt = NO_IDENTITY, NO_SEQUENCE, False
-        self.was_sent = self.is_pipelined = self.is_pinned = self.was_unconfirmed = False
-        self.result = None  # type: Any
+        self.was_sent = self.is_pipelined = self.is_pinned = False
+        self.result, self.search_range = None, None  # type: Any, Any
 
     def __repr__(self):
         # type: () -> str
@@ -82,7 +82,7 @@ class Batch(object):
         # type: (int) -> Iterator[None]
         """Compress the batch in short steps (a generator), so that `build` is fast.
 
-        Re-encodes the records first if the leader requires another message format. Raises UnsupportedRecords if some cannot be.
+        Re-encodes the records first if the leader requires another message format, or raises UnsupportedRecords.
         """
         if self.builder.magic != magic:
             for _ in self._rewrite(magic):
@@ -137,7 +137,7 @@ class Batch(object):
         # type: () -> None
         """Make the next attempt take a new producer id and sequence number."""
         self.identity, self.sequence = NO_IDENTITY, NO_SEQUENCE
-        self.in_doubt = self.was_unconfirmed = False
+        self.in_doubt = False
 
     def build(self, is_transactional=False):
         # type: (bool) -> bytes

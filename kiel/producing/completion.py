@@ -6,7 +6,9 @@ the queue with their sequence numbers, and are retried one at a time.
 
 A restarted broker recognizes only a producer's last batch, and answers retries of the earlier ones with
 OUT_OF_ORDER_SEQUENCE_NUMBER. Renumbering those would duplicate them. They stay *unresolved* while their successors are
-retried: if the broker acknowledges one of these, it has the unresolved batches too.
+retried. If the broker rejects all of these, it has none of the batches. An acknowledged successor proves nothing,
+because a broker that lost the producer's state accepts any sequence number. It only bounds the offsets that the
+unresolved batches can have, and their next attempts search the log there (log_search.py).
 
 A batch is *pinned* if a new sequence number could duplicate or reorder it: a later batch was acknowledged, or a
 delayed request could still append it. It succeeds under its own sequence number, or fails.
@@ -14,7 +16,7 @@ delayed request could still append it. It succeeds under its own sequence number
 import collections
 import logging
 
-from kiel.exc import BrokerError, RecordTooLargeError
+from kiel.exc import RecordTooLargeError, UncertainError
 from kiel.producing.batch import NO_SEQUENCE, split_indexes
 from kiel.protocol import errors
 from kiel.protocol.incremental import finish
@@ -134,7 +136,7 @@ class BatchCompletion(object):
         """Handle the result of an in-flight batch."""
         batch.result, batch.failure = result, result.error or batch.failure
         in_flight, outcomes = queue.in_flight, []
-        while in_flight and _is_acknowledged(in_flight[0]):
+        while in_flight and _is_acknowledged(in_flight[0]) and not (queue.unresolved or in_flight[0].search_range):
             first = in_flight.pop(0)
             queue.confirmed, queue.confirmed_at = (first.identity, first.broker_id), now
             outcomes += self._acknowledge(queue, first)
@@ -166,12 +168,15 @@ class BatchCompletion(object):
         outcomes = []  # type: List[Outcome]
         while not queue.in_flight:
             if queue.waiting and _is_acknowledged(queue.waiting[0]):
-                outcomes += self._acknowledge(queue, queue.waiting.popleft())
+                if queue.unresolved:
+                    _schedule_search(queue)
+                else:
+                    outcomes += self._acknowledge(queue, queue.waiting.popleft())
             elif queue.waiting and (queue.waiting[0].result or not queue.waiting[0].waiters):
                 # It was overtaken, or it expired in flight.
                 batch = queue.waiting.popleft()
                 self._sequences.abandon(queue, batch, is_rejected=False)
-                outcomes += self._finish(batch, batch.failure)
+                outcomes += self._finish(batch, _final_error(batch))
             elif queue.unresolved and queue.unresolved[0].identity != queue.identity:
                 # Their sequence has ended, so no successor can resolve them.
                 queue.waiting.extendleft(reversed(queue.unresolved))
@@ -183,28 +188,9 @@ class BatchCompletion(object):
     def _acknowledge(self, queue, batch):
         # type: (Queue, Batch) -> List[Outcome]
         offset, append_time = batch.result.detail
-        outcomes = self._resolve(queue, offset) if queue.unresolved else []
         if offset >= 0:
             queue.end_offset = offset + batch.builder.count
-        return outcomes + self._finish(batch, None, offset, append_time)
-
-    def _resolve(self, queue, next_offset):
-        # type: (Queue, int) -> List[Outcome]
-        """Finish the unresolved batches, whose successor was acknowledged at `next_offset`.
-
-        A broker that lost the producer's state accepts the successor alone. So they count as written only if an
-        attempt probably appended them, and they fit into the log. Their offsets are known if they fit exactly.
-        """
-        batches, queue.unresolved = queue.unresolved, []
-        offset, outcomes = queue.end_offset, []
-        spare = next_offset - offset - sum(batch.builder.count for batch in batches)
-        for batch in batches:
-            if spare >= 0 and batch.was_unconfirmed:
-                outcomes += self._finish(batch, None, -1 if spare else offset)
-            else:
-                outcomes += self._finish(batch, batch.failure)
-            offset += batch.builder.count
-        return outcomes
+        return self._finish(batch, None, offset, append_time)
 
     def _recover(self, queue, batch, result, now):
         # type: (Queue, Batch, Result, float) -> List[Outcome]
@@ -251,7 +237,7 @@ class BatchCompletion(object):
         self._sequences.abandon(queue, batch, is_rejected=result.kind != BAD_SEQUENCE)
         # Nothing can resolve these now.
         batches, queue.unresolved = queue.unresolved + [batch], []
-        return [outcome for each in batches for outcome in self._finish(each, each.failure)]
+        return [outcome for each in batches for outcome in self._finish(each, _final_error(each))]
 
     def _halve(self, queue, batch, error, setting):
         # type: (Queue, Batch, KielError, str) -> List[Outcome]
@@ -306,6 +292,24 @@ def _is_acknowledged(batch):
     return batch.result is not None and batch.result.kind == ACKNOWLEDGED
 
 
+def _final_error(batch):
+    # type: (Batch) -> Optional[KielError]
+    """Return the error to report. OUT_OF_ORDER_SEQUENCE_NUMBER does not rule out that an earlier attempt succeeded."""
+    if batch.in_doubt and getattr(batch.failure, "name", None) == "OUT_OF_ORDER_SEQUENCE_NUMBER":
+        return UncertainError(batch.failure)
+    return batch.failure
+
+
+def _schedule_search(queue):
+    # type: (Queue) -> None
+    """Queue the unresolved batches ahead of their acknowledged successor, to be searched for in the log."""
+    offsets = queue.end_offset, queue.waiting[0].result.detail[0]
+    while queue.unresolved:
+        batch = queue.unresolved.pop()
+        batch.search_range, batch.is_pinned = offsets, True
+        queue.waiting.appendleft(batch)
+
+
 def _requeue(queue):
     # type: (Queue) -> None
     """Return the in-flight batches to the queue. Those with a final result keep it, and finish in their turn.
@@ -319,9 +323,6 @@ def _requeue(queue):
         kind = batch.result.kind
         batch.in_doubt = batch.in_doubt or kind in _MAY_HAVE_APPENDED
         batch.is_pinned = batch.is_pinned or is_overtaken
-        # A lost response to a retry does not outweigh the rejection before it.
-        if kind == UNCONFIRMED and (batch.attempts == 1 or isinstance(batch.failure, BrokerError)):
-            batch.was_unconfirmed = True
         if kind == ACKNOWLEDGED:
             is_overtaken = True
         elif kind == UNCONFIRMED or not is_overtaken:

@@ -35,7 +35,7 @@ class Tally(object):
 class Outcomes(object):
     """``unsent`` is {generation of the accumulator: number of its records of which nothing has become yet}.
 
-    ``progress`` rings whenever records have ended, or a line of the Intake has moved. The functions in ``on_reported`` are
+    ``progress`` rings when records finish or the Intake's backlog advances. The functions in ``on_reported`` are
     called after each report, since buffer space may be free; ``on_failure`` is None, or a function that is called with
     the cause when some fail, and returns the one to report.
 

@@ -11,7 +11,7 @@ from tornado import gen, locks
 
 from kiel import clock, constants
 from kiel.exc import BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
-from kiel.producing import batching, completion
+from kiel.producing import batching, completion, log_search
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
 from kiel.producing.leader_checks import LeaderChecks
 from kiel.producing.pipelining import PipelineWindow
@@ -284,6 +284,10 @@ class Sender(object):
         request.magic, request.codec = magic, batches[0].builder.codec
         for batch in list(batches):
             yield
+            if batch.search_range:
+                batches.remove(batch)
+                self._tasks.spawn(self._search_log(batch))
+                continue
             unsupported = {}
             try:
                 if batch.waiters and (batch.builder.codec or batch.builder.magic != magic):
@@ -312,6 +316,12 @@ class Sender(object):
             else:
                 # Its time was over before it was written.
                 self._complete(batch, completion.FAILED, _NO_ANSWER, None)
+
+    @gen.coroutine
+    def _search_log(self, batch):
+        result = yield log_search.search(self._client.cluster, batch)
+        self._settle(self._accumulator.complete(batch, result, clock.now()))
+        self.schedule()
 
     def take_produce_response(self, response):
         """Give each batch its answer: it is acknowledged, has failed, or is to be sent again."""

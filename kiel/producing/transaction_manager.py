@@ -134,7 +134,8 @@ class TransactionManager(object):
         try:
             response = yield self._ask(self._requests.epoch, lambda: not self._client.closing)
         except KielError as error:
-            if transaction_state.verdict(error) == transaction_state.FENCED or isinstance(error, EpochBumpUnsupportedError):
+            is_fenced = transaction_state.verdict(error) == transaction_state.FENCED
+            if is_fenced or isinstance(error, EpochBumpUnsupportedError):
                 self.machine.fence(error)
                 return
             if isinstance(error, BrokerError) and error.name == _TIMEOUT_REFUSED:

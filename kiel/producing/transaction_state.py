@@ -1,10 +1,18 @@
 """The transactional producer's state machine and error classification, without I/O or clocks.
 
 Brokers identify the newest producer of a transactional id by its epoch (KIP-98). A producer is ``new`` until it has a
-usable epoch. An abortable error moves an ``open`` transaction to ``abortable``, which only an abort ends. A commit with an
-unknown outcome is ``in doubt`` until a broker confirms it. ``fenced`` is final.
+usable epoch. An abortable error moves an ``open`` transaction to ``abortable``, which only an abort ends. A commit
+with an unknown outcome is ``in doubt`` until a broker confirms it. ``fenced`` is final.
 """
-from kiel.exc import BrokerError, DeadlineError, FencedError, KielError, TransactionAbortedError, UsageError
+from kiel.exc import (
+    BrokerError,
+    DeadlineError,
+    FencedError,
+    KielError,
+    TransactionAbortedError,
+    UncertainError,
+    UsageError,
+)
 from kiel.producing.batching import may_pass
 from kiel.protocol import errors
 
@@ -53,7 +61,9 @@ FENCED = "fenced"  # the producer must be closed
 
 _FENCED = "PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"
 # Produce errors that concern the whole transaction, besides those that require a new epoch
-_TRANSACTION_ERRORS = "PRODUCER_FENCED", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
+_TRANSACTION_ERRORS = (
+    "PRODUCER_FENCED", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
+)  # fmt: skip
 # Errors that reject one partition rather than the transaction
 PARTITION_ERRORS = "TOPIC_AUTHORIZATION_FAILED", "INVALID_TOPIC_EXCEPTION"
 # Reported for one part of a request when another part failed
@@ -76,7 +86,7 @@ def is_transaction_error(error):
     # type: (KielError) -> bool
     """Whether a record's error concerns the whole transaction rather than that record."""
     if not isinstance(error, BrokerError):
-        return isinstance(error, TransactionAbortedError)
+        return isinstance(error, (TransactionAbortedError, UncertainError))
     return error.name in _TRANSACTION_ERRORS or requires_new_epoch(error)
 
 

@@ -2,6 +2,7 @@
 import collections
 import random
 
+from kiel.exc import UncertainError
 from kiel.producing import completion, pipelining
 from kiel.producing.batch import Identity, split_indexes
 from kiel.producing.sequences import Sequences, TransactionalSequences
@@ -12,6 +13,7 @@ from tests.producing.test_batching import HUNG_UP, accumulator, answer, put
 PARTITIONS, BROKERS = (0, 1), (1, 2)
 MAX_MESSAGE_BYTES = 100
 OVERSIZED, INVALID, LARGE = b"o" * (MAX_MESSAGE_BYTES + 1), b"invalid", b"l" * 60
+UNVERIFIED = completion.Result(completion.FAILED, UncertainError(HUNG_UP), None)
 
 # A batch as it was written. The producer may renumber the Batch while a delayed request still carries this.
 WireBatch = collections.namedtuple("WireBatch", "partition identity sequence values")
@@ -24,6 +26,8 @@ class LeaderLog(object):
         self.values, self.leader, self._is_strict = [], BROKERS[0], is_strict
         # {producer id: (epoch, [(first sequence, next sequence, offset)] of its last five batches)}
         self.producers = {}
+        # [(offset, identity, sequence)] of all batches
+        self.headers = []
 
     def append(self, batch):
         (producer_id, epoch), span = batch.identity, (batch.sequence, batch.sequence + len(batch.values))
@@ -42,9 +46,17 @@ class LeaderLog(object):
                 return answer("OUT_OF_ORDER_SEQUENCE_NUMBER")
         offset = len(self.values)
         self.values += batch.values
+        self.headers.append((offset, batch.identity, batch.sequence))
         if producer_id >= 0:
             self.producers[producer_id] = epoch, recent[-4:] + [span + (offset,)]
         return answer("NONE", offset)
+
+    def search(self, batch):
+        start, end = batch.search_range
+        for offset, identity, sequence in self.headers:
+            if start <= offset < end and (identity, sequence) == (batch.identity, batch.sequence):
+                return completion.Result(completion.ACKNOWLEDGED, None, (offset, -1))
+        return UNVERIFIED
 
     def restart(self):
         """A producer snapshot holds only each producer's last batch."""
@@ -71,6 +83,7 @@ class Simulation(object):
         # Requests being built, failures not yet reported, and unread requests of closed connections
         self._building, self._lost, self._delayed = [], [], []
         self._in_flight, self._next_error = collections.Counter(), None
+        self._searching, self._may_read = [], True
 
     def run(self, steps=400):
         normal = [self.send, self.write, self.write, self.serve, self.receive, self.background]
@@ -94,7 +107,8 @@ class Simulation(object):
                     self.failed[value] = outcome.error
                 else:
                     self.acknowledged[outcome.partition].append(value)
-                    assert outcome.offset < 0 or self.logs[outcome.partition].values[outcome.offset + index] == value
+                    assert value in self.logs[outcome.partition].values, "acknowledged but never written"
+                    assert self.logs[outcome.partition].values[outcome.offset + index] == value
 
     # -- the producer
 
@@ -128,6 +142,9 @@ class Simulation(object):
         self.deepest = max([self.deepest] + list(self._in_flight.values()))
 
     def _build(self, batch):
+        if batch.search_range:
+            self._searching.append(batch)
+            return False
         result = completion.Result(completion.FAILED, HUNG_UP, None)
         if batch.waiters:
             batch.build()
@@ -151,8 +168,10 @@ class Simulation(object):
         self._in_flight.subtract(batch.partition for batch in batches)
 
     def background(self):
-        """Refresh the metadata, report a lost request, and sometimes deliver those of a closed connection."""
+        """Refresh metadata, end a search, report a lost request, and sometimes deliver those of a closed connection."""
         self.metadata = [log.leader for log in self.logs]
+        if self._searching:
+            self._end_search(self._searching.pop(0))
         if self._lost:
             broker, batches = self._lost.pop(self.chance.randrange(len(self._lost)))
             self._end_request(broker, batches)
@@ -162,6 +181,12 @@ class Simulation(object):
             broker, wire = self._delayed.pop(0)
             for batch in wire:
                 self.handle(broker, batch)
+
+    def _end_search(self, batch):
+        result = self.logs[batch.partition].search(batch) if self._may_read else UNVERIFIED
+        if self.chance.random() < 0.3:
+            result = completion.Result(completion.RETRIABLE, HUNG_UP, None)
+        self.settle(self.accumulator.complete(batch, result, self.now))
 
     # -- the brokers
 
@@ -222,10 +247,28 @@ class Simulation(object):
         self.now += self.chance.uniform(300, 900)
 
     def other_producer(self):
-        self.chance.choice(self.logs).values += [None] * 20
+        self.chance.choice(self.logs).values += [None] * self.chance.choice([1, 2, 3, 20])
 
     def lose_state(self):
         self.chance.choice(self.logs).producers.clear()
+
+    def lose_state_and_rejection(self):
+        """The leader forgets the producer, rejects one batch and accepts its successors. No response arrives."""
+        log = self.logs[0]
+        if sum(batch.partition == 0 for _, wire in self._requests[log.leader] for batch in wire) < 2:
+            return
+        # Losing the acknowledgement of a forgotten batch would duplicate it, with or without pipelining.
+        while self._responses[log.leader]:
+            self.receive()
+        log.producers.clear()
+        log.values += [None] * self.chance.choice([3, 20])
+        for batch in [each for _, wire in self._requests[log.leader] for each in wire if each.partition == 0][1:]:
+            log.append(batch)
+        self._lost += [(log.leader, batches) for batches, _ in self._requests[log.leader]]
+        self._requests[log.leader] = []
+
+    def toggle_read_permission(self):
+        self._may_read = not self._may_read
 
     def lose_idle_state(self):
         Simulation.run(self, steps=0)

@@ -6,7 +6,7 @@ from tornado.concurrent import Future
 
 from kiel import ConfigurationError, Producer, TransactionAbortedError
 from kiel.producing.pipelining import CONFIRMED_SECONDS, PipelineWindow
-from tests.producing.test_batching import accumulator, answered, hung_up, leader_is, put
+from tests.producing.test_batching import accumulator, answered, leader_is, put
 from tests.producing.test_sender import connected, one_topic
 from tests.support import transactional
 from tests.support.logs import numbers_in, values_in
@@ -55,21 +55,6 @@ def test_partial_batch_keeps_filling_beyond_window(window):
 def test_window_covers_network_latency_but_not_broker_time(handshake_ms, produce_ms, expected):
     window = PipelineWindow(handshake_ms / 1000.0)
     assert [window.update(produce_ms / 1000.0) for _ in range(50)][-1] == expected
-
-
-@pytest.mark.parametrize(
-    "last_offset, offset, is_written", [(2, 1, True), (9, -1, True), (1, -1, False)],
-    ids=["only producer", "other producers", "missing from log"],
-)  # fmt: skip
-def test_successor_resolves_batch_that_restarted_broker_rejects(last_offset, offset, is_written):
-    box = confirmed()
-    put(box, b"a", b"b")
-    for batch in send_all(box):
-        hung_up(box, batch)
-    assert answered(box, send_all(box, now=1)[0], "OUT_OF_ORDER_SEQUENCE_NUMBER") == []
-    first, last = answered(box, send_all(box, now=1)[0], "NONE", offset=last_offset)
-    assert (first.waiters, first.offset, first.error is None) == ([b"a"], offset, is_written)
-    assert (last.waiters, last.offset) == ([b"b"], last_offset)
 
 
 @pytest.mark.parametrize("value", [0, 1.5, "5", None])

@@ -9,7 +9,6 @@ TRANSIENT = ["disconnect", "restart", "move_leader", "reject", "time_out", "othe
 # {name: (faults, whether valid records may fail)}
 SCENARIOS = {
     "first batch fails": (["reject", "time_out"], False),
-    "disconnects": (["disconnect"], False),
     "leader changes": (["move_leader", "disconnect"], False),
     "restarts": (["restart", "other_producer"], False),
     "transient faults": (TRANSIENT, False),
@@ -17,8 +16,9 @@ SCENARIOS = {
     "splitting with transient faults": (TRANSIENT + ["bad_records"] * 2, False),
     "idle producer expires": (["lose_idle_state", "reject", "reject", "move_leader"], False),
     "busy producer expires": (["lose_state", "reject", "bad_records", "other_producer"], True),
+    "lost state and lost rejection": (["lose_state_and_rejection"], True),
     "delivery timeout": (["expire", "disconnect", "restart"], True),
-    "everything": (TRANSIENT + ["bad_records", "expire", "fail"], True),
+    "everything": (TRANSIENT + ["bad_records", "expire", "fail", "toggle_read_permission"], True),
 }
 
 
@@ -58,6 +58,22 @@ def test_committed_transactions_contain_exactly_their_records(name, seeds):
         assert all(produced == appended for produced, appended in simulation.transactions)
         deepest = max(deepest, simulation.deepest)
     assert deepest > 1
+
+
+@pytest.mark.parametrize("simulation", [Simulation, TransactionSimulation])
+def test_no_fault_causes_false_acknowledgement(simulation, seeds):
+    """Lost state plus a lost acknowledgement can duplicate a record, but ``settle`` must find each at its offset."""
+    for seed in seeds:
+        print("seed %d" % seed)
+        ended = simulation(seed, SCENARIOS["everything"][0] + ["lose_state", "disconnect", "reject"] * 3).run()
+        assert sorted(sum(ended.acknowledged, list(ended.failed))) == ended.produced
+
+
+def test_leader_changes_need_no_log_search(seeds):
+    for seed in seeds:
+        simulation = Simulation(seed, ["move_leader", "disconnect", "reject", "time_out", "other_producer"])
+        simulation.toggle_read_permission()
+        check(simulation.run(), may_fail=False)
 
 
 def test_no_pipelining_without_idempotence():
