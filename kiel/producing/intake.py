@@ -236,6 +236,7 @@ class Intake(object):
     def _wait_for_schema(self, topic, error):
         """Fail overdue records, and return a Future that resolves when the others should try again."""
         self._fail_line(topic.line, DeadlineError("delivery_timeout_ms expired while %s" % error), clock.now())
+        self._tasks.cancel_on_close(error.requests)
         error.future.remove_done_callback(self._wake_lookups)
         error.future.add_done_callback(self._wake_lookups)
         return self._lookup_wakeup.wait(topic.line[0].deadline - clock.now() if topic.line else 0)
