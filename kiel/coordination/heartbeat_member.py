@@ -6,6 +6,7 @@ import uuid
 from tornado import gen
 
 from kiel.coordination.broker_member import BrokerMember
+from kiel.exc import AuthorizationError
 from kiel.groups import actions, events
 from kiel.groups.consumer.membership import HeartbeatMembership
 from kiel.protocol import errors
@@ -21,6 +22,10 @@ LEAVE_EPOCH, STATIC_LEAVE_EPOCH = -1, -2
 
 # The number of metadata refreshes after which an unknown topic id is logged
 WARN_AFTER_REFRESHES = 10
+# The number of topics that an error message lists
+MAX_NAMED_TOPICS = 10
+
+_TOPIC_DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
 
 
 class HeartbeatMember(BrokerMember):
@@ -70,7 +75,12 @@ class HeartbeatMember(BrokerMember):
         if action is None:
             return
         if response.error_code:
-            error = errors.exception(response.error_code, "group %s" % self._group.name, response.error_message)
+            subject = "group %s" % self._group.name
+            if response.error_code == _TOPIC_DENIED:
+                subject += ", " + self._describe_denied_topics()
+                # The member cannot rejoin until its pattern has stopped matching the topic.
+                self._client.heal_cluster = True
+            error = errors.exception(response.error_code, subject, response.error_message)
             self.post(events.Failed(action.attempt, error))
         elif isinstance(action, actions.SendLeave):
             self.post(events.Left(action.attempt))
@@ -81,6 +91,13 @@ class HeartbeatMember(BrokerMember):
             self.post(events.GroupHeartbeatAnswered(action.attempt, response.member_epoch, interval, assignment))
             if self.machine.unresolved and not self._is_resolving:
                 self._tasks.spawn(self._resolve_topics())
+
+    def _describe_denied_topics(self):
+        # type: () -> str
+        """The coordinator does not say which topic it denied. Name those that metadata reports, or all candidates."""
+        topics, topic_errors = self._group.subscription.topics, self._client.cluster.topic_errors
+        denied = [topic for topic in topics if isinstance(topic_errors.get(topic), AuthorizationError)] or topics
+        return "topic " + " or ".join(denied[:MAX_NAMED_TOPICS] + ["another"] * (len(denied) > MAX_NAMED_TOPICS))
 
     @gen.coroutine
     def _resolve_topics(self):

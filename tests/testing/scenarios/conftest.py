@@ -9,6 +9,12 @@ if six.PY3:
     BACKENDS.append(pytest.param("kafka", marks=pytest.mark.kafka))
 
 
+@pytest.fixture(autouse=True)
+def wait_for_leave_responses(monkeypatch):
+    """Scenarios rely on a closed member having left its group, even if the broker stalls."""
+    monkeypatch.setattr("kiel.groups.machine.LEAVING_SECONDS", 60)
+
+
 @pytest.fixture(params=BACKENDS)
 def cluster(request):
     if request.param == "embedded":

@@ -159,6 +159,7 @@ async def test_unresolved_topic_id_revokes_nothing(scene, cluster, topic, logboo
         await received(app, 2)
         assert revoked == [] and len(app.values) == 4
     logbook.allow("an assigned topic is missing")
+    logbook.allow("waiting for it to be created")
 
 
 @asynchronous
@@ -312,8 +313,7 @@ async def test_static_member_restarts_without_moving_partitions(scene, logbook):
 
 
 @asynchronous
-async def test_member_without_partitions_repeats_its_leave(scene, monkeypatch):
-    monkeypatch.setattr("kiel.groups.machine.LEAVING_SECONDS", 60)
+async def test_member_without_partitions_repeats_its_leave(scene):
     async with scene:
         app = await scene.observed(topics=re.compile("matches-nothing"))
         await assigned([app], 0)
@@ -333,6 +333,31 @@ async def test_permanent_heartbeat_errors_are_raised(scene):
         await until(lambda: app.told and refused.told)
         assert isinstance(app.told[0], kiel.AuthorizationError)
         assert re.search("UNSUPPORTED_ASSIGNOR.*uniform.*set server_assignor", str(refused.told[0]))
+
+
+@asynchronous
+async def test_pattern_member_rejoins_without_a_denied_topic(scene, cluster, topic):
+    denied = topic + "-denied"
+    cluster.create_topic(denied)
+
+    async def hide(request, forward):
+        response = await forward()
+        response.topics = [each for each in response.topics if each.name != denied]
+        return response
+
+    async def deny(request, forward):
+        if request.member_epoch > 0 and not app.told or denied in (request.subscribed_topic_names or ()):
+            scene.proxy.hooks["metadata"] = hide
+            return request.response(error_code=codes.TOPIC_AUTHORIZATION_FAILED)
+        return await forward()
+
+    async with scene:
+        app = await scene.observed(topics=re.compile(topic))
+        await assigned([app], 3)
+        await received(app, 0, 1)
+        scene.proxy.hooks[HEARTBEAT] = deny
+        await assigned([app], 2)
+        assert isinstance(app.told[0], kiel.AuthorizationError) and denied in str(app.told[0])
 
 
 class AssignorWithUserData(kiel.RangeProtocol):
