@@ -31,7 +31,7 @@ MAX_INT32 = 2 ** 31 - 1
 class ClusterHelpers(object):
     """Validates arguments and serializes values in the caller's thread, and runs the rest on the executor.
 
-    Subclasses set ``_store`` to an ``embedded.MemoryStore`` or ``external.KafkaStore``, which have the same methods.
+    Subclasses set ``_store`` to a MemoryStore or a KafkaStore, which have the same methods.
     """
 
     def __init__(self, executor):

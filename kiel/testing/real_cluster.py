@@ -1,11 +1,12 @@
 """The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``). It needs Admin, and so Python 3."""
 import logging
 
-from tornado import gen
+from tornado import gen, locks
 
 import kiel
 from kiel import clock, settings
-from kiel.exc import BrokerError, DeadlineError, ProduceError, UsageError
+from kiel.exc import BrokerError, DeadlineError, ProduceError, RecordTooLargeError, UnsupportedVersionError, UsageError
+from kiel.protocol import errors
 from kiel.testing.cluster_loop import LoopThread
 from kiel.testing.embedded import EmbeddedCluster
 from kiel.testing.helpers import POLL_SECONDS, ClusterHelpers
@@ -18,6 +19,8 @@ if False:  # Python 2.7 has no typing module.
 log = logging.getLogger(__name__)
 
 TIMEOUT_SECONDS = 60
+# The states of a transaction whose markers are being written
+COMPLETING = "PrepareCommit", "PrepareAbort"
 
 
 class ExternalCluster(ClusterHelpers):
@@ -56,6 +59,7 @@ class KafkaStore(object):
         self._brokers, self._token, self._is_connected = brokers, token, False
         self._admin = kiel.Admin(brokers)
         self._producer = None  # type: Any
+        self._producer_lock = locks.Lock()  # Several threads may call the helpers.
         self._created = set()  # type: Set[str]
 
     @gen.coroutine
@@ -93,7 +97,8 @@ class KafkaStore(object):
     @gen.coroutine
     def _close_producer(self):
         # type: () -> Any
-        producer, self._producer = self._producer, None
+        with (yield self._producer_lock.acquire()):
+            producer, self._producer = self._producer, None
         if producer is not None:
             yield producer.close()
 
@@ -142,17 +147,20 @@ class KafkaStore(object):
     @gen.coroutine
     def append(self, topic, rows_by_partition):
         # type: (str, Dict[int, List[Any]]) -> Any
-        if self._producer is None:
-            self._producer = kiel.Producer(self._brokers, serializer=bytes)
+        with (yield self._producer_lock.acquire()):
+            if self._producer is None:
+                self._producer = kiel.Producer(self._brokers, serializer=bytes)
             yield self._producer.connect()
-        sent = [
-            self._producer.produce(topic, value, key, partition, timestamp, headers)
-            for partition, rows in rows_by_partition.items()
-            for timestamp, key, value, headers in rows
-        ]
+            sent = [
+                self._producer.produce(topic, value, key, partition, timestamp, headers)
+                for partition, rows in rows_by_partition.items()
+                for timestamp, key, value, headers in rows
+            ]
         try:
             yield gen.multi(sent, quiet_exceptions=ProduceError)
         except ProduceError as error:
+            if isinstance(error.cause, RecordTooLargeError):
+                raise errors.exception(codes.MESSAGE_TOO_LARGE, topic)
             raise error.cause if isinstance(error.cause, BrokerError) else error
 
     @gen.coroutine
@@ -163,9 +171,26 @@ class KafkaStore(object):
         raise gen.Return(found[0] if found else None)
 
     @gen.coroutine
+    def _await_markers(self, topic):
+        # type: (str) -> Any
+        """Wait for the topic's ended transactions. Kafka confirms a commit before it makes the records visible."""
+        try:
+            ids = list((yield self._admin.list_transactions(COMPLETING)))
+        except UnsupportedVersionError:  # before Kafka 3.0
+            return
+        deadline = clock.now() + TIMEOUT_SECONDS
+        while ids:
+            if clock.now() > deadline:
+                raise DeadlineError("Transaction %s on topic %s did not complete in time." % (ids[0], topic))
+            yield gen.sleep(POLL_SECONDS)
+            found = yield self._admin.describe_transactions(ids)
+            ids = [each.id for each in found.values() if each.state in COMPLETING and topic in each.partitions]
+
+    @gen.coroutine
     def read(self, topic, isolation_level, starts=None, first_only=False):
         # type: (str, Any, Optional[Dict[int, int]], bool) -> Any
         """Return the records up to the current end offsets, or up to the last stable offsets."""
+        yield self._await_markers(topic)
         bounds = (yield _checked(self._admin.list_offsets(topic)))[topic]
         consumer = kiel.SingleConsumer(
             self._brokers, deserializer=bytes, isolation_level=isolation_level, max_wait_time=POLL_SECONDS * 1000

@@ -1,8 +1,9 @@
-"""The transaction coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and DescribeTransactions."""
+"""The transaction coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and the admin APIs."""
 import itertools
 
 from kiel.protocol import add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id
 from kiel.protocol.coordinator import TRANSACTION
+from kiel.protocol.list_transactions import ListedTransaction, ListTransactionsRequest, ListTransactionsResponse
 from kiel.testing.state.errors import codes
 from kiel.testing.state.transactions import STATE_NAMES
 
@@ -91,6 +92,20 @@ def handle_end_txn(broker, call, error):
     return end_txn.EndTxnResponse(producer_id=transaction.producer_id, producer_epoch=transaction.epoch)
 
 
+def handle_list_transactions(broker, call, error):
+    # type: (BrokerNode, Call, InjectedError) -> Any
+    request, now = call.body, broker.cluster.timers.timestamp()
+    listed = [
+        ListedTransaction(transactional_id=key, producer_id=each.producer_id, transaction_state=STATE_NAMES[each.state])
+        for key, each in broker.cluster.transactional_ids.items()
+        if not (error.code or broker.coordinator_error(TRANSACTION, key))
+        and (not request.state_filters or STATE_NAMES[each.state] in request.state_filters)
+        and (not request.producer_id_filters or each.producer_id in request.producer_id_filters)
+        and (request.duration_filter < 0 or now - each.start_time_ms > request.duration_filter)
+    ]
+    return ListTransactionsResponse(error_code=error.code, transaction_states=listed)
+
+
 def handle_describe_transactions(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
     return describe_transactions.DescribeTransactionsResponse(
@@ -125,5 +140,6 @@ APIS = (
     (add_partitions_to_txn.AddPartitionsToTxnRequest, 3, handle_add_partitions_to_txn),
     (add_offsets_to_txn.AddOffsetsToTxnRequest, 4, handle_add_offsets_to_txn),
     (end_txn.EndTxnRequest, 5, handle_end_txn),
+    (ListTransactionsRequest, 1, handle_list_transactions),
     (describe_transactions.DescribeTransactionsRequest, 0, handle_describe_transactions),
 )

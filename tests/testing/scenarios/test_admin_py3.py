@@ -40,9 +40,25 @@ def test_configs_apply_to_records(cluster, topic, logbook):
         cluster.produce(table, 2)
     with pytest.raises(kiel.BrokerError, match="INVALID_TIMESTAMP"):
         cluster.produce(topic, 2, timestamp=2 ** 50)
+    with pytest.raises(kiel.BrokerError, match="MESSAGE_TOO_LARGE"):
+        cluster.produce(topic, "x" * 2 ** 20)
     with pytest.raises(kiel.ConfigurationError):
         cluster.delete_records(table, 0, 1)
     logbook.allow("INVALID_")
+    logbook.allow("MESSAGE_TOO_LARGE")
+
+
+@asynchronous
+async def test_list_transactions_filters(cluster, topic):
+    name = cluster.unique_name("writer")
+    async with kiel.Admin(cluster.brokers) as admin, kiel.Producer(cluster.brokers, transactional_id=name) as producer:
+        async with producer.transaction():
+            await producer.produce(topic, 1)
+            producer_id = (await admin.list_transactions("Ongoing"))[name].producer_id
+            assert list(await admin.list_transactions(producer_ids=producer_id)) == [name]
+            for mismatch in dict(states="Empty"), dict(producer_ids=producer_id + 1), dict(min_duration_ms=3600000):
+                assert name not in await admin.list_transactions(**mismatch)
+        assert cluster.values(topic) == [1]
 
 
 @asynchronous

@@ -57,16 +57,9 @@ def orders(ids, **fields):
     return [{"id": number, "total": 10, **fields} for number in ids]
 
 
-async def read(cluster, topic, count):
-    """Kafka writes a transaction's markers one partition at a time, so its records can appear after its offsets."""
-    while len(cluster.records(topic)) < count:
-        await asyncio.sleep(0.02)
-    return cluster.records(topic)
-
-
 async def assert_invoiced(cluster, service, ids):
     await cluster.caught_up(service.group, [service.orders, service.retries], timeout_ms=90000)
-    assert sorted(record.value for record in await read(cluster, service.invoices, len(ids))) == list(ids)
+    assert sorted(cluster.values(service.invoices)) == list(ids)
 
 
 @asynchronous
@@ -79,7 +72,7 @@ async def test_aborted_declined_and_invalid_orders(cluster, logbook):
     await service.place(orders([1, 2]) + orders([3], total=-1))
     async with service.worker():
         await assert_invoiced(cluster, service, [1, 2])
-        (dead,) = await read(cluster, service.dead_letters, 1)
+        (dead,) = cluster.records(service.dead_letters)
     assert dead.value["id"] == 3 and b"negative total" in dict(dead.headers)["__dlq.errors.message"]
     assert cluster.values(service.retries) == orders([2])
     logbook.expect("card declined")
