@@ -36,7 +36,13 @@ class FreezingTrial(Trial):
                 await self._freeze()
         await self._end()
 
+    def _is_balanced(self):
+        counts = [len(self._standing.owned[member.name]) for member in self.live]
+        return sum(counts) == self.flow.partitions and max(counts) - min(counts) <= 1
+
     async def _freeze(self):
+        # A member that is frozen during a rebalance would log the rest of it under its new name.
+        await self._until(self._is_balanced, "the assignment is balanced")
         member = self._pick()
         member.pause()
         committed, frozen = self.committed(), time.time()

@@ -47,6 +47,7 @@ def test_the_fixture(testdir):
     result.stdout.fnmatch_lines(["*ConfigurationError: brokers *1000*"])
 
 
+@pytest.mark.slow
 def test_the_fixture_and_its_marker_are_listed(testdir):
     testdir.runpytest_subprocess("--fixtures", "-v").stdout.fnmatch_lines(["kiel_cluster*"])
     testdir.runpytest_subprocess("--markers").stdout.fnmatch_lines(["@pytest.mark.kiel_cluster(brokers=1*"])

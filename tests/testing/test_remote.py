@@ -1,4 +1,5 @@
 import json
+import select
 import signal
 import subprocess
 import sys
@@ -60,9 +61,10 @@ def test_it_says_where_it_is_takes_commands_and_ends_with_its_stdin(start):
     assert process.stderr.read() == ""
 
 
-@pytest.mark.parametrize(
-    "line, error",
-    [
+def test_a_bad_command_is_answered_and_the_next_one_too(start):
+    process = start()
+    process.stdout.readline()
+    for line, error in [
         ("create_topic", "ValueError"),
         ("[]", "ConfigurationError"),
         ('{"call": "close"}', "ConfigurationError"),
@@ -70,14 +72,10 @@ def test_it_says_where_it_is_takes_commands_and_ends_with_its_stdin(start):
         ('{"call": "create_topic", "args": 3}', "TypeError"),
         ('{"call": "broker_down", "args": [7]}', "ConfigurationError"),
         ('{"call": "requests"}', "UsageError"),
-    ],
-)
-def test_a_bad_command_is_answered_and_the_next_one_too(start, line, error):
-    process = start()
-    process.stdout.readline()
-    answer = tell(process, line)
-    assert error in (answer["error"], {"JSONDecodeError": "ValueError"}.get(answer["error"]))
-    assert answer["message"]
+    ]:
+        answer = tell(process, line)
+        assert error in (answer["error"], {"JSONDecodeError": "ValueError"}.get(answer["error"])), line
+        assert answer["message"]
     assert tell(process, '{"call": "create_topic", "args": ["events"]}') == {"result": None}
 
 
@@ -98,6 +96,9 @@ def test_ctrl_c_ends_it_quietly(start):
         signal.signal(signal.SIGINT, before)
     process.stdout.readline()
     process.send_signal(signal.SIGINT)
+    # Python handles a signal that arrives just before a blocking read only when that read returns.
+    if not select.select([process.stdout], [], [], 20)[0]:
+        process.send_signal(signal.SIGINT)
     assert process.wait() == 130
     assert process.stderr.read() == ""
 

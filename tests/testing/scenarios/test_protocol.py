@@ -13,6 +13,7 @@ from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
 from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from kiel.testing import EmbeddedCluster
 from tests.support.batches import flipped
 from tests.testing.wire import Wire, batch_of, values_of
 
@@ -138,9 +139,9 @@ def test_static_member_resumes_without_a_rebalance(wire, group):
     assert describe(wire, group).group_state == "Empty"
 
 
-def test_session_expiry_completes_a_rebalance(wire, group):
+def test_session_expiry_completes_a_rebalance(cluster, wire, group):
     # 6 s is Kafka's minimum.
-    silent = join(wire, group, 3, session_timeout_ms=6000)
+    silent = join(wire, group, 3, session_timeout_ms=200 if isinstance(cluster, EmbeddedCluster) else 6000)
     sync(wire, group, silent)
     joined = join(wire, group, 3)
     assert [member.member_id for member in joined.members] == [joined.member_id]
