@@ -25,7 +25,7 @@ def credentials(monkeypatch, tmp_path):
 
 def mechanism_from(tmp_path, text):
     (tmp_path / "client.properties").write_text("security.protocol=SASL_SSL\n" + text)
-    return properties.load(tmp_path / "client.properties")["sasl"]
+    return properties.load(tmp_path / "client.properties", brokers=HOST)["sasl"]
 
 
 def token(mechanism, host):
