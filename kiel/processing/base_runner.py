@@ -76,7 +76,7 @@ class BaseRunner:
         self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
         self._timer: Optional[asyncio.TimerHandle] = None
         self._due: Optional[float] = None  # when the timer fires
-        self._is_to_start = self._is_over = False
+        self._is_start_scheduled = self._is_over = False
 
     async def _until_stopped(self, jobs: List[asyncio.Future[None]]) -> None:
         """Wait until a background job ends or processing is stopped, and raise its error."""
@@ -101,13 +101,13 @@ class BaseRunner:
 
     def _start_soon(self) -> None:
         """Schedule one `_start` call for everything that finishes in this event-loop iteration."""
-        if not self._is_to_start:
-            self._is_to_start = True
+        if not self._is_start_scheduled:
+            self._is_start_scheduled = True
             # One handler's context variables must not leak into the next handler.
             self._loop.call_soon(self._start, context=self._context)
 
     def _start(self) -> None:
-        self._is_to_start = False
+        self._is_start_scheduled = False
         if not (self._is_over or self._reporter.is_backlogged):
             self._start_runnable()
 
@@ -166,7 +166,7 @@ class BaseRunner:
             summary = summarize(error)
             for task in tasks:
                 task.error = summary
-            self._tracker.split(tasks, clock.now(), _pause_of(error))
+            self._tracker.split(tasks, clock.now(), _retry_delay(error))
         else:
             self._failed(tasks[0], error, seconds)
         self._start_soon()
@@ -176,7 +176,7 @@ class BaseRunner:
             return
         is_final = isinstance(error, (Reject, DeserializationError) + self._options.dont_retry)
         record, task.error = task.record, summarize(error)
-        is_exhausted = self._tracker.failed(task, clock.now(), _pause_of(error), is_final)
+        is_exhausted = self._tracker.failed(task, clock.now(), _retry_delay(error), is_final)
         self._reporter.emit(
             events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
         )
@@ -241,6 +241,6 @@ INITIAL_HEALTH = dict(
 )  # fmt: skip
 
 
-def _pause_of(error: BaseException) -> float:
+def _retry_delay(error: BaseException) -> float:
     """Return the minimum retry delay that the error requests, in seconds."""
     return error.after_ms / 1000.0 if isinstance(error, Retry) else 0.0

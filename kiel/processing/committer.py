@@ -85,28 +85,28 @@ class Committer:
             await self._commit_now()
 
     async def _commit_now(self) -> None:
-        offsets, made = self._group.offsets, self._tracker.commits()
-        if not made:
+        offsets, pending = self._group.offsets, self._tracker.commits()
+        if not pending:
             return
         done: Set[TP] = set()
         try:
             await offsets.commit(
-                {tp: commit.offset for tp, commit in made.items()},
-                {tp: commit.text or offsets.default_metadata for tp, commit in made.items()},
+                {tp: commit.offset for tp, commit in pending.items()},
+                {tp: commit.text or offsets.default_metadata for tp, commit in pending.items()},
                 COMMIT_SECONDS,
                 done,
             )
         finally:
             # A failed partition does not block the others.
-            self._confirm({tp: made[tp] for tp in done})
+            self._confirm({tp: pending[tp] for tp in done})
 
-    def _confirm(self, made: Dict[TP, Commit]) -> None:
+    def _confirm(self, pending: Dict[TP, Commit]) -> None:
         refused = self._group.offsets.shortest_refused_text
         if refused is not None and refused <= self._tracker.max_characters:
             # The brokers' metadata limit is below the default, so the offset was committed without metadata.
             self._tracker.limit_metadata(refused // 2)
             self._changed.set()
-        for tp, commit in made.items():
+        for tp, commit in pending.items():
             if refused is None or len(commit.text) < refused:
                 self._tracker.confirm(tp, commit)
 
@@ -146,12 +146,12 @@ class TransactionalCommitter(Committer):
         await futures.shielded(asyncio.ensure_future(super()._commit()))
 
     async def _commit_now(self) -> None:
-        made: Dict[TP, Commit] = {}
+        pending: Dict[TP, Commit] = {}
 
         def make() -> Dict[TP, Commit]:
-            nonlocal made
-            made = self._tracker.commits()
-            return made if self._is_known else self._with_padding(made)
+            nonlocal pending
+            pending = self._tracker.commits()
+            return pending if self._is_known else self._with_padding(pending)
 
         while True:
             try:
@@ -160,17 +160,17 @@ class TransactionalCommitter(Committer):
             except TransactionAbortedError as error:
                 if getattr(error.cause, "name", None) != _TEXT_TOO_LARGE:
                     raise
-                if not self._lower_limit(max(len(commit.text) for commit in made.values())):
+                if not self._lower_limit(max(len(commit.text) for commit in pending.values())):
                     raise
-        if made:
+        if pending:
             self._is_known, self._refused_since = True, None
-        for tp, commit in made.items():
+        for tp, commit in pending.items():
             self._tracker.confirm(tp, commit)
 
-    def _with_padding(self, made: Dict[TP, Commit]) -> Dict[TP, Commit]:
+    def _with_padding(self, pending: Dict[TP, Commit]) -> Dict[TP, Commit]:
         """Return the commits with one partition's metadata padded to the maximum length."""
-        longer = dict(made)
-        for tp, (offset, text) in list(made.items())[:1]:
+        longer = dict(pending)
+        for tp, (offset, text) in list(pending.items())[:1]:
             longer[tp] = Commit(offset, commit_metadata.padded(offset, text, self._tracker.max_characters))
         return longer
 

@@ -11,7 +11,7 @@ This is a deterministic state machine without I/O or a clock: callers pass `now`
 from __future__ import annotations
 
 import collections
-from typing import Any, Callable, Collection, Dict, Hashable, Iterable, List, Optional, Set
+from typing import Any, Callable, Dict, Hashable, Iterable, List, Optional
 
 from kiel.processing import commit_metadata
 from kiel.processing.key_queues import KeyQueues
@@ -30,9 +30,10 @@ from kiel.processing.partition import (
 )
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.schedule import Schedule
+from kiel.processing.tracked_partitions import TrackedPartitions
 
 
-class OffsetTracker:
+class OffsetTracker(TrackedPartitions):
     """Schedules the records of all owned partitions.
 
     :param concurrency: maximum number of running records
@@ -49,23 +50,12 @@ class OffsetTracker:
         max_characters: int = commit_metadata.MAX_CHARACTERS, is_exact: bool = False,
         buffer: Optional[RecordBuffer] = None,
     ) -> None:  # fmt: skip
-        self._concurrency, self._max_attempts, self._is_exact = concurrency, max_attempts, is_exact
-        self.max_characters, self._room = max_characters, commit_metadata.room(max_characters)
+        super().__init__(max_characters, is_exact)
+        self._concurrency, self._max_attempts = concurrency, max_attempts
         self._schedule, self.breaker, self.buffer = schedule, schedule.breaker, buffer or RecordBuffer()
         self.running = 0
-        self._partitions: Dict[TP, Partition] = {}
-        self._queues: Dict[TP, KeyQueues[Task]] = {}
         # Partitions with ready records, in round-robin order
         self._turns: collections.OrderedDict[Partition, None] = collections.OrderedDict()
-        # Partitions that may have changed since their last commit
-        self._dirty: Dict[Partition, None] = collections.OrderedDict()
-
-    def limit_metadata(self, max_characters: int) -> None:
-        """Lower the maximum metadata length to what the brokers accept."""
-        self.max_characters, self._room = max_characters, commit_metadata.room(max_characters)
-        if self._is_exact:
-            for partition in self._partitions.values():
-                partition.reset_budget()
 
     # -- partitions
 
@@ -114,35 +104,6 @@ class OffsetTracker:
 
     # -- records
 
-    def has(self, tp: TP) -> bool:
-        """Whether the partition is tracked."""
-        return tp in self._partitions
-
-    def of(self, sources: Collection[TP]) -> List[TP]:
-        """Return the tracked partitions among `sources` and their retry partitions."""
-        return [tp for tp, partition in self._partitions.items() if partition.source in sources]
-
-    def sources(self) -> Set[TP]:
-        """Return the source partitions of all tracked partitions."""
-        return set(self._queues)
-
-    def source_of(self, tp: TP) -> TP:
-        """Return a retry partition's source partition, or `tp` itself for any other."""
-        return self._partitions[tp].source if tp in self._partitions else tp
-
-    def partitions(self) -> List[Partition]:
-        """Return the tracked partitions, sorted by topic and number."""
-        return [self._partitions[tp] for tp in sorted(self._partitions)]
-
-    def partition(self, tp: TP) -> Partition:
-        """Return a tracked partition."""
-        return self._partitions[tp]
-
-    def position(self, tp: TP) -> int:
-        """Return the offset at which the consumer continues."""
-        partition = self._partitions[tp]
-        return partition.position if partition.overflow is None else partition.overflow.cursor
-
     def add(
         self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: float = 1, now: float = 0.0,
         before: int = 0, error: Optional[str] = None,
@@ -182,29 +143,6 @@ class OffsetTracker:
             holder.partition.may_block_older = True
             self._give_turn(holder.partition)
         return True
-
-    def passed(self, tp: TP, position: int, is_done: bool = False) -> None:
-        """Advance to `position`, past transaction markers or compacted offsets.
-
-        With `is_done`, it skips a record that is finished although it was never added.
-        """
-        partition = self._partitions[tp]
-        if partition.overflow is not None and position > partition.overflow.cursor:
-            partition.overflow.advance(position)
-            self._dirty[partition] = None
-        if position > partition.position:
-            partition.position = position
-            if is_done:
-                partition.received_count += 1
-                partition.reach = position
-            self._dirty[partition] = None
-
-    def note_retry(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
-        """Record that a record of source partition `tp` is at `offset` in the retry topic for `delay`.
-
-        Later records of its key follow it there until it has been read back.
-        """
-        self._queues[tp].note_retry(key, delay, offset)
 
     def _make_ready(self, task: Task) -> None:
         task.state = WAITING
@@ -256,7 +194,7 @@ class OffsetTracker:
         if partition.isolating and partition.running:
             return None
         if partition.ready[0].offset >= partition.limit:
-            if not partition.choose_fitting(self._room, self._yield_to_older):
+            if not partition.choose_fitting(self._metadata_bytes, self._yield_to_older):
                 return None
         task = partition.ready[0]
         if len(partition.queues.partitions) > 1 and task.key is not None:
@@ -421,45 +359,11 @@ class OffsetTracker:
 
     def counts(self) -> Dict[str, int]:
         """Return the numbers of "running", "waiting" and "retrying" records."""
-        resting = len(self._schedule)
-        undone = sum(len(partition.tasks) for partition in self._partitions.values())
-        return {"running": self.running, "waiting": undone - self.running - resting, "retrying": resting}
+        retrying = len(self._schedule)
+        unfinished = sum(len(partition.tasks) for partition in self._partitions.values())
+        return {"running": self.running, "waiting": unfinished - self.running - retrying, "retrying": retrying}
 
     # -- commits
-
-    def offsets(self) -> Dict[TP, int]:
-        """Return the offset of each partition's first unfinished record."""
-        return {tp: partition.offset for tp, partition in self._partitions.items()}
-
-    def confirmed(self) -> Dict[TP, int]:
-        """Return each partition's last confirmed committed offset."""
-        return {tp: partition.confirmed_offset for tp, partition in self._partitions.items()}
-
-    @property
-    def has_changes(self) -> bool:
-        """Whether ``commits`` may return anything."""
-        return bool(self._dirty)
-
-    def commits(self) -> Dict[TP, Commit]:
-        """Return a Commit for each partition that has changed since its last commit."""
-        found = {}
-        for partition in list(self._dirty):
-            metadata = partition.metadata()
-            # The metadata shows a later consume() that records may be waiting in retry topics.
-            has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1
-            text = commit_metadata.write(metadata, self.max_characters, self._is_exact, is_required=has_retries)
-            commit = Commit(metadata.offset, text)
-            if partition.is_held or commit != partition.committed:
-                found[partition.tp] = partition.offered = commit
-            else:
-                del self._dirty[partition]
-        return found
-
-    def commit_again(self, tps: Iterable[TP]) -> None:
-        """Commit these partitions again so that their offsets do not expire."""
-        for partition in [self._partitions[tp] for tp in tps]:
-            partition.committed = None
-            self._dirty[partition] = None
 
     def confirm(self, tp: TP, commit: Commit) -> None:
         """Record a successful commit. Records that finished after ``commits`` returned it go into the next one."""

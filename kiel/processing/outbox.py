@@ -210,7 +210,7 @@ class Outbox:
         now = clock.now()
         if entry.refused_since is None:
             entry.refused_since = now
-        if not _is_of_broker(error) or now - entry.refused_since > REFUSED_SECONDS:
+        if not _is_broker_fault(error) or now - entry.refused_since > REFUSED_SECONDS:
             del self._sent[entry]
             self.fail(error)
 
@@ -237,16 +237,16 @@ class Outbox:
         self._is_ending = True
         try:
             await self._until_done()
-            made = {} if self._must_abort else commits()
-            if not (made or self._sent or self._must_abort):
-                return made
+            pending = {} if self._must_abort else commits()
+            if not (pending or self._sent or self._must_abort):
+                return pending
             if self._transaction is None:
                 transaction = self._producer.transaction()
                 await transaction.begin()
                 self._transaction = transaction
-            await self._commit(made)
+            await self._commit(pending)
             self._sent = {}
-            return made
+            return pending
         except FencedError as error:
             self.is_in_doubt = True
             self._stop(error)
@@ -272,11 +272,11 @@ class Outbox:
         if senders and not self._must_abort:
             await asyncio.wait(senders)
 
-    async def _commit(self, made: Dict[TP, Commit]) -> None:
+    async def _commit(self, pending: Dict[TP, Commit]) -> None:
         if self._must_abort or not all(entry.counts for entry in self._sent):
             raise TransactionAbortedError("a record could not be produced, or its input partition was revoked")
-        if made:
-            await self._send_offsets(self._transaction, made, {self._source_of(tp) for tp in made})
+        if pending:
+            await self._send_offsets(self._transaction, pending, {self._source_of(tp) for tp in pending})
         while True:
             try:
                 return await self._transaction.commit()
@@ -296,10 +296,10 @@ class Outbox:
         sent, self._sent, self._must_abort = self._sent, {}, False
         for entry in sent:
             if not entry.counts:
-                self._leave_out(entry)
+                self._discard(entry)
         self._waiting.extendleft(reversed([entry for entry in sent if entry.counts]))
 
-    def _leave_out(self, entry: OutboxEntry) -> None:
+    def _discard(self, entry: OutboxEntry) -> None:
         """Discard an entry because some of its input partitions were revoked."""
         if not entry.accepted.done():
             entry.accepted.cancel()
@@ -338,13 +338,13 @@ class TransactionalOutput(NamedTuple):
 
     def outbox(self, tracker: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
         """Create the Outbox, and route retries and dead letters through it."""
-        made = Outbox(self.topics.producer, self.send_offsets, tracker.source_of, wake, stop)
+        outbox = Outbox(self.topics.producer, self.send_offsets, tracker.source_of, wake, stop)
 
         async def send(message: Message, origin: Partition, stored: Callable[[Any], None]) -> None:
-            await made.send([origin], [message], stored)
+            await outbox.send([origin], [message], stored)
 
         self.topics.send = send
-        return made
+        return outbox
 
 
 def _is_at_fault(error: BaseException) -> bool:
@@ -356,7 +356,7 @@ def _is_at_fault(error: BaseException) -> bool:
     return not (isinstance(cause, TransactionAbortedError) or may_pass(cause))
 
 
-def _is_of_broker(error: BaseException) -> bool:
+def _is_broker_fault(error: BaseException) -> bool:
     """Whether this is a broker error that the message did not cause."""
     cause = _cause(error)
     return isinstance(cause, BrokerError) and not (isinstance(cause, UnknownTopicError) or cause.name in RECORD_ERRORS)

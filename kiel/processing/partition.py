@@ -261,7 +261,7 @@ class Partition:
         spare = room - max_varint_bytes(2 * len(self._done), max(0, last - self.position))
         # Finishing the first record only advances the committed offset.
         self.harmless = set(itertools.islice(self.tasks, 1))
-        for first, behind, size, active, done in self._undone():
+        for first, behind, size, active, done in self._unfinished_runs():
             spare -= max_varint_bytes(min(2 * active + 1, size), behind - first) + max_varint_bytes(1, done)
             if size == 1 and done:
                 self.harmless.add(first)
@@ -271,7 +271,7 @@ class Partition:
             # Planning is expensive with many running records, so let some finish before the next time.
             self.few = self.running + self.chances - some
 
-    def _undone(self) -> Iterator[Tuple[int, int, int, int, int]]:
+    def _unfinished_runs(self) -> Iterator[Tuple[int, int, int, int, int]]:
         """Yield each run of unfinished records below ``reach``.
 
         A run is (first offset, end offset, number of records, number that may finish at any moment, length of the

@@ -128,18 +128,18 @@ class RecordFeeder:
             self._on_rewind(tp)
             if first < offset:
                 # Earlier unfinished records must be redelivered too.
-                self._send_back(tp, first)
+                self._seek(tp, first)
                 return False
         if tp not in self.begun:
             if tp in self.unready:
-                self._send_back(tp, offset)
+                self._seek(tp, offset)
                 self._throttle(tp)
             if tp in self.unready or not self._is_owned(tp):
                 return False
             self.begin(tp, offset)
         return True
 
-    def _send_back(self, tp: TP, offset: int) -> None:
+    def _seek(self, tp: TP, offset: int) -> None:
         if not self._consumer.closing:
             self._consumer.seek(tp[0], tp[1], offset)
 
@@ -185,7 +185,7 @@ class RecordFeeder:
             self._tracker.passed(tp, reader.position)
             offset = self._tracker.buffer.next_seek(self._tracker.partition(tp))
             if offset is not None:
-                self._send_back(tp, offset)
+                self._seek(tp, offset)
             if BACKPRESSURE not in reader.paused_by and self._tracker.is_full(tp, self._capacity):
                 self._throttle(tp)
 

@@ -24,16 +24,16 @@ from kiel.processing.topic_admin import needs_permission
 log = logging.getLogger(__name__)
 
 # The number of records per read. They are buffered until they are due.
-AT_A_TIME = 100
+READ_RECORDS = 100
 
 # The number of records per read during a scan, which keeps none of them
-SCANNED_AT_A_TIME = 1000
+SCAN_RECORDS = 1000
 
 # How long a rebalance waits for scans. Partitions with longer ones start later.
 SCAN_SECONDS = 0.5
 
 # The number of partitions to start per event-loop iteration
-BEGUN_AT_A_TIME = 50
+PARTITIONS_PER_ITERATION = 50
 
 # How often to check for new retry topics, which a replay may create
 CHECK_SECONDS = 10.0
@@ -66,14 +66,14 @@ class DelayQueue:
         records.append((due, record, size))
         self.size += size
 
-    def take(self, now: float, has_room: Callable[[TP], bool], put: Callable[[TP, Any], Any]) -> List[TP]:
+    def take(self, now: float, has_space: Callable[[TP], bool], put: Callable[[TP, Any], Any]) -> List[TP]:
         """Call `put` for each due record that has buffer space. Return the partitions that became empty."""
         ready, self._held, emptied = self._held, set(), []
         while self._next and self._next[0][0] <= now:
             ready.add(heapq.heappop(self._next)[1])
         for tp in ready:
             records = self._records.get(tp)
-            while records and records[0][0] <= now and has_room(tp):
+            while records and records[0][0] <= now and has_space(tp):
                 _, record, size = records.popleft()
                 self.size -= size
                 put(tp, record)
@@ -199,7 +199,7 @@ class RetryConsumer:
             known = await self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0)
         redelivered = await self._redelivered({source.tp: committed[source.tp] for source in new.values()})
         for count, (tp, (first, end)) in enumerate(extents.items()):
-            if count % BEGUN_AT_A_TIME == 0:
+            if count % PARTITIONS_PER_ITERATION == 0:
                 await asyncio.sleep(0)
             source, delay = new[tp]
             if self._is_owned(source) and source in redelivered and tp not in self._sources:
@@ -279,8 +279,8 @@ class RetryConsumer:
     def _limit(self, name: str) -> int:
         """How many records to read next. One per partition is enough to know when it is due."""
         if any(topic == name for topic, _ in self._scans):
-            return SCANNED_AT_A_TIME
-        return AT_A_TIME if self._due.size < self._reader.prefetch_bytes else 1
+            return SCAN_RECORDS
+        return READ_RECORDS if self._due.size < self._reader.prefetch_bytes else 1
 
     def _take(self, name: str, records: List[Any]) -> None:
         runs: Dict[int, List[Any]] = {}
@@ -353,13 +353,13 @@ class RetryConsumer:
 
     def deliver_due(self) -> None:
         """Deliver the due records that have buffer space, and schedule the next delivery."""
-        now, unsure = time.time(), self._unscanned()
+        now, unscanned = time.time(), self._unscanned()
 
-        def has_room(tp: TP) -> bool:
+        def has_space(tp: TP) -> bool:
             # An unscanned retry partition may hold older records of the same key.
-            return self._sources[tp].tp not in unsure and not self._tracker.is_full(tp, self._capacity)
+            return self._sources[tp].tp not in unscanned and not self._tracker.is_full(tp, self._capacity)
 
-        for tp in self._due.take(now, has_room, self._deliver):
+        for tp in self._due.take(now, has_space, self._deliver):
             if tp in self._sources:
                 self._reader.resume(tp[0], [tp[1]])
         due = self._due.next_due()

@@ -110,8 +110,8 @@ class TopicAdmin:
     @property
     def has_headers(self) -> bool:
         """Whether the cluster supports record headers, which these topics require."""
-        spoken = self._admin.cluster.spoken_by_all(ProduceRequest.key)
-        return spoken is None or spoken >= HAS_HEADERS
+        version = self._admin.cluster.spoken_by_all(ProduceRequest.key)
+        return version is None or version >= HAS_HEADERS
 
     def check(self) -> None:
         """Raise UnsupportedVersionError if the cluster does not support record headers."""

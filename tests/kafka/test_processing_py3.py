@@ -28,7 +28,7 @@ async def dead_letters(brokers, topic, count):
     return found
 
 
-def test_a_group_by_way_of_zookeeper(kafka, zookeeper, logbook):
+def test_zookeeper_group(kafka, zookeeper, logbook):
     kafka.create_topic("tickets", 4)
     handled, all_done, largest = collections.Counter(), asyncio.Event(), "x" * 1048500
 
@@ -71,7 +71,7 @@ def test_a_group_by_way_of_zookeeper(kafka, zookeeper, logbook):
     assert asyncio.run(committed(kafka.bootstrap, "processed", "tickets")) == 401
 
 
-def test_a_topic_that_is_made_again(kafka, logbook):
+def test_recreated_topic(kafka, logbook):
     kafka.create_topic("remade", 1)
     seen = []
 
@@ -110,7 +110,7 @@ def test_a_topic_that_is_made_again(kafka, logbook):
 
 
 @pytest.mark.slow
-def test_retry_topics_get_partitions_as_the_topic_does_and_may_be_deleted(kafka, logbook, monkeypatch):
+def test_retry_topics_grow_and_are_recreated(kafka, logbook, monkeypatch):
     monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.5)
     kafka.create_topic("widening", 1)
     seen, retry = collections.Counter(), "retry.widening.widening.1s"

@@ -36,7 +36,7 @@ async def send(brokers, topic, values):
         await producer.produce_many(topic, values, key=str)
 
 
-def test_messages_retries_and_dead_letters_come_once_though_one_cannot_be_sent(kafka, logbook):
+def test_exactly_once_despite_oversized_output(kafka, logbook):
     kafka.create_topic("orders-in", 2)
     tries = collections.Counter()
 

@@ -1,4 +1,4 @@
-"""process() with lists of records: full ones where it can be, in order, and a bad record spoils no other."""
+"""process() with batches of records: full ones where it can be, in order, and a bad record spoils no other."""
 
 import asyncio
 import collections
@@ -17,21 +17,21 @@ def brokers(kiel_cluster):
 
 
 @pytest.mark.parametrize("ordering", ["key", "partition", "unordered"])
-def test_lists_are_full_and_in_order(brokers, ordering):
+def test_batches_are_full_and_ordered(brokers, ordering):
     async def scene():
         await sent(brokers, 400, keys=40)
-        sizes, order, at_work = [], collections.defaultdict(list), collections.Counter()
+        sizes, order, active = [], collections.defaultdict(list), collections.Counter()
 
         async def handle(records):
             sizes.append(len(records))
             if ordering == "key":
                 assert len({record.key for record in records}) == len(records)
             lines = {record.partition if ordering == "partition" else record.key for record in records}
-            assert ordering == "unordered" or not any(at_work[line] for line in lines)
+            assert ordering == "unordered" or not any(active[line] for line in lines)
             assert ordering != "partition" or len(lines) == 1
-            at_work.update(lines)
+            active.update(lines)
             await asyncio.sleep(0.01)
-            at_work.subtract(lines)
+            active.subtract(lines)
             for record in records:
                 order[record.partition if ordering == "partition" else record.key].append(record.offset)
 
@@ -73,26 +73,26 @@ def test_a_bad_record_fails_alone(brokers, logbook, ordering):
     logbook.expect("dead-letter topic")
 
 
-def test_what_cannot_be_read_spoils_no_list(brokers, logbook):
+def test_undecodable_record_does_not_fail_its_batch(brokers, logbook):
     async def scene():
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in (b"1", b"{", b"2"):
                 producer.produce("orders", value)
-        lists = []
+        batches = []
         consumer = member(brokers)
         processing = consumer.process(
-            lambda records: lists.append([each.value for each in records]), batch_size=3, batch_wait_ms=60000
+            lambda records: batches.append([each.value for each in records]), batch_size=3, batch_wait_ms=60000
         )
-        await until(lambda: lists)
+        await until(lambda: batches)
         await consumer.close()
         await processing
-        assert [sorted(each) for each in lists] == [[1, 2]]
+        assert [sorted(each) for each in batches] == [[1, 2]]
 
     asyncio.run(scene())
     logbook.expect("dead-letter topic: DeserializationError")
 
 
-def test_what_cannot_be_read_leaves_the_others_in_order(brokers, logbook):
+def test_undecodable_record_keeps_partition_order(brokers, logbook):
     """With ordering="partition" it is one of a list that belongs together."""
 
     async def scene():
@@ -121,22 +121,22 @@ def test_what_cannot_be_read_leaves_the_others_in_order(brokers, logbook):
     logbook.expect("dead-letter topic: DeserializationError")
 
 
-def test_a_list_that_is_not_full_waits_no_longer_than_it_may(brokers):
+def test_partial_batch_starts_after_batch_wait(brokers):
     async def scene():
-        lists = []
+        batches = []
         consumer = member(brokers)
-        processing = consumer.process(lambda records: lists.append(len(records)), batch_size=100, batch_wait_ms=50)
+        processing = consumer.process(lambda records: batches.append(len(records)), batch_size=100, batch_wait_ms=50)
         for first in range(3):
             await sent(brokers, 1, first=first)
-            await until(lambda: len(lists) > first)
+            await until(lambda: len(batches) > first)
         await consumer.close()
         await processing
-        assert lists == [1, 1, 1]
+        assert batches == [1, 1, 1]
 
     asyncio.run(scene())
 
 
-def test_what_a_rebalance_ends_is_no_failure(kafka):
+def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka):
     """A list has records of partitions that go and of some that stay."""
     kafka.create_topic("listed", 4)
     handled, is_slow = collections.Counter(), True

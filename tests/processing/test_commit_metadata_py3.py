@@ -26,53 +26,53 @@ def progresses(draw):
 
 
 @given(progresses())
-def test_what_is_written_is_read(told):
-    text = commit_metadata.write(told, 10**9)
+def test_round_trip(original):
+    text = commit_metadata.write(original, 10**9)
     assert text.isascii()
-    end = max([behind for _, behind in told.done] + [told.offset + 1])
-    assert commit_metadata.read(text, told.offset, end) == told
+    end = max([behind for _, behind in original.done] + [original.offset + 1])
+    assert commit_metadata.read(text, original.offset, end) == original
 
 
 @given(progresses(), st.integers(0, 300))
-def test_what_does_not_fit_is_left_out_from_the_far_end(told, most):
+def test_truncation_drops_highest_offsets(original, most):
     """Invariant: never longer than allowed, and nothing said that isn't so."""
-    text = commit_metadata.write(told, most)
+    text = commit_metadata.write(original, most)
     assert len(text) <= most or not text
-    found = commit_metadata.read(text, told.offset, 2**63)
-    assert found.done == told.done[: len(found.done)]
-    assert found.attempts.items() <= told.attempts.items()
-    assert set(found.not_before) == set(told.not_before).intersection(found.attempts)
+    found = commit_metadata.read(text, original.offset, 2**63)
+    assert found.done == original.done[: len(found.done)]
+    assert found.attempts.items() <= original.attempts.items()
+    assert set(found.not_before) == set(original.not_before).intersection(found.attempts)
 
 
 @given(progresses(), st.integers(0, 5000))
-def test_a_text_that_is_filled_up_says_the_same(told, most):
-    text = commit_metadata.write(told, 10**9)
-    longer = commit_metadata.padded(told.offset, text, most)
-    assert commit_metadata.read(longer, told.offset, 2**63) == told
+def test_padding_keeps_contents(original, most):
+    text = commit_metadata.write(original, 10**9)
+    longer = commit_metadata.padded(original.offset, text, most)
+    assert commit_metadata.read(longer, original.offset, 2**63) == original
     assert most - 16 < len(longer) <= most or (longer == text and most < len(text) + 50)
 
 
 @given(progresses())
-def test_what_counts_as_room_is_room(told):
+def test_runs_within_budget_always_fit(original):
     """However long the text may be, and whatever else is in it."""
-    lengths, at = [], told.offset
-    for first, behind in told.done:
+    lengths, at = [], original.offset
+    for first, behind in original.done:
         lengths += [first - at, behind - first]
         at = behind
     needed = commit_metadata.max_varint_bytes(len(lengths), sum(lengths))
     most = next(most for most in range(0, 10**5, 4) if commit_metadata.room(most) >= needed)
-    assert len(commit_metadata.write(told, most, is_exact=True)) <= most
+    assert len(commit_metadata.write(original, most, is_exact=True)) <= most
 
 
-def test_as_much_is_said_as_fits():
+def test_truncation_nearly_fills_the_limit():
     chance, at, ranges = random.Random(1), 0, []
     for _ in range(10000):
         first = at + chance.randint(1, 99)
         at = first + chance.randint(1, 99)
         ranges.append((first, at))
-    told = CommitMetadata(0, 0, ranges, {})
-    assert len(commit_metadata.write(told, 10**9)) > 2 * commit_metadata.MAX_CHARACTERS
-    assert 0.95 * commit_metadata.MAX_CHARACTERS < len(commit_metadata.write(told)) <= commit_metadata.MAX_CHARACTERS
+    original = CommitMetadata(0, 0, ranges, {})
+    assert len(commit_metadata.write(original, 10**9)) > 2 * commit_metadata.MAX_CHARACTERS
+    assert 0.95 < len(commit_metadata.write(original)) / commit_metadata.MAX_CHARACTERS <= 1
 
 
 @pytest.mark.parametrize(
@@ -83,22 +83,22 @@ def test_as_much_is_said_as_fits():
         "kiel1:" + base64.b64encode(zlib.compress(b"\xff" * 100)).decode(),
     ],
 )  # fmt: skip
-def test_a_foreign_text_says_nothing(text):
+def test_foreign_metadata_is_ignored(text):
     assert commit_metadata.read(text, 5, 100) == CommitMetadata(5, 0, [], {})
 
 
-def test_a_text_for_another_offset_or_a_longer_partition_says_nothing():
+def test_metadata_for_other_offsets_is_ignored():
     text = commit_metadata.write(CommitMetadata(5, 1, [(7, 9)], {5: 2}))
     assert commit_metadata.read(text, 5, 9).done == [(7, 9)]
     assert commit_metadata.read(text, 6, 9) == CommitMetadata(6, 0, [], {})
     assert commit_metadata.read(text, 5, 8) == CommitMetadata(5, 0, [], {})
 
 
-def test_there_is_no_text_where_there_is_nothing_to_say():
+def test_empty_metadata_is_empty_string():
     assert commit_metadata.write(CommitMetadata(5, 0, [], {})) == ""
 
 
-def test_what_was_committed_by_the_first_version_stays_readable():
+def test_first_format_stays_readable():
     assert commit_metadata.read("kiel1:eNpjZWRiYmJkYAIAAFoAEA==", 5, 9) == CommitMetadata(5, 1, [(7, 9)], {5: 2})
 
 

@@ -57,8 +57,8 @@ class Member:
         self._read()
         for task in self.tracker.take(self.cluster.now):
             self.busy.append((task, None if task.state == RUNNING else self._delay(task)))
-        at_work = [task.key for task, _ in self.busy if task.key is not None]
-        assert len(at_work) == len(set(at_work))
+        active = [task.key for task, _ in self.busy if task.key is not None]
+        assert len(active) == len(set(active))
         if self.busy and self.chance.random() < 0.8:
             self._end(*self.busy.pop(self.chance.randrange(len(self.busy))))
         if self.chance.random() < 0.4:
@@ -104,7 +104,7 @@ class Member:
 
 
 @pytest.mark.parametrize("first", range(0, 2000, 200))
-def test_none_overtakes_an_older_one_of_its_key(first):
+def test_key_order_across_retry_topics(first):
     for seed in range(first, first + 200):
         check_order(seed)
 
@@ -166,7 +166,7 @@ class Full:
                     self.tracker.done(task)
 
 
-def test_a_topic_and_its_retry_topic_do_not_wait_for_each_other():
+def test_source_and_retry_partitions_do_not_deadlock():
     full = Full()
     full.add(SOURCE, ["a"] + ["a", None] * 20 + ["b"])
     (slow,) = full.handle_all(slow=["a"])
@@ -177,7 +177,7 @@ def test_a_topic_and_its_retry_topic_do_not_wait_for_each_other():
     assert full.tracker.counts() == {"running": 0, "waiting": 0, "retrying": 0}
 
 
-def test_what_comes_from_a_retry_topic_waits_for_none_that_has_no_room():
+def test_retry_passes_record_without_metadata_budget():
     full = Full()
     full.add(SOURCE, ["a", None] * 20 + ["b"])
     (slow,) = full.handle_all(slow=["a"])
@@ -189,7 +189,7 @@ def test_what_comes_from_a_retry_topic_waits_for_none_that_has_no_room():
     assert (task.tp, task.key) == (full.retry, "b")
 
 
-def test_what_has_come_from_a_retry_topic_meanwhile_goes_before_one_that_starts_again():
+def test_retry_precedes_newer_requeued_record():
     full = Full()
     full.add(SOURCE, ["a", "b"])
     _, slow = full.handle_all(slow=["a", "b"])

@@ -56,7 +56,7 @@ def run(scene):
             cluster.topics["in"] = {0: 1}
             log, chance = cluster.log("in", 0), random.Random(2)
             for number in range(RECORDS):
-                # (It is a compacted topic, of which there is more to tell.)
+                # The gaps of a compacted topic need more metadata.
                 log.end += chance.randrange(200000)
                 cluster.put_messages("in", 0, [b"%d" % number])
             await scene(cluster)
@@ -82,7 +82,7 @@ def test_a_restart_repeats_nothing(logbook):
     logbook.allow("retry")
 
 
-def test_where_brokers_take_less_by_now_it_says_which_setting_to_raise(logbook, monkeypatch):
+def test_lowered_metadata_limit_names_broker_setting(logbook, monkeypatch):
     monkeypatch.setattr(committer, "TOO_LONG_SECONDS", 0.5)
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.2)
 

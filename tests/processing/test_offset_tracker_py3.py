@@ -32,7 +32,7 @@ def offsets(tasks):
     return [task.offset for task in tasks]
 
 
-def test_the_offset_is_that_of_the_first_record_that_is_not_done():
+def test_commits_first_unfinished_offset():
     tracker = begun()
     for offset in range(5):
         assert tracker.add(TP, offset, None, b"")
@@ -53,7 +53,7 @@ def test_the_offset_is_that_of_the_first_record_that_is_not_done():
     assert tracker.commits() == {}
 
 
-def test_records_of_a_key_come_one_after_the_other():
+def test_records_of_a_key_run_sequentially():
     tracker = begun()
     for offset, key in enumerate("aabab"):
         tracker.add(TP, offset, key, b"")
@@ -70,7 +70,7 @@ def test_records_of_a_key_come_one_after_the_other():
     assert offsets(tracker.take(1)) == [1]
 
 
-def test_a_record_is_given_up_and_keeps_its_key_until_that_is_seen_to():
+def test_exhausted_record_keeps_key_until_done():
     tracker = begun(max_attempts=2)
     tracker.add(TP, 0, "a", b"")
     tracker.add(TP, 1, "a", b"")
@@ -115,7 +115,7 @@ def test_retry_delay_survives_rebalances(is_batch):
     assert offsets(tracker.take(60)) == [0]
 
 
-def test_being_cancelled_is_no_attempt():
+def test_cancellation_uses_no_attempt():
     tracker = begun(max_attempts=1)
     tracker.add(TP, 0, None, b"")
     (task,) = tracker.take(0)
@@ -124,7 +124,7 @@ def test_being_cancelled_is_no_attempt():
     assert tracker.take(0) == [] and tracker.running == 0 and task.attempts == 0
 
 
-def test_what_ends_after_its_partition_has_gone_counts_for_nothing():
+def test_outcome_after_drop_is_ignored():
     tracker = begun(concurrency=1)
     tracker.add(TP, 0, "a", b"")
     (old,) = tracker.take(0)
@@ -140,7 +140,7 @@ def test_what_ends_after_its_partition_has_gone_counts_for_nothing():
     assert tracker.running == 0 and confirmed(tracker).offset == 1
 
 
-def test_offsets_that_are_not_there_count_as_done():
+def test_offset_gaps_count_as_finished():
     tracker = begun(5)
     tracker.add(TP, 7, None, b"")
     (task,) = tracker.take(0)
@@ -150,7 +150,7 @@ def test_offsets_that_are_not_there_count_as_done():
     assert confirmed(tracker).offset == 12
 
 
-def test_what_ends_during_a_commit_is_in_the_next_one():
+def test_record_finished_during_commit_is_in_the_next():
     tracker = begun()
     tracker.add(TP, 0, None, b"")
     tracker.add(TP, 1, None, b"")
@@ -162,7 +162,7 @@ def test_what_ends_during_a_commit_is_in_the_next_one():
     assert made[TP].offset == 1 and confirmed(tracker).offset == 2
 
 
-def test_nothing_starts_before_it_is_known_who_begins():
+def test_no_record_starts_before_first_commit():
     tracker = OffsetTracker(10, 3, Schedule(float))
     tracker.begin(TP, 0, "", 10)
     tracker.add(TP, 0, None, b"")
@@ -171,22 +171,22 @@ def test_nothing_starts_before_it_is_known_who_begins():
     assert offsets(tracker.take(0)) == [0]
 
 
-def test_what_fails_again_after_a_delay_is_no_outage():
+def test_retry_topic_failures_do_not_open_breaker():
     """Nothing else may come for hours, and all of these are to be given up."""
     tracker = begun(max_attempts=1)
     retry = ("retry.orders.60s", 0)
     tracker.begin(retry, 0, "", 100, TP, 60000)
     confirmed(tracker)
-    given_up = 0
+    exhausted = 0
     for offset in range(100):
         tracker.add(retry, offset, None, b"")
         (task,) = tracker.take(0)
-        given_up += tracker.failed(task, now=0)
+        exhausted += tracker.failed(task, now=0)
         tracker.done(task)
-    assert given_up == 100 and not tracker.breaker.is_open
+    assert exhausted == 100 and not tracker.breaker.is_open
 
 
-def test_a_record_that_ends_its_process_is_found_out():
+def test_poison_pill_is_isolated():
     """Each owner is gone as soon as the handler of offset 1 has started."""
     offset, text, started = 0, "", []
     for owner in range(20):
@@ -238,8 +238,8 @@ def check_members(seed):
             now += 0.05
             started = tracker.take(now)
             running += started
-            at_work = [task.key for task in running if task.key is not None]
-            assert len(at_work) == len(set(at_work)) and len(running) == tracker.running
+            active = [task.key for task in running if task.key is not None]
+            assert len(active) == len(set(active)) and len(running) == tracker.running
             if running and chance.random() < 0.7:
                 task = running.pop(chance.randrange(len(running)))
                 if chance.random() < 0.2:
@@ -273,7 +273,7 @@ def check_members(seed):
 
 @pytest.mark.parametrize("most", [60, 300, 1500])
 @pytest.mark.parametrize("gap", [1, 100, 200000])
-def test_where_nothing_done_may_be_missing_the_text_has_room_for_it(most, gap):
+def test_exact_metadata_always_fits(most, gap):
     """Whatever ends first, fails or waits for long, and over members that come and go."""
     chance, offset, log = random.Random(most + gap), 0, []
     for _ in range(700):
@@ -312,7 +312,7 @@ def test_where_nothing_done_may_be_missing_the_text_has_room_for_it(most, gap):
     assert done == set(log)
 
 
-def test_a_text_that_became_too_long_holds_back_what_would_make_it_longer():
+def test_lowered_limit_blocks_records_that_grow_metadata():
     tracker = OffsetTracker(1000, 5, Schedule(lambda attempts: 1.0), is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirmed(tracker)
@@ -334,7 +334,7 @@ def test_a_text_that_became_too_long_holds_back_what_would_make_it_longer():
     assert tracker.take(0.0) and len(confirmed(tracker).text) <= 100
 
 
-def test_where_much_is_at_work_it_is_seldom_looked_what_else_fits(monkeypatch):
+def test_budget_is_rarely_planned_at_high_concurrency(monkeypatch):
     """That takes longer the more there is."""
     looks, look, chance = [], Partition.plan_budget, random.Random(1)
     monkeypatch.setattr(Partition, "plan_budget", lambda self, room: looks.append(room) or look(self, room))
@@ -352,20 +352,20 @@ def test_where_much_is_at_work_it_is_seldom_looked_what_else_fits(monkeypatch):
     assert ended == 8000 and len(looks) < ended / 10
 
 
-def test_transactions_markers_take_no_room_in_the_text():
+def test_transaction_markers_need_no_metadata():
     tracker = begun()
     for offset in range(0, 2000, 2):
         tracker.add(TP, offset, None, "record")
         tracker.passed(TP, offset + 2)
     assert tracker.commits() == {}
-    # One that is done elsewhere is told.
+    # A record that finished elsewhere is listed.
     tracker.passed(TP, 2001, is_done=True)
     made = confirmed(tracker)
     later = begun(made.offset, made.text, end=3000)
     assert later.add(TP, 1998, None, "record") and not later.add(TP, 2000, None, "record")
 
 
-def test_where_lists_fail_others_start_that_the_text_has_room_for():
+def test_failed_batch_frees_metadata_budget():
     tracker = OffsetTracker(10**6, 5, Schedule(lambda attempts: 1.0), max_characters=300, is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirmed(tracker)

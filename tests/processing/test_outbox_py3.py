@@ -46,8 +46,8 @@ class Member:
         )  # fmt: skip
         self.lock = asyncio.Lock()
         for tp in tps:
-            told = world.offsets.get(tp)
-            offset, text = (0, "") if told is None else told
+            stored = world.offsets.get(tp)
+            offset, text = (0, "") if stored is None else stored
             self.tracker.begin(tp, offset, text, RECORDS)
             for number in range(offset, RECORDS):
                 self.tracker.add(tp, number, number % 7, "%s-%d" % (tp[1], number))
@@ -106,7 +106,7 @@ def run(scene):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_each_record_counts_once_over_members_that_come_and_go(seed):
+def test_exactly_once_across_rebalances(seed):
     async def scene():
         failing = {"%d-%d" % (partition, random.Random(seed).randrange(RECORDS)) for partition in (0, 1)}
         world, is_done = World(seed, failing), False
@@ -123,7 +123,7 @@ def test_each_record_counts_once_over_members_that_come_and_go(seed):
     run(scene)
 
 
-def test_a_commit_that_is_cancelled_is_not_made_twice():
+def test_cancelled_commit_is_not_repeated():
     async def scene():
         world = World(1)
         member = await begun(world, TPS[:1])
@@ -144,7 +144,7 @@ def test_a_commit_that_is_cancelled_is_not_made_twice():
     run(scene)
 
 
-def test_a_list_of_which_a_part_has_gone_ends_it():
+def test_partly_revoked_batch_stops_processing():
     async def scene():
         world = World(2)
         member = await begun(world)
@@ -163,7 +163,7 @@ def test_a_list_of_which_a_part_has_gone_ends_it():
     run(scene)
 
 
-def test_who_waits_for_a_partition_that_has_gone_waits_no_more():
+def test_revocation_cancels_pending_send():
     async def scene():
         world = World(3)
         member = await begun(world)
@@ -181,7 +181,7 @@ def test_who_waits_for_a_partition_that_has_gone_waits_no_more():
     run(scene)
 
 
-def test_a_fenced_producer_is_told_of_once():
+def test_fencing_is_reported_once():
     async def scene():
         world = World(4)
         world.producer.is_fenced = True
@@ -197,7 +197,7 @@ def test_a_fenced_producer_is_told_of_once():
     run(scene)
 
 
-def test_a_topic_that_is_not_there_holds_up_nothing_else():
+def test_missing_topic_blocks_no_other_output():
     async def scene():
         world = World(5)
         member = await begun(world)
@@ -240,7 +240,7 @@ async def sent_again(name, times):
     return world
 
 
-def test_a_broker_that_fails_when_a_message_is_sent_again_ends_nothing():
+def test_broker_error_on_resend_is_retried():
     async def scene():
         world = await sent_again("UNKNOWN_SERVER_ERROR", 5)
         assert world.out == ["0-0"] and not world.stopped
@@ -249,7 +249,7 @@ def test_a_broker_that_fails_when_a_message_is_sent_again_ends_nothing():
 
 
 @pytest.mark.parametrize("name, seconds", [("UNKNOWN_SERVER_ERROR", 0.1), ("MESSAGE_TOO_LARGE", 1000)])
-def test_what_is_refused_for_good_ends_it_though_it_was_accepted_before(name, seconds, monkeypatch):
+def test_permanent_error_on_resend_stops_processing(name, seconds, monkeypatch):
     monkeypatch.setattr(outbox, "REFUSED_SECONDS", seconds)
 
     async def scene():

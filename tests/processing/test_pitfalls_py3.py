@@ -33,7 +33,7 @@ def unclosed(brokers):
     asyncio.run(close())
 
 
-def test_partitions_that_come_and_go_leave_no_place_taken():
+def test_dropped_partitions_free_their_slots():
     tracker = OffsetTracker(5, 3, Schedule(float))
     for _ in range(100):
         tracker.begin(TP, 0, "", 10)
@@ -46,7 +46,7 @@ def test_partitions_that_come_and_go_leave_no_place_taken():
     assert (tracker.running, tracker.buffer.load, tracker.take(0), tracker.next_due()) == (0, 0, [], None)
 
 
-def test_records_that_always_fail_hold_up_no_other_partition(brokers, logbook):
+def test_failing_partition_blocks_no_other(brokers, logbook):
     """One partition has more of them than there may be records here."""
 
     async def scene():
@@ -74,7 +74,7 @@ def test_records_that_always_fail_hold_up_no_other_partition(brokers, logbook):
     logbook.allow("circuit breaker")
 
 
-def test_a_null_can_be_a_dead_letter(brokers, logbook):
+def test_tombstone_is_dead_lettered(brokers, logbook):
     async def scene():
         async with kiel.Producer(brokers) as producer:
             await producer.produce("orders", None, key="gone")
@@ -90,7 +90,7 @@ def test_a_null_can_be_a_dead_letter(brokers, logbook):
     logbook.expect("dead-letter topic: TypeError")
 
 
-def test_one_record_that_takes_long_ends_nothing(brokers):
+def test_slow_record_blocks_only_the_commit(brokers):
     """Its partition has as many records here as there may be, waits, and goes on."""
 
     async def scene():
@@ -155,12 +155,12 @@ def test_a_broker_that_takes_less_text_holds_up_nothing(logbook):
         asyncio.run(scene(servers.bootstrap))
 
 
-def test_on_event_hears_of_each_attempt_and_ends_nothing(brokers, logbook):
+def test_failing_on_event_receives_every_attempt(brokers, logbook):
     async def scene():
         await sent(brokers, 3, keys=1)
         events = []
 
-        def tell(event):
+        def on_event(event):
             events.append(event)
             raise RuntimeError("metrics are down")
 
@@ -170,7 +170,7 @@ def test_on_event_hears_of_each_attempt_and_ends_nothing(brokers, logbook):
             await asyncio.sleep(60 if record.value == 2 else 0.05)
 
         consumer = member(brokers)
-        processing = consumer.process(handle, on_event=tell, max_attempts=1, timeout_ms=300, **SOON)
+        processing = consumer.process(handle, on_event=on_event, max_attempts=1, timeout_ms=300, **SOON)
         await until(lambda: len(events) == 5)
         counts = consumer.health()["processing"]["events"]
         await consumer.close()
@@ -189,7 +189,7 @@ def test_on_event_hears_of_each_attempt_and_ends_nothing(brokers, logbook):
     logbook.expect("dead-letter topic")
 
 
-def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, unclosed, logbook):
+def test_program_exit_cancels_failure_handling(brokers, unclosed, logbook):
     """asyncio.run() cancels all tasks once, and waits for them."""
     tried = []
 
@@ -209,7 +209,7 @@ def test_a_program_that_fails_ends_whatever_is_being_tried(brokers, unclosed, lo
     logbook.allow("wasn't closed")
 
 
-def test_the_end_of_a_program_is_no_failure_of_its_handlers(brokers, unclosed):
+def test_program_exit_uses_no_attempt(brokers, unclosed):
     """asyncio.run() cancels them along with all else, before anybody has closed the consumer."""
     handled = []
 
@@ -233,7 +233,7 @@ def test_the_end_of_a_program_is_no_failure_of_its_handlers(brokers, unclosed):
     assert sorted(handled) == list(range(40))
 
 
-def test_errors_that_say_nothing_hold_up_nothing(brokers, logbook):
+def test_unprintable_errors_are_dead_lettered(brokers, logbook):
     class Silent(Exception):
         def __str__(self):
             return None

@@ -36,15 +36,15 @@ def brokers(kiel_cluster):
 def test_each_record_is_handled_in_the_order_of_its_key(brokers):
     async def scene():
         await sent(brokers, 200)
-        handled, at_work, most = collections.defaultdict(list), collections.Counter(), 0
+        handled, active, most = collections.defaultdict(list), collections.Counter(), 0
 
         async def handle(record):
             nonlocal most
-            at_work[record.key] += 1
-            most = max(most, sum(at_work.values()))
-            assert at_work[record.key] == 1
+            active[record.key] += 1
+            most = max(most, sum(active.values()))
+            assert active[record.key] == 1
             await asyncio.sleep(0.001 * (record.value % 5))
-            at_work[record.key] -= 1
+            active[record.key] -= 1
             handled[record.key].append(record.value)
 
         consumer = member(brokers)
@@ -62,7 +62,7 @@ def test_each_record_is_handled_in_the_order_of_its_key(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_what_fails_is_tried_again_and_then_kept(brokers):
+def test_failure_is_retried_then_dead_lettered(brokers):
     async def scene():
         await sent(brokers, 30, keys=3)
         attempts, done = collections.Counter(), set()
@@ -116,10 +116,10 @@ def test_the_log_has_the_line_that_failed(brokers, logbook):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_a_handler_that_takes_too_long_has_failed(brokers):
+def test_timeout_fails_the_attempt(brokers):
     async def scene():
         await sent(brokers, 3)
-        given_up, done = [], []
+        exhausted, done = [], []
 
         async def handle(record):
             await asyncio.sleep(60 if record.value == 1 else 0)
@@ -130,11 +130,11 @@ def test_a_handler_that_takes_too_long_has_failed(brokers):
             handle,
             timeout_ms=200,
             max_attempts=2,
-            on_failure=lambda record, error: given_up.append((record.value, str(error))),
+            on_failure=lambda record, error: exhausted.append((record.value, str(error))),
             **SOON,
         )
-        await until(lambda: len(done) == 2 and given_up)
-        assert given_up == [(b"1", "the handler took longer than 0.2 s (timeout_ms)")]
+        await until(lambda: len(done) == 2 and exhausted)
+        assert exhausted == [(b"1", "the handler took longer than 0.2 s (timeout_ms)")]
         await consumer.close()
         await processing
         assert await committed(brokers) == 3
@@ -142,7 +142,7 @@ def test_a_handler_that_takes_too_long_has_failed(brokers):
     asyncio.run(scene())
 
 
-def test_the_topic_for_dead_letters_has_to_be_there(kiel_cluster, logbook):
+def test_uncreatable_topic_is_reported(kiel_cluster, logbook):
     kiel_cluster.set_api_versions("create_topics", None, None)
 
     async def scene():
@@ -155,7 +155,7 @@ def test_the_topic_for_dead_letters_has_to_be_there(kiel_cluster, logbook):
     logbook.expect("ConfigurationError")
 
 
-def test_brokers_that_know_no_headers_keep_no_dead_letters(kiel_cluster, brokers):
+def test_dead_letters_require_header_support(kiel_cluster, brokers):
     async def scene():
         await sent(brokers, 3)
         kiel_cluster.set_api_versions(0, 0, 2)
@@ -167,7 +167,7 @@ def test_brokers_that_know_no_headers_keep_no_dead_letters(kiel_cluster, brokers
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_it_can_end_with_the_error(brokers):
+def test_on_failure_raise(brokers):
     async def scene():
         await sent(brokers, 5, keys=1)
         seen = []
@@ -191,7 +191,7 @@ def test_it_can_end_with_the_error(brokers):
     asyncio.run(scene())
 
 
-def test_members_that_come_and_go_repeat_nothing_that_was_done(kafka):
+def test_rebalances_redeliver_no_finished_record(kafka):
     kafka.create_topic("processed", 3)
     brokers, handled = kafka.bootstrap, collections.Counter()
 
@@ -260,7 +260,7 @@ def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_what_a_close_has_cancelled_is_not_committed(brokers):
+def test_record_cancelled_by_close_is_not_committed(brokers):
     async def scene():
         await sent(brokers, 20, keys=None)
 
@@ -283,7 +283,7 @@ def test_what_a_close_has_cancelled_is_not_committed(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_records_that_may_have_ended_processes_run_one_by_one(brokers):
+def test_suspected_poison_pills_run_alone(brokers):
     async def scene():
         await sent(brokers, 6, keys=1)
         (place,) = await places(brokers)
@@ -304,7 +304,7 @@ def test_records_that_may_have_ended_processes_run_one_by_one(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_callbacks_say_where_it_begins_and_their_errors_end_nothing(brokers, logbook):
+def test_rebalance_callbacks_set_offsets_and_may_fail(brokers, logbook):
     async def scene():
         await sent(brokers, 6, keys=1)
         (place,) = await places(brokers)
@@ -331,17 +331,17 @@ def test_callbacks_say_where_it_begins_and_their_errors_end_nothing(brokers, log
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_what_was_in_hand_before_and_is_undone_comes_again(brokers):
+def test_unacknowledged_batch_is_redelivered(brokers):
     """... also where the partition's offsets go back, to a place behind it."""
 
     async def scene():
         await sent(brokers, 6, keys=1)
         (place,) = await places(brokers)
-        seen, is_away = [], True
+        seen, is_down = [], True
 
         def handle(record):
             seen.append(record.value)
-            if record.value == 1 and is_away:
+            if record.value == 1 and is_down:
                 raise kiel.Retry(after_ms=60000)
 
         async with member(brokers) as consumer:
@@ -354,7 +354,7 @@ def test_what_was_in_hand_before_and_is_undone_comes_again(brokers):
             assert await consumer.consume("orders", max_records=2) == [0, 1]
             processing = consumer.process(handle, ordering="unordered")
             await until(lambda: len(seen) == 6)
-            is_away = False
+            is_down = False
             consumer.seek("orders", place, 3)
             await until(lambda: len(seen) == 11)
             processing.cancel()
@@ -364,7 +364,7 @@ def test_what_was_in_hand_before_and_is_undone_comes_again(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_who_is_cancelled_twice_leaves_nothing_out(brokers):
+def test_double_cancellation_loses_no_record(brokers):
     async def scene():
         await sent(brokers, 5, keys=1)
         seen = []
@@ -391,10 +391,10 @@ def test_who_is_cancelled_twice_leaves_nothing_out(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_a_cancellation_that_is_not_ours_is_a_failure(brokers):
+def test_foreign_cancellation_fails_the_attempt(brokers):
     async def scene():
         await sent(brokers, 1)
-        given_up = []
+        exhausted = []
 
         async def handle(record):
             gone = asyncio.get_running_loop().create_future()
@@ -402,17 +402,17 @@ def test_a_cancellation_that_is_not_ours_is_a_failure(brokers):
             await gone
 
         consumer = member(brokers)
-        options = dict(SOON, max_attempts=2, on_failure=lambda record, error: given_up.append(str(error)))
+        options = dict(SOON, max_attempts=2, on_failure=lambda record, error: exhausted.append(str(error)))
         processing = consumer.process(handle, **options)
-        await until(lambda: given_up)
-        assert given_up == ["a Future or task that the handler awaited was cancelled"]
+        await until(lambda: exhausted)
+        assert exhausted == ["a Future or task that the handler awaited was cancelled"]
         await consumer.close()
         await processing
 
     asyncio.run(scene())
 
 
-def test_handlers_that_cannot_be_ended_keep_their_places(brokers):
+def test_stuck_handlers_keep_their_slots(brokers):
     async def scene():
         await sent(brokers, 3, keys=None)
         begun = []
@@ -439,7 +439,7 @@ def test_handlers_that_cannot_be_ended_keep_their_places(brokers):
         (dict(dont_retry=["ValueError"]), "dont_retry"),
     ],
 )
-def test_arguments_that_cannot_be_right(options, text):
+def test_invalid_arguments(options, text):
     consumer = kiel.ManagedConsumer("localhost", "billing", ["orders"])
     with pytest.raises(kiel.ConfigurationError, match=text):
         consumer.process(print, **options)
@@ -457,7 +457,7 @@ async def bill(record):
         (lambda: None, "not None"),
     ],
 )
-def test_what_is_no_handler_gets_no_record(make, text):
+def test_invalid_handler(make, text):
     consumer = kiel.ManagedConsumer("localhost", "billing", ["orders"])
     with pytest.raises(kiel.ConfigurationError, match=text):
         consumer.process(make())
@@ -488,14 +488,14 @@ def test_each_handler_has_a_context_of_its_own(brokers):
     asyncio.run(scene())
 
 
-def test_transactions_take_a_group_that_kafka_knows():
+def test_transactions_require_managed_consumer():
     consumer = kiel.GroupedConsumer(["localhost:9092"], "other", ["localhost:2181"], topics=["any"])
     with pytest.raises(kiel.UsageError, match="ManagedConsumer"):
         consumer.process(print, transactional_id="other")
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_messages_that_nothing_would_send_end_it(brokers, logbook):
+def test_message_requires_transactional_id(brokers, logbook):
     async def scene():
         await sent(brokers, 3)
         consumer = member(brokers)
@@ -508,7 +508,7 @@ def test_messages_that_nothing_would_send_end_it(brokers, logbook):
     logbook.expect("process()")
 
 
-def test_what_was_sent_beyond_a_record_that_is_not_done_is_not_sent_again():
+def test_output_beyond_unfinished_record_is_not_repeated():
     async def scene():
         with scripted() as cluster:
             cluster.topics["orders"], held = {0: 1}, asyncio.Event()

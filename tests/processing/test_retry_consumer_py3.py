@@ -72,7 +72,7 @@ def test_a_record_is_tried_after_each_delay_and_its_key_waits(brokers):
     asyncio.run(scene())
 
 
-def test_a_new_owner_knows_what_was_put_off(brokers):
+def test_new_owner_finds_waiting_retries(brokers):
     """Of a key that has records there nothing is handled before these, and none is put off twice."""
 
     async def scene():
@@ -110,7 +110,7 @@ def test_a_new_owner_knows_what_was_put_off(brokers):
 
 
 @pytest.mark.parametrize("on_failure", ["dead-letter", "skip"])
-def test_old_delays_are_read_until_nothing_is_left(brokers, on_failure):
+def test_removed_delay_is_drained(brokers, on_failure):
     async def scene():
         await sent(brokers, 3, keys=None)
         seen = []
@@ -143,7 +143,7 @@ def test_old_delays_are_read_until_nothing_is_left(brokers, on_failure):
         ({"on_event": 1}, "on_event"),
     ],
 )
-def test_settings_that_cannot_be_right(brokers, options, text):
+def test_invalid_retry_options(brokers, options, text):
     async def scene():
         async with member(brokers) as consumer:
             with pytest.raises(kiel.ConfigurationError, match=text):
@@ -152,7 +152,7 @@ def test_settings_that_cannot_be_right(brokers, options, text):
     asyncio.run(scene())
 
 
-def test_names_of_topics_and_what_is_written_there():
+def test_retry_topic_names_and_headers():
     name = TopicNames("web shop").retry("orders", 90000)
     assert name == "retry.web-20shop.orders.90s"
     long = [TopicNames("g").retry("t" * 249, delay) for delay in (0, 1500, 86400000)]
@@ -169,7 +169,7 @@ def test_names_of_topics_and_what_is_written_there():
     assert retry_topics.original(foreign, "orders", "g") == (foreign._replace(topic="orders", headers=[]), 0, None)
 
 
-def test_a_new_owner_knows_of_delays_that_it_does_not_have(brokers):
+def test_new_owner_scans_unconfigured_delays(brokers):
     """... and begins with none of its records before all of them are looked through."""
 
     async def scene():

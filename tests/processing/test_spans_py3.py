@@ -73,7 +73,7 @@ def test_a_handler_is_in_a_span_that_continues_the_trace(brokers, spans):
     asyncio.run(scene())
 
 
-def test_a_list_has_a_span_with_a_link_to_each_record(brokers, spans):
+def test_batch_span_links_each_record(brokers, spans):
     async def scene():
         await sent(brokers, 1)
         _, sends = await ordered(brokers, spans, "a", "b")
@@ -98,10 +98,10 @@ def test_a_list_has_a_span_with_a_link_to_each_record(brokers, spans):
     asyncio.run(scene())
 
 
-def test_coroutines_of_tornados_stay_in_their_spans(brokers, spans):
+def test_tornado_coroutines_keep_their_spans(brokers, spans):
     async def scene():
         await sent(brokers, 5)
-        inside, given_up = {}, {}
+        inside, exhausted = {}, {}
 
         @gen.coroutine
         def handle(record):
@@ -111,22 +111,22 @@ def test_coroutines_of_tornados_stay_in_their_spans(brokers, spans):
             raise kiel.Reject("no")
 
         def give_up(record, error):
-            given_up[record.offset] = {trace.get_current_span().get_span_context().span_id}
+            exhausted[record.offset] = {trace.get_current_span().get_span_context().span_id}
 
         consumer = member(brokers)
         processing = consumer.process(handle, on_failure=give_up)
-        await until(lambda: len(given_up) == 5)
+        await until(lambda: len(exhausted) == 5)
         await consumer.close()
         await processing
         ended = spans.named("process orders")
-        assert inside == given_up == {
+        assert inside == exhausted == {
             span.attributes["messaging.kafka.offset"]: {span.context.span_id} for span in ended
         }  # fmt: skip
 
     asyncio.run(scene())
 
 
-def test_a_null_value_is_told_from_one_that_is_read_as_none(brokers, spans):
+def test_tombstone_differs_from_json_null(brokers, spans):
     async def scene():
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in b"null", None:
@@ -138,8 +138,8 @@ def test_a_null_value_is_told_from_one_that_is_read_as_none(brokers, spans):
         await consumer.close()
         await processing
         assert [record.value for record in handled] == [None, None]
-        told = ["messaging.kafka.message.tombstone" in span.attributes for span in spans.named("process orders")]
-        assert told == [False, True]
+        tombstones = ["messaging.kafka.message.tombstone" in span.attributes for span in spans.named("process orders")]
+        assert tombstones == [False, True]
 
     asyncio.run(scene())
 
@@ -204,7 +204,7 @@ def test_a_record_that_follows_another_into_a_retry_topic_stays_in_its_own_trace
     logbook.expect("failed and was")
 
 
-def test_a_record_without_a_trace_comes_again_as_it_was(brokers, spans, logbook):
+def test_untraced_retry_keeps_its_headers(brokers, spans, logbook):
     async def scene():
         async with kiel.Producer(brokers) as producer:
             await producer.produce("orders", 1, headers={"a": "b"})
@@ -226,7 +226,7 @@ def test_a_record_without_a_trace_comes_again_as_it_was(brokers, spans, logbook)
     logbook.expect("failed and was")
 
 
-def test_what_handlers_return_belongs_to_their_spans(brokers, spans):
+def test_output_belongs_to_handler_span(brokers, spans):
     async def scene():
         await ordered(brokers, spans, 1, 2, 3)
         consumer = member(brokers)
@@ -250,7 +250,7 @@ def test_what_handlers_return_belongs_to_their_spans(brokers, spans):
     asyncio.run(scene())
 
 
-def test_what_ends_a_handler_is_told_in_its_span(brokers, spans, logbook):
+def test_span_records_handler_outcome(brokers, spans, logbook):
     async def scene():
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in b"{", b"1", b"2":
@@ -278,7 +278,7 @@ def test_what_ends_a_handler_is_told_in_its_span(brokers, spans, logbook):
     logbook.expect("failed and was")
 
 
-def test_an_error_that_cannot_be_told_ends_its_span(brokers, spans, logbook):
+def test_unprintable_error_ends_span(brokers, spans, logbook):
     class Silent(Exception):
         def __str__(self):
             raise RuntimeError("no words")

@@ -15,7 +15,7 @@ from tests.support.transactional import ended, scripted
 
 @pytest.mark.parametrize("is_done", [False, True], ids=["not done", "done"])
 @pytest.mark.parametrize("api_timeout_ms", [500, 60000])
-def test_what_may_be_committed_is_handled_again_only_if_it_was_not(api_timeout_ms, is_done, logbook, monkeypatch):
+def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done, logbook, monkeypatch):
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(outbox, "CLOSE_SECONDS", 1.0)
 
@@ -57,7 +57,7 @@ def test_what_may_be_committed_is_handled_again_only_if_it_was_not(api_timeout_m
         logbook.allow(text)
 
 
-def test_close_does_not_wait_long_for_what_cannot_be_sent(logbook, monkeypatch):
+def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
     monkeypatch.setattr(rebalancer, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(outbox, "CLOSE_SECONDS", 0.5)

@@ -65,7 +65,7 @@ async def left(brokers, group, topic, count=RECORDS):
         if topic not in await admin.committed(group):
             return count
         lags = await admin.lag(group)
-    return sum(each.end if each.lag is None else each.lag for told in lags.values() for each in told.values())
+    return sum(each.end if each.lag is None else each.lag for by_id in lags.values() for each in by_id.values())
 
 
 def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):

@@ -141,13 +141,13 @@ class Processing(Processor):
         if dead_letters is not None and not self._group.subscription.is_open:
             await dead_letters.prepare_existing(self._consumer.subscribed)
 
-    async def _send_offsets(self, transaction: Any, made: Dict[TP, Commit], needed: Set[TP]) -> None:
+    async def _send_offsets(self, transaction: Any, pending: Dict[TP, Commit], needed: Set[TP]) -> None:
         """Add the offsets and their metadata to the transaction, provided that `needed` are still owned."""
         offsets = self._group.offsets
         await transaction._commit_offsets(
             TransactionInput(self._group, needed),
-            {tp: commit.offset for tp, commit in made.items()},
-            {tp: commit.text or offsets.default_metadata for tp, commit in made.items()},
+            {tp: commit.offset for tp, commit in pending.items()},
+            {tp: commit.text or offsets.default_metadata for tp, commit in pending.items()},
         )
 
     async def _connect(self) -> None:
@@ -194,8 +194,8 @@ class Processing(Processor):
 
 
 def _check_versions(producer: Producer) -> None:
-    spoken = producer.cluster.spoken_by_all(TxnOffsetCommitRequest.key)
-    if spoken is not None and spoken < KNOWS_MEMBERS:
+    version = producer.cluster.spoken_by_all(TxnOffsetCommitRequest.key)
+    if version is not None and version < KNOWS_MEMBERS:
         text = "process() with a transactional_id requires Kafka 2.5 or later to fence group members; "
         text += "remove transactional_id, or run transactions yourself with one Producer per partition"
         raise UnsupportedVersionError(text)
