@@ -4,7 +4,6 @@ Like the OffsetTracker, it has no clock of its own: callers pass `now` in second
 """
 from __future__ import annotations
 
-import collections
 import heapq
 import itertools
 import math
@@ -36,7 +35,7 @@ class Schedule:
         self._numbers = itertools.count()
 
     def __len__(self) -> int:
-        return len(self._heap) + len(self.breaker.suspended)
+        return len(self._heap) + len(self.breaker.suspended) + len(self.breaker.untried)
 
     def add(self, task: Task, due: float, is_committed: bool = False) -> None:
         """Retry the record at `due`. With `is_committed`, the partition's next owner waits until then too."""
@@ -65,7 +64,7 @@ class Schedule:
             # A whole partition waits for the record of a deserializer outage.
             if (hold is not None and hold.task is task) or not breaker.suspend(task):
                 due.append(task)
-        if (breaker.is_open or breaker.suspended) and now >= self.next_start:
+        if (breaker.is_open or breaker.suspended or breaker.untried) and now >= self.next_start:
             due += breaker.release(now, slots if self.rate is None else min(1, slots))
         return due
 
@@ -79,7 +78,7 @@ class Schedule:
         due = self._heap[0][0] if self._heap else math.inf
         if has_slot and has_ready and self.rate is not None:
             due = min(due, self.next_start)
-        elif has_slot and (self.breaker.is_open or self.breaker.suspended):
+        elif has_slot and (self.breaker.is_open or self.breaker.suspended or self.breaker.untried):
             due = min(due, max(self.next_start, self.breaker.next_due()))
         return None if due == math.inf else due
 
@@ -87,5 +86,4 @@ class Schedule:
         """Forget the records of dropped partitions."""
         self._heap = [entry for entry in self._heap if not entry[2].partition.is_over]
         heapq.heapify(self._heap)
-        breaker = self.breaker
-        breaker.suspended = collections.deque(task for task in breaker.suspended if not task.partition.is_over)
+        self.breaker.prune()
