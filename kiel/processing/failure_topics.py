@@ -43,6 +43,8 @@ class FailureTopics:
 
         A group with committed offsets only gets a warning, because it may have been the first to use the topic.
         """
+        # A pattern has no topics yet. A name that is truncated within the group id is the same for all of them.
+        sources = sources or [""]
 
         def default_names(group: str) -> Set[str]:
             defaults, found = TopicNames(group), set()

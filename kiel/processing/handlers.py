@@ -140,8 +140,9 @@ class Handlers:
             job.submitted = self._executor.submit(contextvars.copy_context().run, self._call_in_thread, job, argument)
         except RuntimeError as error:
             raise _executor_error(str(error)) from error
+        result = futures.keep_quiet(asyncio.wrap_future(job.submitted))
         try:
-            return await self._await_uncancellable(job, futures.keep_quiet(asyncio.wrap_future(job.submitted)))
+            return await self._await_uncancellable(job, result)
         except concurrent.futures.BrokenExecutor as error:
             if job.is_called:
                 raise
@@ -150,6 +151,8 @@ class Handlers:
             if job.submitted.cancelled() and not job.is_cancelled:
                 raise _executor_error("it cancelled the call") from None
             job.submitted.cancel()
+            # Otherwise Python 3.8 logs an error if the thread finishes after the event loop has closed.
+            result.cancel()
             raise
 
     def _call_in_thread(self, job: Job, argument: Any) -> Any:

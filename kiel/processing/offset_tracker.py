@@ -167,6 +167,16 @@ class OffsetTracker(TrackedPartitions):
         """Whether the partition has used its part of a buffer with a total weight of `most`."""
         return self.buffer.is_full(self._partitions[tp], most, len(self._partitions))
 
+    def blocked(self) -> List[TP]:
+        """Return the partitions in which failing records have filled the commit metadata or their buffer."""
+        found = []
+        for tp, each in self._partitions.items():
+            lacks_budget = each.ready and not (each in self._turns or each.is_held or each.is_closing or each.hold)
+            is_full = lacks_budget or self.buffer.is_parked_full(each, len(self._partitions))
+            if is_full and each.tasks and next(iter(each.tasks.values())).has_failed:
+                found.append(tp)
+        return found
+
     # -- handlers
 
     def take(self, now: float) -> List[Task]:

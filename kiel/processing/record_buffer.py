@@ -36,9 +36,13 @@ class RecordBuffer:
         """
         if not partition.tasks:
             return False
-        if self.parked >= self._max_parked and partition.parked * partitions >= self._max_parked:
+        if self.parked and self.is_parked_full(partition, partitions):
             return True
         return partition.load >= max((most - self.load + partition.load) / 2, most / partitions / 4)
+
+    def is_parked_full(self, partition: Partition, partitions: int) -> bool:
+        """Whether one of this many `partitions` has used its part of the budget for parked records."""
+        return self.parked >= self._max_parked and partition.parked * partitions >= self._max_parked
 
     def room(self, most: int) -> int:
         """Return how many records to request for a buffer of `most`. Never 0, so that new partitions can start."""

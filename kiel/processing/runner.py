@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import operator
 from typing import Any, Callable, Dict, List, Optional
 
@@ -21,6 +22,11 @@ from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_feeder import RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
+
+log = logging.getLogger(__name__)
+
+# How often to warn while failing records block a partition's other keys
+BLOCKED_WARNING_SECONDS = 30.0
 
 # The buffer holds this many records, or twice as many as can run if that is more. One partition gets at most half.
 MIN_BUFFERED_RECORDS = 1000
@@ -94,6 +100,7 @@ class Runner(BaseRunner):
                 lambda: self._committer.run(self._start),
                 self._enforce_timeouts,
                 self._retry_consumer.run,
+                self._warn_while_blocked,
             )
             jobs += [asyncio.ensure_future(each()) for each in work]
             await self._until_stopped(jobs)
@@ -116,6 +123,16 @@ class Runner(BaseRunner):
                 if self.feeder.begun and not self._consumer.cluster.stopped:
                     self._tracker.close(self._tracker.of(self._tracker.sources()))
                     await self._committer.commit_last()
+
+    async def _warn_while_blocked(self) -> None:
+        while True:
+            await asyncio.sleep(BLOCKED_WARNING_SECONDS)
+            blocked = self._tracker.blocked()
+            # An open breaker has its own warning.
+            if blocked and self._options.ordering != "partition" and not self._tracker.breaker.is_open:
+                text = "group %s: failing records fill the buffer or commit metadata of %s[%d] (%d partitions in all), "
+                text += "so other keys wait; set retry_later_ms, or lower max_attempts"
+                log.warning(text, self._group_name, *blocked[0], len(blocked))
 
     def _release_partitions(self) -> None:
         """Rewind the consumer to the first unfinished record of each partition."""

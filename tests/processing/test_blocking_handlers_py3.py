@@ -61,7 +61,7 @@ def test_key_waits_for_its_timed_out_thread(orders, logbook):
     logbook.expect("HandlerTimeoutError")
 
 
-def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(orders, logbook):
+def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(orders, logbook, caplog):
     release, calls = threading.Event(), []
 
     async def scene(pool):
@@ -72,13 +72,11 @@ def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(o
         assert consumer.health()["processing"]["stuck"] == 1
         await consumer.close()
         await processing
-        release.set()
-        # Python 3.8's asyncio logs an error if a thread finishes after the event loop has closed.
-        pool.shutdown()
 
     with ThreadPoolExecutor(1) as pool:
         asyncio.run(scene(pool))
-    assert len(calls) == 1
+        release.set()  # The thread outlives the event loop.
+    assert len(calls) == 1 and "Event loop is closed" not in caplog.text
     logbook.allow("HandlerTimeoutError")
 
 

@@ -6,7 +6,7 @@ import random
 import pytest
 
 import kiel
-from kiel.processing import committer
+from kiel.processing import committer, runner
 from tests.support.clients import SCRIPTED
 from tests.support.handling import until
 from tests.support.scripted import Error
@@ -64,11 +64,14 @@ def run(scene):
     asyncio.run(run_it())
 
 
-def test_a_restart_repeats_nothing(logbook):
+def test_full_metadata_is_logged_and_a_restart_repeats_nothing(logbook, monkeypatch):
+    monkeypatch.setattr(runner, "BLOCKED_WARNING_SECONDS", 0.1)
+
     async def scene(cluster):
         limit = Limit(cluster, 300)
         consumer, processing = started(cluster, some_wait)
         await until(lambda: len(counted(cluster)) >= 10 and not consumer.health()["processing"]["running"])
+        await until(lambda: any("other keys wait; set retry_later_ms" in line for line in logbook.lines()))
         await consumer.close()
         await processing
         assert limit.refused

@@ -39,14 +39,19 @@ def test_invalid_option(name, value):
         member(["127.0.0.1:1"]).process(print, **{name: value})
 
 
-@pytest.mark.parametrize("length, options", [(246, {}), (230, {"retry_later_ms": 10})])
-def test_new_group_cannot_take_another_groups_truncated_name(orders, logbook, length, options):
+@pytest.mark.parametrize(
+    "length, topics, options", [(246, ["orders"], {}), (230, re.compile("orders"), {"retry_later_ms": 10})]
+)
+def test_new_group_cannot_take_another_groups_truncated_name(orders, logbook, length, topics, options):
     async def run(suffix, **names):
         await sent(orders, 1)
         handled, group = [], "g" * length + suffix
-        async with kiel.ManagedConsumer(orders, group, ["orders"], auto_offset_reset="earliest") as consumer:
+        consumer = kiel.ManagedConsumer(orders, group, topics, auto_offset_reset="earliest")
+        try:
             processing = consumer.process(handled.append, **options, **names)
             await until(lambda: handled or processing.done())
+        finally:
+            await consumer.close()
         await processing
 
     async def scene():
@@ -155,3 +160,10 @@ def test_rate_limit(orders, options):
     times, began = [], clock.now()
     process(orders, lambda _: times.append(clock.now()), 40, 40, max_records_per_second=40, **options)
     assert times[-1] - began > 0.7
+
+
+def test_other_keys_pass_a_failing_hot_key_with_transactions(orders, logbook):
+    asyncio.run(sent(orders, 2000, keys=1))
+    options = dict(keys=21, transactional_id="id", max_attempts=10**6)
+    process(orders, lambda record: None if int(record.key) else 1 / 0, 21, 20, **options)
+    logbook.expect("ZeroDivisionError")
