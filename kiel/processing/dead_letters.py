@@ -47,8 +47,8 @@ def headers_of(record: Any, names: TopicNames, attempts: int, error: BaseExcepti
         RETRY_TEMPLATE: names.retry_template,
         SHARE_DELIVERIES: str(record.delivery_count) if hasattr(record, "delivery_count") else None,
     }
-    original: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in fields]
-    return original + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
+    kept: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in fields]
+    return kept + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
 
 
 def for_replay(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:

@@ -9,6 +9,7 @@ import pytest
 import kiel
 from kiel.processing import retry_consumer
 from tests.support import commands, secured
+from tests.support.admin_calls import grant
 from tests.support.handling import SOON, until
 
 SETTINGS = dict(auto_offset_reset="earliest", max_wait_time=100)
@@ -18,7 +19,7 @@ SETTINGS = dict(auto_offset_reset="earliest", max_wait_time=100)
 def name(logbook):
     """A unique name for the test's topic and group."""
     yield "t" + uuid.uuid4().hex[:12]
-    for text in "failed and was sent", "failure handling", "stopped with an error":
+    for text in "failed and was sent", "failure handling", "stopped with an error", "commit failed; retrying":
         logbook.allow(text)
 
 
@@ -128,7 +129,7 @@ def test_name_that_kafka_considers_taken_is_refused(kafka, name):
 def test_missing_permission_is_named(secured_kafka, name, logbook, missing):
     kafka, retries, user = secured_kafka, name + "-retry-10ms", "User:" + secured.OUTSIDER
     acls = [kiel.Acl(user, "all", kind, name, pattern="prefixed") for kind in ("topic", "group")]
-    admin(kafka, "create_acls", acls + [kiel.Acl(user, missing.lower(), "topic", retries, permission="deny")])
+    asyncio.run(grant(kafka, acls + [kiel.Acl(user, missing.lower(), "topic", retries, permission="deny")]))
     if missing == "Alter":
         kafka.create_topic(retries, 1)
     fill(kafka, name, [0])

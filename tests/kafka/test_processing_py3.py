@@ -67,6 +67,7 @@ def test_zookeeper_group(kafka, zookeeper, logbook):
 
     asyncio.run(scene())
     logbook.expect("dead-letter topic: Reject: never")
+    logbook.allow("commit failed; retrying")
     assert set(handled.values()) == {1}
     assert asyncio.run(committed(kafka.bootstrap, "processed", "tickets")) == 401
 
@@ -174,7 +175,7 @@ def test_killed_members_of_two_versions_lose_nothing(kafka, earlier, tmp_path, r
     kafka.create_topic(name, PARTITIONS)
     asyncio.run(fill(kafka.bootstrap, name, count))
     members = MixedMembers(earlier, tmp_path, ",".join(kafka.bootstrap), name, name)
-    _, seconds = kill_until_done(members, kafka.bootstrap, name, 5, count, kills)
+    uncommitted, seconds = kill_until_done(members, kafka.bootstrap, name, 5, count, kills)
     handled, bad = members.handled(), {value for value in range(count) if is_bad(value)}
     assert asyncio.run(dead_letters(kafka.bootstrap, "dlq.%s.%s" % (name, name), len(bad))) == bad
     good = set(range(count)) - bad
@@ -182,4 +183,5 @@ def test_killed_members_of_two_versions_lose_nothing(kafka, earlier, tmp_path, r
     assert overtaken(dict.fromkeys(handled)) == []
     twice = len(handled) - len(good)
     record_property("figures", "%d records, %d kills, %d handled twice, %d s" % (count, kills, twice, seconds))
-    assert twice < count / 2
+    # The margin covers dead letters, and a survivor whose last commit fails during the rebalance.
+    assert twice < uncommitted + count / 10

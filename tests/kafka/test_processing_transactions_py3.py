@@ -107,7 +107,7 @@ def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_
     asyncio.run(fill(kafka.bootstrap, name, count))
     ids = ["exact-%d" % number for number in range(MEMBERS)]
     members = Members(tmp_path, ",".join(kafka.bootstrap), name, name, ids=ids)
-    kills, seconds = kill_until_done(members, kafka.bootstrap, name, 6, count, kills)
+    _, seconds = kill_until_done(members, kafka.bootstrap, name, 6, count, kills)
     sent = asyncio.run(all_of(kafka.bootstrap, name + ".out"))
     dead = asyncio.run(all_of(kafka.bootstrap, "dlq.%s.%s" % (name, name)))
     counts = collections.Counter(sent + dead)
@@ -119,7 +119,7 @@ def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_
 
 
 @pytest.mark.parametrize("has_prefetched", [False, True])
-def test_aborted_input_is_not_processed(kafka, has_prefetched):
+def test_aborted_input_is_not_processed(kafka, has_prefetched, logbook):
     name, handled = "aborted-input-%d" % has_prefetched, []
     kafka.create_topic(name)
 
@@ -144,3 +144,4 @@ def test_aborted_input_is_not_processed(kafka, has_prefetched):
 
     asyncio.run(scene())
     assert handled == ["committed"]
+    logbook.allow("will be redelivered")

@@ -136,27 +136,30 @@ def test_partial_batch_starts_after_batch_wait(brokers):
     asyncio.run(scene())
 
 
-def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka):
+def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka, logbook):
     """A list has records of partitions that go and of some that stay."""
     kafka.create_topic("listed", 4)
-    handled, is_slow = collections.Counter(), True
+    handled, release = collections.Counter(), None
 
     async def handle(records):
-        await asyncio.sleep(60 if is_slow else 0)
+        try:
+            await release.wait()
+        finally:
+            release.set()  # Only the rebalance's cancellation ends the first wait.
         handled.update(record.value for record in records)
 
     def begun():
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "listing", ["listed"], rebalance_drain_ms=100, **TIMES)
-        return consumer, consumer.process(handle, 2, batch_size=30, batch_wait_ms=50, max_attempts=1)
+        return consumer, consumer.process(handle, 40, batch_size=30, batch_wait_ms=50, max_attempts=1)
 
     async def scene():
-        nonlocal is_slow
+        nonlocal release
+        release = asyncio.Event()
         async with kiel.Producer(kafka.bootstrap) as producer:
             await producer.produce_many("listed", range(40), key=str)
         first, one = begun()
-        await until(lambda: first.health()["processing"]["running"] > 30)
+        await until(lambda: first.health()["processing"]["running"] == 40)
         second, other = begun()
-        is_slow = False
         await until(lambda: len(handled) == 40)
         await first.close()
         await second.close()
@@ -166,3 +169,4 @@ def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka):
             assert sum((await admin.committed("listing"))["listed"].values()) == 40
 
     asyncio.run(scene())
+    logbook.allow("commit failed; retrying")

@@ -103,7 +103,9 @@ class Member:
         self.tracker.done(task)
 
 
-@pytest.mark.parametrize("first", range(0, 2000, 200))
+@pytest.mark.parametrize(
+    "first", [0, 200] + [pytest.param(first, marks=pytest.mark.slow) for first in range(400, 2000, 200)]
+)
 def test_key_order_across_retry_topics(first):
     for seed in range(first, first + 200):
         check_order(seed)

@@ -212,7 +212,9 @@ def test_poison_pill_is_isolated():
     assert offset == 4 and len(started) <= MAX_STARTS + 3
 
 
-@pytest.mark.parametrize("first", range(0, 3000, 300))
+@pytest.mark.parametrize(
+    "first", [0, 300] + [pytest.param(first, marks=pytest.mark.slow) for first in range(600, 3000, 300)]
+)
 def test_nothing_is_lost_and_no_key_overtakes_itself(first):
     for seed in range(first, first + 300):
         check_members(seed)

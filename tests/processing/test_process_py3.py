@@ -12,7 +12,7 @@ from tornado import gen
 import kiel
 from kiel.processing import commit_metadata
 from tests.support.clients import SCRIPTED
-from tests.support.handling import SOON, TIMES, committed, dead_letters, member, places, sent, until
+from tests.support.handling import SOON, TIMES, committed, dead_letters, member, sent, until, used_partitions
 from tests.support.transactional import ended, scripted
 
 # What a handler fails with is said, and what becomes of the record
@@ -142,14 +142,18 @@ def test_timeout_fails_the_attempt(brokers):
     asyncio.run(scene())
 
 
-def test_uncreatable_topic_is_reported(kiel_cluster, logbook):
+@pytest.mark.parametrize(
+    "options, topic",
+    [({}, "dlq.billing.orders"), ({"retry_later_ms": 5000, "on_failure": "skip"}, "retry.billing.orders.5s")],
+)
+def test_uncreatable_topic_is_reported(kiel_cluster, logbook, options, topic):
     kiel_cluster.set_api_versions("create_topics", None, None)
 
     async def scene():
         kiel_cluster.create_topic("orders")
         async with member(kiel_cluster.brokers) as consumer:
-            with pytest.raises(kiel.ConfigurationError, match="dlq.billing.orders does not exist"):
-                await consumer.process(print)
+            with pytest.raises(kiel.ConfigurationError, match=topic + " does not exist"):
+                await consumer.process(print, **options)
 
     asyncio.run(scene())
     logbook.expect("ConfigurationError")
@@ -286,11 +290,11 @@ def test_record_cancelled_by_close_is_not_committed(brokers):
 def test_suspected_poison_pills_run_alone(brokers):
     async def scene():
         await sent(brokers, 6, keys=1)
-        (place,) = await places(brokers)
+        (partition,) = await used_partitions(brokers)
         text = commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [(2, 3)], {1: 5}))
         async with member(brokers) as consumer:
             await consumer.consume("orders")
-            await consumer.commit_offsets({"orders": {place: 0}}, metadata=text)
+            await consumer.commit_offsets({"orders": {partition: 0}}, metadata=text)
         seen = []
         consumer = member(brokers)
         processing = consumer.process(lambda record: seen.append(record.value), on_failure="skip")
@@ -307,11 +311,11 @@ def test_suspected_poison_pills_run_alone(brokers):
 def test_rebalance_callbacks_set_offsets_and_may_fail(brokers, logbook):
     async def scene():
         await sent(brokers, 6, keys=1)
-        (place,) = await places(brokers)
+        (partition,) = await used_partitions(brokers)
         seen = []
 
         async def share(consumer, old, new):
-            return {("orders", place): 4}
+            return {("orders", partition): 4}
 
         def part(consumer, revoked):
             raise ValueError("not now")
@@ -320,7 +324,7 @@ def test_rebalance_callbacks_set_offsets_and_may_fail(brokers, logbook):
         processing = consumer.process(lambda record: seen.append(record.value))
         await until(lambda: len(seen) == 2)
         # Offsets that go back, as those of a topic that was made again
-        consumer.seek("orders", place, 1)
+        consumer.seek("orders", partition, 1)
         await until(lambda: len(seen) == 7)
         await consumer.close()
         await processing
@@ -336,7 +340,7 @@ def test_unacknowledged_batch_is_redelivered(brokers):
 
     async def scene():
         await sent(brokers, 6, keys=1)
-        (place,) = await places(brokers)
+        (partition,) = await used_partitions(brokers)
         seen, is_down = [], True
 
         def handle(record):
@@ -350,12 +354,12 @@ def test_unacknowledged_batch_is_redelivered(brokers):
             with pytest.raises(kiel.UsageError, match="in progress"):
                 consumer.process(handle)
             await waiting
-            consumer.seek("orders", place, 0)
+            consumer.seek("orders", partition, 0)
             assert await consumer.consume("orders", max_records=2) == [0, 1]
             processing = consumer.process(handle, ordering="unordered")
             await until(lambda: len(seen) == 6)
             is_down = False
-            consumer.seek("orders", place, 3)
+            consumer.seek("orders", partition, 3)
             await until(lambda: len(seen) == 11)
             processing.cancel()
         assert seen == [0, 1, 2, 3, 4, 5, 1, 2, 3, 4, 5] and await committed(brokers) == 6

@@ -9,7 +9,7 @@ import pytest
 import kiel
 from kiel.processing import retry_topics
 from kiel.processing.topic_names import TopicNames
-from tests.support.handling import SOON, committed, dead_letters, member, sent, until
+from tests.support.handling import SOON, committed, dead_letters, member, records_of, sent, until
 
 
 @pytest.fixture
@@ -24,11 +24,6 @@ def quiet(logbook):
     yield
     for text in ("retry", "dead-letter topic", "process()"):
         logbook.allow(text)
-
-
-async def put_off(brokers, topic="retry.billing.orders.1s"):
-    async with kiel.SingleConsumer(brokers, deserializer=bytes, max_wait_time=300) as consumer:
-        return await consumer.consume_records(topic, start=consumer.BEGINNING)
 
 
 def test_a_record_is_tried_after_each_delay_and_its_key_waits(brokers):
@@ -72,7 +67,8 @@ def test_a_record_is_tried_after_each_delay_and_its_key_waits(brokers):
     asyncio.run(scene())
 
 
-def test_new_owner_finds_waiting_retries(brokers):
+@pytest.mark.parametrize("commit", [{}, {"metadata": ""}], ids=["uncommitted", "reset"])
+def test_new_owner_finds_waiting_retries(brokers, commit):
     """Of a key that has records there nothing is handled before these, and none is put off twice."""
 
     async def scene():
@@ -92,10 +88,10 @@ def test_new_owner_finds_waiting_retries(brokers):
         await processing
         assert sorted(seen) == [0, 1, 2, 4]
         # One that was killed might have put it off, and not have committed that.
-        place = (await put_off(brokers, "retry.billing.orders.2500ms"))[0].partition
+        partition = (await records_of(brokers, "retry.billing.orders.2500ms"))[0].partition
         async with member(brokers) as consumer:
             await consumer.determine_offsets("orders")
-            await consumer.commit_offsets({"orders": {place: 0}})
+            await consumer.commit_offsets({"orders": {partition: 0}}, **commit)
         seen.clear()
         is_bad = False
         await sent(brokers, 2, keys=2, first=6)

@@ -1,10 +1,10 @@
 """process() with transactions whose coordinator doesn't answer: it ends in time, and what it has sent counts once."""
 import asyncio
-import time
 
 import pytest
 
 import kiel
+from kiel import clock
 from kiel.processing import committer, outbox, rebalancer
 from tests.clients.test_transaction_ends import lost_after
 from tests.support.clients import SCRIPTED
@@ -34,10 +34,10 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
         before = len(cluster.seen("end_txn"))
         cluster.put_messages("in", 0, [b"3"])
         await until(lambda: len(cluster.seen("end_txn")) > before)
-        began = time.monotonic()
+        began = clock.now()
         processing.cancel()
         await asyncio.wait([processing])
-        assert time.monotonic() - began < 5
+        assert clock.now() - began < 5
         cluster.brokers[0].on("end_txn", None)
         cluster.put_messages("in", 0, [b"4"])
         processing = process()
@@ -81,10 +81,10 @@ def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
             await until(lambda: len(cluster.seen("end_txn")) > before)
             cluster.put_messages("in", 0, [b"3"])
             await until(lambda: handled == [1, 2, 3])
-            began = time.monotonic()
+            began = clock.now()
             await consumer.close()
             await processing
-            assert time.monotonic() - began < 5
+            assert clock.now() - began < 5
 
     asyncio.run(scene())
     for text in "is unknown", "last commit is unknown":

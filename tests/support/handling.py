@@ -33,12 +33,22 @@ async def committed(brokers):
         return sum((await admin.committed("billing", "orders"))["orders"].values())
 
 
-async def places(brokers):
-    """The partitions of the topic that have records."""
-    async with kiel.SingleConsumer(brokers, max_wait_time=300) as consumer:
-        return {record.partition for record in await consumer.consume_records("orders", start=consumer.BEGINNING)}
+async def records_of(brokers, topic):
+    """Return all raw records of a topic."""
+    async with kiel.Admin(brokers) as admin:
+        extents = (await admin.list_offsets(topic))[topic]
+    records = []
+    async with kiel.SingleConsumer(brokers, deserializer=bytes, max_wait_time=100) as consumer:
+        while True:
+            records += await consumer.consume_records(topic, start=consumer.BEGINNING)
+            if all((consumer.position(topic, number) or 0) >= end for number, (_, end) in extents.items()):
+                return records
+
+
+async def used_partitions(brokers):
+    """Return the partitions of "orders" that have records."""
+    return {record.partition for record in await records_of(brokers, "orders")}
 
 
 async def dead_letters(brokers):
-    async with kiel.SingleConsumer(brokers, deserializer=bytes, max_wait_time=300) as consumer:
-        return await consumer.consume_records("dlq.billing.orders", start=consumer.BEGINNING)
+    return await records_of(brokers, "dlq.billing.orders")

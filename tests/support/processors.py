@@ -69,8 +69,11 @@ async def left(brokers, group, topic, count=RECORDS):
 
 
 def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
-    """Process the topic `name`, and replace a member at `kills` seeded points of progress. Return (kills, seconds)."""
-    chance, began = random.Random(seed), time.monotonic()
+    """Process the topic `name`, and replace a member at `kills` seeded points of progress.
+
+    Returns how many handled records were beyond the committed offsets at the kills, and the duration in seconds.
+    """
+    chance, began, uncommitted = random.Random(seed), time.monotonic(), 0
 
     def wait_for(condition):
         while not condition():
@@ -83,12 +86,14 @@ def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
         for number in range(kills):
             progress = 0.6 * count * (number + chance.uniform(0.5, 1)) / kills
             wait_for(lambda: len(members.handled()) >= progress)
+            committed = count - asyncio.run(left(brokers, name, name, count))
             members.kill(chance)
+            uncommitted += max(0, len(set(members.handled())) - committed)
             members.begin()
         wait_for(lambda: not asyncio.run(left(brokers, name, name, count)))
     finally:
         members.end()
-    return kills, time.monotonic() - began
+    return uncommitted, time.monotonic() - began
 
 
 def overtaken(values):

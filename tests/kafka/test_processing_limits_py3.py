@@ -1,0 +1,74 @@
+"""process() on a real Kafka that caps topic configs and the size of commit metadata."""
+import asyncio
+import os
+import random
+
+import pytest
+
+import kiel
+from kiel.processing import commit_metadata
+from tests.support import java, needs
+from tests.support.admin_calls import eventually
+from tests.support.handling import until
+from tests.support.kafka import KafkaServers
+
+POLICY = os.path.join(os.path.dirname(java.__file__), "TopicPolicy.java")
+CAPS = {"retention.ms": "86400000", "max.message.bytes": "2000000"}
+# Irregular gaps do not compress, so their commit metadata exceeds the limit.
+SLOW = set(random.Random(1).sample(range(2, 1000), 200))
+CONFIG = {
+    "create.topic.policy.class.name": "TopicPolicy",
+    "alter.config.policy.class.name": "TopicPolicy",
+    "offset.metadata.max.bytes": 100,
+}
+
+
+class CappedServers(KafkaServers):
+    def _java(self, *arguments):
+        command = super()._java(*arguments)
+        # In both commands, the class path precedes the main class.
+        command[-2] = java.command(POLICY)[-2]
+        return command
+
+
+@pytest.mark.kafka
+def test_capped_topic_configs_and_commit_metadata(logbook):
+    async def scene(brokers):
+        release = asyncio.Event()
+
+        async def handle(record):
+            if record.value == 1:
+                raise OSError("database down")
+            if record.value in SLOW:
+                await release.wait()
+
+        def events():
+            return consumer.health()["processing"]["events"]
+
+        async def finished_ranges():
+            (commit,) = (await consumer._group.offsets.fetch({("orders", 0)}, 30)).values()
+            return commit_metadata.read(commit.metadata, commit.offset, 1000).done
+
+        async with kiel.Producer(brokers) as producer:
+            await producer.produce_many("orders", range(1000))
+        async with kiel.ManagedConsumer(brokers, "g", ["orders"], auto_offset_reset="earliest") as consumer:
+            processing = consumer.process(handle, concurrency=500, max_attempts=1, retry_later_ms=10)
+            await until(lambda: events()["done"] == 999 - len(SLOW) and events()["dead_lettered"])
+            await until(lambda: consumer._group.offsets.shortest_refused_text)
+            await eventually(finished_ranges, bool)
+            release.set()
+            await until(lambda: events()["done"] == 999)
+        await processing
+        async with kiel.Admin(brokers) as admin:
+            assert (await admin.committed("g"))["orders"] == {0: 1000}
+            for topic in "dlq.g.orders", "retry.g.orders.10ms":
+                configs = (await admin.describe_configs("topic", topic))[topic]
+                assert {name: configs[name].value for name in CAPS} == CAPS
+
+    needs.kafka()
+    with CappedServers(config=CONFIG) as servers:
+        servers.create_topic("orders", config=CAPS)
+        asyncio.run(scene(servers.bootstrap))
+    logbook.expect("database down")
+    for text in "commit failed", "metadata":
+        logbook.allow(text)
