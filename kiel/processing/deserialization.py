@@ -84,7 +84,8 @@ class Deserialization:
         if isinstance(cause, SchemaError):
             raise cause
         if isinstance(cause, NotReady):
-            self._deserializer.prefetch(each.record for each in task.partition.tasks.values())
+            upcoming = (each.record for each in task.partition.tasks.values())
+            self._holds.request_schemas(cause, self._deserializer, upcoming)
         if is_transient(cause):
             self._hold(self._remove_rest(tasks, index), cause)
             return

@@ -51,5 +51,8 @@ async def with_schema_ids(messages: List[Message]) -> List[Message]:
             try:
                 each = messages[index] = each._replace(message=encoded(each.message), key=encoded(each.key))
             except NotReady as error:
-                await futures.shielded(error.future)
+                try:
+                    await futures.shielded(error.future)
+                finally:
+                    await error.cancel()
     return messages

@@ -5,7 +5,7 @@ import asyncio
 import contextlib
 import logging
 import math
-from typing import Any, Callable, Dict, List, Optional
+from typing import Any, Callable, Dict, List, Optional, Set
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import Holds
@@ -15,7 +15,7 @@ from kiel.processing.circuit_breaker import MAX_PROBE_SECONDS
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import DEAD_LETTER, Options
-from kiel.processing.partition import DONE, RUNNING, Task
+from kiel.processing.partition import DONE, RUNNING, TP, PartitionHold, Task
 from kiel.processing.record_feeder import FINAL
 from kiel.processing.retry_topics import RetryTopics
 from kiel.share.fetcher import ShareFetcher
@@ -36,6 +36,7 @@ class LockTracker(OffsetTracker):
         super().__init__(self.slots, options.max_attempts, new_schedule(options))
         self._on_failure = ACCEPT if options.on_failure == DEAD_LETTER else REJECT
         self._locks: Dict[Task, Acquisition] = {}
+        self._holding: Set[TP] = set()
 
     def __len__(self) -> int:
         return len(self._locks)
@@ -43,6 +44,16 @@ class LockTracker(OffsetTracker):
     @property
     def retrying(self) -> int:
         return len(self._schedule)
+
+    def held(self) -> Set[TP]:
+        """Return the partitions that are held for a deserializer outage."""
+        holds = [self.partition(tp).hold for tp in self._holding if self.has(tp)]
+        self._holding = {each.task.tp for each in holds if each is not None and each.status.attempts}
+        return set(self._holding)
+
+    def hold(self, hold: PartitionHold, tasks: List[Task], due: float) -> None:
+        super().hold(hold, tasks, due)
+        self._holding.add(hold.task.tp)
 
     def add_slice(self, acquired: RecordSlice, now: float) -> None:
         tp, records = acquired.acquisition.tp[:2], list(acquired.records())
@@ -100,12 +111,15 @@ class ShareRunner(BaseRunner):
         self._finished: asyncio.Future[None] = self._loop.create_future()
         self._drain_until = self._next_probe = -math.inf
 
+    def held(self) -> Set[TP]:
+        return self._tracker.held()
+
     def demand(self) -> int:
         """Acquire only for free handlers. While records keep failing, acquire one at a time as a probe."""
         if self._is_over or self._stopped.done():
             return 0
         tracker, rate, limit = self._tracker, self._options.rate, int(self._consumer.max_records)
-        active = len(tracker) - tracker.retrying
+        active = len(tracker) - tracker.retrying - sum(len(tracker.partition(tp).ready) for tp in self.held())
         if rate is not None:
             limit = min(limit, math.ceil(rate * RATE_WINDOW_SECONDS) - (active - tracker.running))
         if tracker.breaker.is_open or tracker.retrying >= max(tracker.slots, self._consumer.max_records):
