@@ -291,6 +291,9 @@ class BrokerLoop(object):
                     # (Brokers without transactions tell no last stable offset.)
                     stable = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
                     reader.high_watermark, reader.last_stable_offset = data.high_watermark, stable
+                if data.records:
+                    # Even if a revocation or seek discards them: a delay would stall the other partitions.
+                    self._poll_at = 0
                 if not self._stands(asked):
                     continue
                 if data.error_code:
@@ -301,7 +304,6 @@ class BrokerLoop(object):
                 reader.failures, reader.failing_since = 0, None
                 if data.records:
                     found.append(_Found(asked, data, came_first))
-                    self._poll_at = 0
                 elif data.preferred_read_replica >= 0 and reader.loop is self:
                     nearer[reader] = data.preferred_read_replica
                     self._poll_at = 0
