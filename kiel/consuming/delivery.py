@@ -133,6 +133,8 @@ class Delivery(object):
             if wait is not None:
                 yield wait
             if self._clock() >= self._slice_end:
+                # Due timers and I/O run after the callbacks of their iteration, so they get one without a slice.
+                yield gen.moment
                 yield gen.moment
                 if stopped() or (self.values and self._clock() >= self._return_by):
                     return
