@@ -18,7 +18,9 @@ LONGEST_TEXT = 0x7FFF
 MOST_TOPIC_CHARACTERS = 249
 
 _PATH = re.compile(r"[^\0\r\n]{1,255}\Z")
-_FILE_EXTENSION = re.compile(r"\.(pem|crt|cert?|key|der|p12|pfx|jks|keytab|properties|conf|config)\Z", re.IGNORECASE)
+_FILE_EXTENSION = re.compile(
+    r"\.(pem|crt|cert?|key|der|p12|pfx|jks|keytab|properties|conf|config|avsc|json)\Z", re.IGNORECASE
+)
 
 # Marks of credentials, PEM text and JSON Web Tokens.
 _NOT_A_HOST = re.compile(r"[/@=+]|^-|^eyJ")
@@ -181,6 +183,8 @@ def function(name, value):
     """`value` if it is None or can be called."""
     if value is not None and not callable(value):
         raise ConfigurationError("%s must be callable, not %s" % (name, describe(value)))
+    if isinstance(value, type) and hasattr(value, "decoder") and hasattr(value, "prefetch"):  # a Serde
+        raise ConfigurationError("%s must be an instance such as %s(...), not the class" % (name, value.__name__))
     return value
 
 

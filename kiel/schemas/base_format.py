@@ -5,6 +5,7 @@ import asyncio
 import contextlib
 import copy
 import json
+import os
 from typing import Any, Callable, Dict, Generic, Iterable, List, Literal, Mapping, Optional, Tuple, TypeVar
 
 from kiel import settings
@@ -172,6 +173,8 @@ class RegistryFormat(Format[T]):
 def _compiling(what: str) -> Any:
     try:
         yield
+    except KeyError as error:
+        raise SchemaError(f"cannot compile {what}: the attribute {error} is missing") from error
     except Exception as error:  # Each codec has its own errors.
         raise SchemaError(f"cannot compile {what}: {type(error).__name__}: {models.explain(error)}") from error
 
@@ -191,6 +194,8 @@ def json_source(kind: str, schema: Any, references: References) -> Optional[Sche
         json.loads(text)
     except (TypeError, ValueError) as error:
         hint = "pass a class as model=" if isinstance(schema, type) else error
+        if isinstance(schema, os.PathLike) or (isinstance(schema, str) and schema.endswith((".avsc", ".json"))):
+            hint = "pass the file's contents, not its path"
         raise SchemaError(f"schema must be JSON text or its parsed form: {hint}") from None
     try:
         listed = tuple(SchemaReference(name, *target) for name, target in dict(references or {}).items())

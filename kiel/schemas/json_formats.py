@@ -125,9 +125,8 @@ def compile_reader(schema: ResolvedSchema, model: Optional[models.Model] = None)
     return read
 
 
-def _first_error(validator: Any, value: Any) -> models.FieldError:
-    error = next(validator.iter_errors(value))
-    return models.FieldError(error.message, *error.instance_path)
+def _first_error(validator: Any, value: Any) -> ValueError:
+    return ValueError(models.explain(next(validator.iter_errors(value))))
 
 
 def _library() -> Any:

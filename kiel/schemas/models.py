@@ -39,6 +39,8 @@ def explain(error: Any) -> str:
     """Describe a codec's or model's error in one printable line."""
     if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
         text = "; ".join(str(FieldError(each["msg"], *each["loc"])) for each in error.errors()[:5])
+    elif hasattr(error, "instance_path"):  # jsonschema-rs
+        text = str(FieldError(error.message, *error.instance_path))
     else:
         text = str(error) or type(error).__name__
     text = text[:MAX_ERROR_CHARACTERS]

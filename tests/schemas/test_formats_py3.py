@@ -146,7 +146,10 @@ def test_missing_library_fails_at_construction(registry, monkeypatch, module, bu
 def test_invalid_arguments(kiel_registry, registry):
     for build, message in [
         (lambda: Avro(kiel_registry.url), "must be a kiel.schemas.Registry"),
-        (lambda: Avro(registry, "order.avsc"), "JSON text"),
+        (lambda: Avro(registry, "order.avsc"), "JSON text.*not its path"),
+        (lambda: Avro(registry, {"type": "record"}), "'name' is missing"),
+        (lambda: JsonSchema(registry, ORDER), "cannot compile.*field type: "),
+        (lambda: kiel.SingleConsumer("localhost:9092", deserializer=Avro), "not the class"),
         (lambda: Avro(registry, dataclass("Order")), "model="),
         (lambda: Avro(registry, record("R", x="Unknown")), "Unknown is neither defined"),
         (lambda: Avro(registry, "string", subject="record"), "with a name"),
