@@ -83,7 +83,7 @@ class ConsumeCall(object):
         elif pause is None:
             self._finish(error)
         elif pause > 0:
-            self._fetcher.bells.call_back(self._topic, pause, self._poll)
+            self._fetcher.bells.set_callback(self._topic, pause, self._poll)
         else:
             self._continue_in(self._poll_until_done(None))
 
@@ -205,7 +205,7 @@ class ConsumeCall(object):
         if not self._future.done():
             return False
         if self._coroutine is None:
-            self._fetcher.bells.call_off(self._topic)
+            self._fetcher.bells.cancel_callback(self._topic)
             self._finish(None)
         return True
 

@@ -10,10 +10,10 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Iterator  # noqa: F401
 
 # The lookup interval, and how long lookups continue after lag was last requested.
-EVERY_SECONDS, KEEP_SECONDS = 1.0, 60.0
+INTERVAL_SECONDS, KEEP_SECONDS = 1.0, 60.0
 
 # Partitions per request.
-AT_A_TIME = 500
+MAX_PARTITIONS = 500
 
 # How long a result stays valid.
 FRESH_SECONDS = 2.0
@@ -31,7 +31,7 @@ class EndOffsets(object):
         self._wanted_until, self._is_running = float("-inf"), False
         self._refreshing = None  # type: Any
 
-    def are_wanted(self):
+    def keep_refreshing(self):
         # type: () -> None
         """Start the periodic lookups, or extend them."""
         self._wanted_until = clock.now() + KEEP_SECONDS
@@ -50,7 +50,7 @@ class EndOffsets(object):
         try:
             while clock.now() < self._wanted_until and not self._client.closing:
                 yield self.refresh()
-                yield self._tasks.sleep_unless_closing(EVERY_SECONDS)
+                yield self._tasks.sleep_unless_closing(INTERVAL_SECONDS)
         finally:
             self._is_running = False
 
@@ -66,16 +66,16 @@ class EndOffsets(object):
     def _refresh(self):
         # type: () -> Any
         readers = yield futures.in_slices(self._unknown())
-        for start in range(0, len(readers), AT_A_TIME):
-            some = readers[start : start + AT_A_TIME]
-            yield self._look_up({(reader.topic, reader.partition): reader for reader in some})
+        for start in range(0, len(readers), MAX_PARTITIONS):
+            chunk = readers[start : start + MAX_PARTITIONS]
+            yield self._look_up({(reader.topic, reader.partition): reader for reader in chunk})
 
     def _unknown(self):
         # type: () -> Iterator[Any]
         """Incrementally collect the readers whose end offset no fetch reports."""
         found = []
-        for held in list(self._fetcher.readers.values()):
-            for reader in list(held.values()):
+        for readers in list(self._fetcher.readers.values()):
+            for reader in list(readers.values()):
                 if reader.position is not None and reader.loop is not None and not reader.loop.knows_end(reader):
                     found.append(reader)
                 yield None
@@ -84,7 +84,7 @@ class EndOffsets(object):
     @gen.coroutine
     def _look_up(self, readers):
         # type: (Any) -> Any
-        asked_at = clock.now()
+        requested_at = clock.now()
         try:
             found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST))
         except KielError:
@@ -93,4 +93,4 @@ class EndOffsets(object):
         for tp, result in found.items():
             if not isinstance(result, KielError) and readers[tp].loop is not None:
                 readers[tp].high_watermark = readers[tp].last_stable_offset = result.offset
-                readers[tp].end_known_at = asked_at
+                readers[tp].end_known_at = requested_at

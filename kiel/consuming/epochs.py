@@ -8,7 +8,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 UNKNOWN = -1
 
 # The history limit. Older offsets are committed without an epoch.
-MOST_RUNS = 16
+MAX_RUNS = 16
 
 # For each offset in (after, end], the preceding record has `epoch`.
 _Run = collections.namedtuple("_Run", ("after", "end", "epoch"))
@@ -21,15 +21,15 @@ class Epochs(object):
     the truncation. A seek into it does not use that epoch, and so is not rewound.
     """
 
-    __slots__ = ("last", "_after", "_runs", "_lost")
+    __slots__ = ("last", "_after", "_runs", "_truncated")
 
     def __init__(self):
         # type: () -> None
         self.last = UNKNOWN
         self._after = None  # type: Optional[int]
-        self._runs = self._lost = ()  # type: Tuple[_Run, ...]
+        self._runs = self._truncated = ()  # type: Tuple[_Run, ...]
 
-    def turn(self, position, epoch):
+    def advance(self, position, epoch):
         # type: (int, int) -> None
         """Start a new epoch at `position`."""
         self._close(position)
@@ -42,16 +42,16 @@ class Epochs(object):
         if epoch is None:
             epoch = _find(self._runs, to)
             if epoch is None and to is not None:
-                self._lost = ()
+                self._truncated = ()
         self._after = None if to is None else to - 1
         self.last = UNKNOWN if epoch is None else epoch
 
-    def lose(self, position, end):
+    def truncate(self, position, end):
         # type: (int, int) -> None
         """Record that the leader's log was truncated at `end`."""
         self._close(position)
         self._after = position
-        self._lost = (self._lost + tuple(run for run in self._runs if run.end > end))[-MOST_RUNS:]
+        self._truncated = (self._truncated + tuple(run for run in self._runs if run.end > end))[-MAX_RUNS:]
         self._runs = tuple(run._replace(end=min(run.end, end)) for run in self._runs if run.after < end)
 
     def before(self, offset, position):
@@ -61,7 +61,7 @@ class Epochs(object):
             return self.last
         found = _find(self._runs, offset)
         if found is None:
-            found = _find(self._lost, offset)
+            found = _find(self._truncated, offset)
         return UNKNOWN if found is None else found
 
     def _close(self, position):
@@ -74,7 +74,7 @@ class Epochs(object):
             # Merge overlapping or adjacent runs.
             run = _Run(min(runs[-1].after, run.after), max(runs[-1].end, run.end), run.epoch)
             runs = runs[:-1]
-        self._runs = (runs + (run,))[-MOST_RUNS:]
+        self._runs = (runs + (run,))[-MAX_RUNS:]
 
 
 def _find(runs, offset):

@@ -298,7 +298,7 @@ class Fetcher(object):
 
         What isn't being fetched (it is paused, or holds enough) is looked up as long as somebody asks.
         """
-        self.end_offsets.are_wanted()
+        self.end_offsets.keep_refreshing()
         is_known = reader.loop is not None and reader.loop.knows_end(reader)
         return reader.lag if is_known or self.end_offsets.is_fresh(reader) else None
 

@@ -37,16 +37,16 @@ def moment():
 
 
 @gen.coroutine
-def begin(client, assignment, tps, since, unbegun):
+def begin(client, assignment, tps, since, unpositioned):
     # type: (Any, Any, Collection[TP], int, Callable[[], Set[TP]]) -> Any
     """Make one attempt to start `tps` at their first records since `since`, in epoch milliseconds.
 
-    The caller retries failures. Returns whether a non-retriable error was reported to the application. ``unbegun()``
-    returns the tps that still need a position after the lookup.
+    The caller retries failures. Returns whether a non-retriable error was reported to the application.
+    ``unpositioned()`` returns the tps that still need a position after the lookup.
     """
-    is_refused = False
-    found = yield look_up(functools.partial(_ask_leaders, client), tps, since)
-    for tp in sorted(unbegun().intersection(found)):
+    has_failed = False
+    found = yield look_up(functools.partial(_list_offsets, client), tps, since)
+    for tp in sorted(unpositioned().intersection(found)):
         result = found[tp]
         if result == EARLIEST:
             assignment.start_by(tp, EARLIEST)
@@ -54,25 +54,25 @@ def begin(client, assignment, tps, since, unbegun):
             assignment.start_at(tp, result)
             assignment.started(tp, result, since)
         elif not partition_errors.passes(result):
-            is_refused = True
+            has_failed = True
             assignment.fail(tp, result)
-    raise gen.Return(is_refused)
+    raise gen.Return(has_failed)
 
 
 @gen.coroutine
-def look_up(ask, tps, since):
+def look_up(list_offsets, tps, since):
     # type: (Callable[[Dict[TP, int]], Any], Collection[TP], int) -> Any
     """Return {tp: first offset since `since`, else the end offset; EARLIEST if undetermined; or a KielError}.
 
-    ``ask`` maps {tp: timestamp} to a Future of {tp: OffsetAndTimestamp or KielError}.
+    ``list_offsets`` maps {tp: timestamp} to a Future of {tp: OffsetAndTimestamp or KielError}.
     """
     # Get the end offsets first, so that records written during the other lookups are not skipped.
-    ends = yield _ask(ask, tps, LATEST)
+    ends = yield _offsets_at(list_offsets, tps, LATEST)
     found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}  # type: Dict[TP, Any]
-    since_then = yield _ask(ask, set(ends) - set(found), since)
+    since_then = yield _offsets_at(list_offsets, set(ends) - set(found), since)
     found.update({tp: offset for tp, offset in since_then.items() if offset is not None})
     # A log without recent records has older ones, unless it is empty or has no timestamps.
-    older = yield _ask(ask, set(ends) - set(found), 0)
+    older = yield _offsets_at(list_offsets, set(ends) - set(found), 0)
     for tp, offset in older.items():
         if offset is None:
             found[tp] = EARLIEST
@@ -82,17 +82,17 @@ def look_up(ask, tps, since):
 
 
 @gen.coroutine
-def _ask_leaders(client, wanted):
+def _list_offsets(client, wanted):
     # type: (Any, Dict[TP, int]) -> Any
     found, _ = yield offsets.ask(client, wanted)
     raise gen.Return(found)
 
 
 @gen.coroutine
-def _ask(ask, tps, timestamp):
+def _offsets_at(list_offsets, tps, timestamp):
     # type: (Callable[[Dict[TP, int]], Any], Collection[TP], int) -> Any
     """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
-    results = (yield ask(dict.fromkeys(tps, timestamp))) if tps else {}
+    results = (yield list_offsets(dict.fromkeys(tps, timestamp))) if tps else {}
     raise gen.Return({tp: _read(result) for tp, result in results.items()})
 
 

@@ -229,7 +229,7 @@ class PartitionReader(object):
 
     def lose(self, end):
         """The leader lacks what was read from the offset `end` on."""
-        self._epochs.lose(self.position, end)
+        self._epochs.truncate(self.position, end)
 
     def epoch_before(self, offset):
         """The epoch of the leader that took the record before `offset`; -1 if that wasn't handed out, or has none."""
@@ -312,7 +312,7 @@ class PartitionReader(object):
 
     def _pass(self, position, epoch):
         if epoch != self._epochs.last:
-            self._epochs.turn(self.position, epoch)
+            self._epochs.advance(self.position, epoch)
         self.position = position
 
     def _read(self, chunk):

@@ -19,7 +19,7 @@ POLL_SECONDS = 0.05
 POSITIONS, FETCHES = "positions", "fetches"
 
 # The maximum number of readers examined per check.
-READERS_AT_A_TIME = 1000
+MAX_READERS_PER_CHECK = 1000
 
 
 class WaitPolicy(object):
@@ -63,12 +63,12 @@ class Awaited(object):
     A reader that has become ready is not examined again.
 
     :param readers: returns the readers that the call covers
-    :param has_share: returns whether the assignment is known
+    :param has_assignment: returns whether the assignment is known
     """
 
-    def __init__(self, readers, has_share=lambda: True):
+    def __init__(self, readers, has_assignment=lambda: True):
         # type: (Callable[[], Iterable[Any]], Callable[[], bool]) -> None
-        self._readers, self._has_assignment = readers, has_share
+        self._readers, self._has_assignment = readers, has_assignment
         self._unpositioned, self._unfetched = None, collections.deque()  # type: Optional[Deque[Any]], Deque[Any]
 
     def __call__(self):
@@ -78,7 +78,7 @@ class Awaited(object):
             return POSITIONS
         if self._unpositioned is None:
             self._unpositioned, self._unfetched = collections.deque(self._readers()), collections.deque()
-        for _ in range(READERS_AT_A_TIME):
+        for _ in range(MAX_READERS_PER_CHECK):
             if self._unpositioned:
                 if self._unpositioned[0].awaits == POSITIONS:
                     break

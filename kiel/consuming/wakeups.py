@@ -17,26 +17,26 @@ class TopicWakeups(object):
 
     def __init__(self):
         # type: () -> None
-        self._bells, self._due = {}, {}  # type: Dict[Topic, futures.Bell], Dict[Topic, float]
+        self._conditions, self._due = {}, {}  # type: Dict[Topic, futures.Bell], Dict[Topic, float]
         self._callbacks = {}  # type: Dict[Topic, Tuple[float, Callable[[], None]]]
         self._loop = self._alarm = None  # type: Any
 
     def wait(self, topic, seconds):
         # type: (Topic, float) -> Any
         """Return a Future that resolves when the topic changes, or after `seconds`."""
-        bell = self._bells.setdefault(topic, futures.Bell())
+        condition = self._conditions.setdefault(topic, futures.Bell())
         self._due[topic] = min(clock.now() + seconds, self._due.get(topic, float("inf")))
-        changed = bell.wait(seconds)
-        changed.add_done_callback(lambda _: self._waited(topic, bell))
+        changed = condition.wait(seconds)
+        changed.add_done_callback(lambda _: self._remove_unused(topic, condition))
         return changed
 
-    def _waited(self, topic, bell):
+    def _remove_unused(self, topic, condition):
         # type: (Topic, futures.Bell) -> None
         """Remove a Bell without waiters, so that short-lived topics do not leak memory."""
-        if not bell.is_awaited and self._bells.get(topic) is bell:
-            del self._bells[topic], self._due[topic]
+        if not condition.is_awaited and self._conditions.get(topic) is condition:
+            del self._conditions[topic], self._due[topic]
 
-    def call_back(self, topic, seconds, callback):
+    def set_callback(self, topic, seconds, callback):
         # type: (str, float, Callable[[], None]) -> None
         """Call `callback` once, when the topic changes or after `seconds`."""
         if self._alarm is None:
@@ -46,7 +46,7 @@ class TopicWakeups(object):
         self._callbacks[topic] = due, callback
         self._alarm.set_by(due)
 
-    def call_off(self, topic):
+    def cancel_callback(self, topic):
         # type: (str) -> None
         """Cancel the topic's callback."""
         self._callbacks.pop(topic, None)
@@ -55,8 +55,8 @@ class TopicWakeups(object):
         # type: (Topic, bool) -> None
         """Wake the topic's waiters in the next event-loop iteration. With `is_now`, run its callback synchronously."""
         for waited_for in (topic, None):
-            if waited_for in self._bells:
-                self._bells[waited_for].ring()
+            if waited_for in self._conditions:
+                self._conditions[waited_for].ring()
         if is_now:
             self._call(topic)
         elif topic in self._callbacks:
@@ -78,14 +78,14 @@ class TopicWakeups(object):
         """Wake expired waiters. Fetch responses trigger this too, because timers stall in tests that freeze time."""
         now = clock.now()
         for topic in [topic for topic, when in self._due.items() if when < now]:
-            self._bells[topic].ring()
+            self._conditions[topic].ring()
         for topic in [topic for topic, (due, _) in self._callbacks.items() if due <= now]:
             self._call(topic)
 
     def stop(self):
         # type: () -> None
         """Wake all waiters and cancel the timer."""
-        for topic in set(self._bells).union(self._callbacks):
+        for topic in set(self._conditions).union(self._callbacks):
             self.ring(topic)
         if self._alarm is not None:
             self._alarm.stop()

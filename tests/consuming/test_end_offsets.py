@@ -72,7 +72,7 @@ def test_while_the_application_is_slow():
 @pytest.mark.parametrize("make", [consumer_of, member_of])
 @on_loop()
 def test_nothing_is_asked_when_nobody_asks(monkeypatch, make):
-    monkeypatch.setattr(end_offsets, "EVERY_SECONDS", 0.05)
+    monkeypatch.setattr(end_offsets, "INTERVAL_SECONDS", 0.05)
     monkeypatch.setattr(end_offsets, "KEEP_SECONDS", 0.3)
     with ScriptedCluster(brokers=1) as cluster:
         cluster.topics = {"t": {0: 1}}

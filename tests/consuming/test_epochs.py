@@ -2,7 +2,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kiel.consuming.epochs import MOST_RUNS, UNKNOWN, Epochs
+from kiel.consuming.epochs import MAX_RUNS, UNKNOWN, Epochs
 
 
 def passed(*steps):
@@ -11,7 +11,7 @@ def passed(*steps):
     epochs.move(None, 0, UNKNOWN)
     for count, epoch in steps:
         if epoch != epochs.last:
-            epochs.turn(position, epoch)
+            epochs.advance(position, epoch)
         position += count
     return epochs, position
 
@@ -25,7 +25,7 @@ def test_where_reading_began_has_the_epoch_that_was_told():
     epochs = Epochs()
     epochs.move(None, 7, 2)
     assert (epochs.last, epochs.before(7, 7), epochs.before(6, 7), epochs.before(8, 7)) == (2, 2, -1, -1)
-    epochs.turn(7, 4)
+    epochs.advance(7, 4)
     assert [epochs.before(offset, 9) for offset in (7, 8, 9)] == [2, 4, 4]
 
 
@@ -39,10 +39,10 @@ def test_who_seeks_back_to_what_was_handed_out_keeps_its_epoch():
 
 def test_lost_records_keep_their_epoch_for_who_commits_and_not_for_who_seeks():
     epochs, position = passed((5, 0))
-    epochs.lose(position, 3)
+    epochs.truncate(position, 3)
     epochs.move(position, 3, 0)
     assert [epochs.before(offset, 3) for offset in (3, 4, 5)] == [0, 0, 0]
-    epochs.turn(3, 1)
+    epochs.advance(3, 1)
     assert [epochs.before(offset, 4) for offset in (3, 4, 5)] == [0, 1, 0]
     epochs.move(4, 5)
     assert epochs.last == UNKNOWN and epochs.before(5, 5) == UNKNOWN
@@ -50,13 +50,13 @@ def test_lost_records_keep_their_epoch_for_who_commits_and_not_for_who_seeks():
 
 def test_reading_the_same_again_and_again_pushes_nothing_out():
     epochs, position = passed((5, 0), (50, 1))
-    for _ in range(10 * MOST_RUNS):
+    for _ in range(10 * MAX_RUNS):
         epochs.move(position, 54)
         position = 55
     assert [epochs.before(offset, position) for offset in (1, 5, 6, 55)] == [0, 0, 1, 1]
 
 
-@given(st.lists(st.tuples(st.booleans(), st.integers(1, 9)), max_size=MOST_RUNS))
+@given(st.lists(st.tuples(st.booleans(), st.integers(1, 9)), max_size=MAX_RUNS))
 def test_whatever_is_read_and_read_again_has_its_own_epoch(steps):
     """The log has another epoch every three records."""
     epochs, position, most, read_last, runs = Epochs(), 0, 0, (), 0
@@ -70,7 +70,7 @@ def test_whatever_is_read_and_read_again_has_its_own_epoch(steps):
         read_last = range(position + 1, position + count + 1)
         for _ in range(count):
             if position // 3 != epochs.last:
-                epochs.turn(position, position // 3)
+                epochs.advance(position, position // 3)
                 runs += 1
             position += 1
         most = max(most, position)
@@ -79,4 +79,4 @@ def test_whatever_is_read_and_read_again_has_its_own_epoch(steps):
         # What is forgotten is unknown, never wrong; what was read last is known.
         assert found in ((offset - 1) // 3, UNKNOWN)
         assert found != UNKNOWN or offset not in read_last
-        assert found != UNKNOWN or offset <= most - 3 or runs > MOST_RUNS
+        assert found != UNKNOWN or offset <= most - 3 or runs > MAX_RUNS

@@ -1,6 +1,6 @@
 """How long a call waits: `max_wait_time`, and the first one besides until it is known where to read."""
 from kiel.consuming import wait_policy
-from kiel.consuming.wait_policy import FETCHES, POSITIONS, READERS_AT_A_TIME, Awaited, WaitPolicy
+from kiel.consuming.wait_policy import FETCHES, MAX_READERS_PER_CHECK, POSITIONS, Awaited, WaitPolicy
 
 
 class Clock(object):
@@ -75,7 +75,7 @@ class Reader(object):
 
 
 def test_all_readers_are_gone_through_once_and_a_few_at_a_time():
-    readers = [Reader() for _ in range(5 * READERS_AT_A_TIME)]
+    readers = [Reader() for _ in range(5 * MAX_READERS_PER_CHECK)]
     awaited = Awaited(lambda: readers)
     for state, then in [(FETCHES, POSITIONS), (None, FETCHES)]:
         for reader in readers:
@@ -85,7 +85,7 @@ def test_all_readers_are_gone_through_once_and_a_few_at_a_time():
     assert sum(reader.looks for reader in readers) <= 4 * len(readers)
     awaited, before = Awaited(lambda: readers), sum(reader.looks for reader in readers)
     assert awaited() == POSITIONS
-    assert sum(reader.looks for reader in readers) - before == READERS_AT_A_TIME
+    assert sum(reader.looks for reader in readers) - before == MAX_READERS_PER_CHECK
 
 
 def test_readers_count_from_when_the_share_is_known():
