@@ -106,8 +106,6 @@ def complete(options, inherit=True):
     options.properties = {} if options.command_config is None else _load_properties(options)
     if options.brokers is None:
         options.brokers = options.properties.get("brokers")
-    if options.brokers is None and options.command_config is not None:
-        raise ConfigurationError("the properties file has no bootstrap.servers; add it, or use --brokers HOST:PORT")
     if options.brokers is None:
         raise ConfigurationError("no brokers specified; use --brokers HOST:PORT, %s or --command-config" % BROKERS)
     addresses_of(options)
@@ -132,6 +130,8 @@ def _load_properties(options):
     from kiel.properties.property_file import PropertyFile
 
     overrides = {} if options.sasl_mechanism is None else {"sasl": None}
+    if options.brokers is not None:
+        overrides["brokers"] = options.brokers
     log, handler = logging.getLogger(properties.__name__), logging.StreamHandler()
     handler.setFormatter(logging.Formatter("warning: %(message)s"))
     log.addHandler(handler)

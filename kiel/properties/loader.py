@@ -91,7 +91,8 @@ def load(path, client=None, **overrides):
     :param client: a client class, such as ``kiel.Producer``, to include its own settings, such as ``acks``. By default
         the result has only the connection settings, which every client accepts
     :param overrides: settings that replace the file's. The corresponding properties are not checked
-    :raises ConfigurationError: the file is unreadable or invalid, or requires unsupported security features
+    :raises ConfigurationError: the file is unreadable or invalid, requires unsupported security features, or has no
+        ``bootstrap.servers`` and you passed no `brokers`
     """
     if client is not None and not isinstance(client, type):
         raise ConfigurationError("client must be a class such as kiel.Producer, not %s" % settings.describe(client))
@@ -130,4 +131,6 @@ def _convert(source, client, overrides):
         source.discard("sasl.")
     elif protocol.startswith("SASL"):
         found["sasl"] = security.mechanism(source)
+    if not overrides.get("brokers", found.get("brokers")):
+        raise ConfigurationError("the file has no bootstrap.servers; add it, or pass brokers= (--brokers)")
     return found

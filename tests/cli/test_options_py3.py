@@ -105,11 +105,16 @@ def test_flag_replaces_unsupported_mechanism(kiel_cli, completed, tmpdir):
     assert completed("", "-b a --sasl-mechanism oauthbearer -F %s" % path).properties["ssl_options"] is True
 
 
+def test_properties_without_brokers_name_the_flag(kiel_cli, tmpdir):
+    status, _, err = kiel_cli(None, "topics", "list", "-F", tmpdir.ensure("client.properties"))
+    assert status == 1 and err.endswith("has no bootstrap.servers; add it, or pass --brokers\n")
+
+
 def test_ignored_properties_are_reported(kiel_cli, tmpdir, logbook):
     path = tmpdir.join("client.properties")
     path.write("isolation.level=read_committed\nschema.registry.url=x\n")
-    err = kiel_cli(None, "consume", "orders", "-F", path)[2]
-    assert all(text in err for text in ("only --isolation sets it", "schema.registry.url", "no bootstrap.servers"))
+    err = kiel_cli(None, "consume", "orders", "-F", path, "-b", "a:b")[2]
+    assert all(text in err for text in ("only --isolation sets it", "schema.registry.url", "--brokers"))
     logbook.expect("schema.registry.url")
 
 

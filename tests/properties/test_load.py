@@ -8,9 +8,10 @@ from kiel import properties
 from tests.support.certificates import Authority
 from tests.support.secrets import PASSWORD, found_in
 
-PLAIN = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n"
+BROKERS = "bootstrap.servers=a:1\n"
+PLAIN = BROKERS + "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n"
 JAAS = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required "
-TLS = "security.protocol=ssl\n"
+TLS = BROKERS + "security.protocol=ssl\n"
 
 
 @pytest.fixture
@@ -51,8 +52,8 @@ def test_each_client_gets_its_own_settings(load):
 
 def test_pipelining_and_group_protocol_properties(load):
     text = "max.in.flight.requests.per.connection=1\ngroup.protocol=CONSUMER\ngroup.remote.assignor=range\n"
-    assert kiel.Producer("localhost", **load(text, kiel.Producer)).max_in_flight_requests == 1
-    consumer = kiel.ManagedConsumer("localhost", "g", ["t"], **load(text, kiel.ManagedConsumer))
+    assert kiel.Producer(**load(text, kiel.Producer, brokers="a:1")).max_in_flight_requests == 1
+    consumer = kiel.ManagedConsumer(group="g", topics=["t"], **load(BROKERS + text, kiel.ManagedConsumer))
     assert (consumer.group_protocol, consumer.server_assignor) == ("consumer", "range")
 
 
@@ -66,7 +67,7 @@ def test_pem_stores_and_inline_certificates(load, tmpdir):
     ):
         found = load(TLS + text + "\nssl.key.password=" + PASSWORD)
         assert {"ca_certs", "certfile"} < set(found["ssl_options"])
-        kiel.Producer("localhost", **found)
+        kiel.Producer(**found)
 
 
 @pytest.mark.parametrize("text, options", [
@@ -76,13 +77,13 @@ def test_pem_stores_and_inline_certificates(load, tmpdir):
     ("enable.ssl.certificate.verification=false", {"cert_reqs": ssl.CERT_NONE}),
 ])  # fmt: skip
 def test_verification_is_disabled_only_on_request(load, text, options):
-    assert load(TLS + text) == {"ssl_options": options}
+    assert load(TLS + text) == {"brokers": "a:1", "ssl_options": options}
 
 
 def test_kerberos_options(load):
     pytest.importorskip("gssapi")
     entry = 'sasl.jaas.config=Krb5LoginModule required useKeyTab=true keyTab="/a.keytab" principal="ann@A";'
-    found = load("security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=broker\n" + entry)["sasl"]
+    found = load(BROKERS + "security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=broker\n" + entry)["sasl"]
     assert (found.service, found.principal) == ("broker", "ann@A") and "/a.keytab" in found.hint
 
 
@@ -100,6 +101,8 @@ def test_kerberos_options(load):
     ("security.protocol=" + PASSWORD, "security.protocol must be one of"),
     ("bootstrap.servers=SASL_SSL://a:1", "differs from security.protocol"),
     ("request.timeout.ms=" + PASSWORD, "request.timeout.ms must be a number"),
+    ("security.protocol=SSL", "no bootstrap.servers.*brokers="),
+    ("bootstrap.servers=", "no bootstrap.servers"),
     ("config.providers=file", "config.providers is not supported"),
     ("client.id=\\u" + PASSWORD, "escape"),
     (u"acks=1".encode("utf-16"), "not a text file"),
@@ -117,9 +120,9 @@ def test_missing_file(tmpdir):
 
 def test_override_replaces_unsupported_properties(load):
     text = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nssl.truststore.location=a.jks"
-    assert load(text, sasl=None, ssl_options=True) == {"sasl": None, "ssl_options": True}
+    assert load(BROKERS + text, sasl=None, ssl_options=True) == {"brokers": "a:1", "sasl": None, "ssl_options": True}
 
 
 def test_warning_names_ignored_properties(load, logbook):
-    assert load("interceptor.classes=a.B\nsasl.password=%s\n%s" % (PASSWORD, PASSWORD)) == {}
+    assert load(BROKERS + "interceptor.classes=a.B\nsasl.password=%s\n%s" % (PASSWORD, PASSWORD)) == {"brokers": "a:1"}
     logbook.expect("interceptor.classes, sasl.password, 1 unrecognized line")
