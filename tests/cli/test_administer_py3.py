@@ -1,4 +1,5 @@
 """The commands that administer a cluster, as somebody types them: what they print, and their exit status."""
+import asyncio
 import json
 import os
 import pty
@@ -7,7 +8,8 @@ import shlex
 
 import pytest
 
-from kiel.cli.commands import output
+from kiel import Admin
+from kiel.cli.commands import offset_reset, output
 from tests.support import commands
 from tests.support.clients import member_of
 from tests.support.commands import eventually
@@ -51,7 +53,7 @@ def test_topics(run):
 @on_loop(timeout=60)
 def consumed(kafka, topic, group):
     member = yield member_of(kafka, group, [topic], deserializer=bytes)
-    while not (yield member.consume(topic)):
+    while b"two" not in (yield member.consume(topic)):
         pass
     yield member.close(acknowledge=True)
 
@@ -123,18 +125,31 @@ def test_timestamps_are_not_offsets(run, kafka):
     assert rows(run("topics offsets cli-epoch --at 1h")[1])[1] == ["cli-epoch", "0", "-", "-"]
 
 
-def test_printed_command_undoes_offset_change(run, kafka):
-    def committed():
-        return [row[-3] for row in rows(run("groups lag 'cli undo'")[1])[1:]]
+def admin_call(kafka, method, *arguments, **options):
+    async def call():
+        async with Admin(kafka.bootstrap) as admin:
+            return await getattr(admin, method)(*arguments, **options)
 
-    kafka.create_topic("cli-undo", 2)
+    return asyncio.run(call())
+
+
+def test_printed_command_undoes_offset_change(run, kafka, monkeypatch):
+    monkeypatch.setattr(offset_reset, "PARTITIONS_PER_ARGUMENT", 2)
+    kafka.create_topic("cli-undo", 3)
     commands.fill(kafka, "cli-undo", [{"message": b"x"}] * 3)
-    assert run("groups reset 'cli undo' --offsets cli-undo:0=1 --yes")[0] == 0
-    for line, changed in (("reset 'cli undo' --to latest", ["3", "0"]), ("delete-offsets 'cli undo' cli-undo", [])):
+    original = {"cli-undo": {0: (1, "a+/=:, 'é' %41\n\x1b"), 2: (0, "")}}
+    admin_call(kafka, "set_offsets", "cli undo", original)
+    for line, changed in (
+        ("reset 'cli undo' --to latest", {"cli-undo": {0: 3, 1: 0, 2: 0}}),
+        ("delete-offsets 'cli undo' cli-undo", {}),
+    ):
         undo = run("groups %s --yes" % line)[2].partition(": kiel ")[2]
-        assert committed() == changed
-        assert run(undo + " --yes")[0] == 0
-        assert committed() == ["1", "-"]
+        assert admin_call(kafka, "committed", "cli undo") == changed
+        assert json.loads(run(undo + " --yes --json")[1])["cli-undo"]["0"] == 1
+        assert admin_call(kafka, "committed", "cli undo", metadata=True) == original
+    # A GroupedConsumer that runs process() commits such metadata, and Kafka cannot see whether it is active.
+    assert admin_call(kafka, "set_offsets", "cli undo", {"cli-undo": {0: (1, "kiel1:"), 2: 0}}) == original
+    assert "set --zookeeper" in run("groups reset 'cli undo' --to latest --yes")[2]
     for offsets, message in (("0=9", "out of range"), ("5=0", "no partition"), ("0", "TOPIC:N=OFFSET")):
         assert message in run("groups reset 'cli undo' --dry-run --offsets cli-undo:" + offsets)[2]
 

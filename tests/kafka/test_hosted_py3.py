@@ -84,7 +84,7 @@ def test_properties_file_with_only_topic_and_group_acls(secured_kafka, tmp_path,
                 await eventually(lambda: admin.committed(name), lambda now: processing.done() or now == {name: {0: 3}})
             await processing
             assert sorted(handled) == [0, 2] and await admin.lag(name) == {name: {0: (3, 3, 0)}}
-            assert await admin.set_offsets(name, {name: {0: 0}}) == {name: {0: 3}}
+            assert (await admin.set_offsets(name, {name: {0: 0}}))[name][0].offset == 3
         async with kiel.SingleConsumer(**properties.load(path)) as consumer:
             assert await read(consumer, name, 3) == [0, 1, 2]
             assert await read(consumer, dead_letters, 1) == [1]

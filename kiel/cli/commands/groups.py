@@ -96,7 +96,7 @@ async def _lag(chosen: Any, admin: Admin) -> None:
 
 
 async def _delete_offsets(chosen: Any, admin: Admin) -> None:
-    committed = await admin.committed(chosen.group)
+    committed = await admin.committed(chosen.group, metadata=True)
     missing = [topic for topic in chosen.topics if topic not in committed]
     if missing:
         raise UsageError("group %s has no committed offsets for %s" % (chosen.group, ", ".join(missing)))

@@ -6,17 +6,22 @@ import argparse
 import re
 import shlex
 import sys
-from typing import Any, Dict, List, Mapping, Optional
+from typing import Any, Dict, List, Mapping
+from urllib.parse import quote, unquote
 
 from kiel import Admin, settings
 from kiel.cli.commands import output, running
 from kiel.cli.commands.records import offset_bounds
+from kiel.clients.admin import OffsetAndMetadata
 from kiel.exc import ConfigurationError
 
-# {topic: {partition: offset}}. None stands for no committed offset.
-Offsets = Mapping[str, Mapping[int, Optional[int]]]
+# {topic: {partition: offset or OffsetAndMetadata}}. None stands for no committed offset.
+Offsets = Mapping[str, Mapping[int, Any]]
 
-_PARTITION_OFFSET = re.compile(r"([0-9]+)=([0-9]+|none)")
+_PARTITION_OFFSET = re.compile(r"([0-9]+)=(?:none|([0-9]+)(?::(.*))?)")
+
+# Linux limits one argument to 128 KiB, and a partition's encoded commit metadata can take 12 KiB.
+PARTITIONS_PER_ARGUMENT = 10
 
 
 def add_to(parser: argparse.ArgumentParser) -> None:
@@ -30,7 +35,8 @@ def add_to(parser: argparse.ArgumentParser) -> None:
         "--offsets",
         action="append",
         metavar="TOPIC:N=OFFSET,...",
-        help="set exact offsets, for example to undo a reset; none deletes an offset; repeatable",
+        help="set exact offsets, for example to undo a reset; OFFSET:METADATA adds percent-encoded commit metadata, "
+        "and none deletes an offset; repeatable",
     )
     parser.add_argument("--dry-run", action="store_true", help="show the new offsets without committing them")
     running.add_yes(parser)
@@ -39,7 +45,7 @@ def add_to(parser: argparse.ArgumentParser) -> None:
 async def reset(chosen: Any, admin: Admin) -> None:
     if [chosen.to, chosen.by, chosen.offsets].count(None) != 2:
         raise ConfigurationError("resetting offsets requires exactly one of --to POSITION, --by N and --offsets")
-    committed: Offsets = await admin.committed(chosen.group)
+    committed: Offsets = await admin.committed(chosen.group, metadata=True)
     planned = await (_exact_offsets(chosen, admin) if chosen.offsets else _resolved_offsets(chosen, admin, committed))
     if not committed:
         output.warn("group %s has no committed offsets yet" % chosen.group)
@@ -50,16 +56,25 @@ async def reset(chosen: Any, admin: Admin) -> None:
         # This comes first, because the commit may fail for only some partitions.
         show_undo(chosen.group, before)
         await admin.set_offsets(chosen.group, planned)
+    before, planned = _without_metadata(before), _without_metadata(planned)
     rows = [(topic, n, before[topic][n], offset) for topic, each in planned.items() for n, offset in each.items()]
     running.present(chosen, planned, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
 
 
+def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Any]]:
+    return {topic: {n: getattr(to, "offset", to) for n, to in each.items()} for topic, each in offsets.items()}
+
+
 def show_undo(group: str, offsets: Offsets) -> None:
-    """Print the command that restores `offsets` on stderr."""
+    """Print the command that restores `offsets` and their commit metadata on stderr."""
     words = ["kiel", "groups", "reset", group]
     for topic, each in offsets.items():
-        pairs = ["%d=%s" % (number, "none" if offset is None else offset) for number, offset in each.items()]
-        words.append("--offsets=%s:%s" % (topic, ",".join(pairs)))
+        pairs = [
+            "%d=none" % number if to is None else "%d=%d:%s" % (number, to.offset, quote(to.metadata, safe="+/=:"))
+            for number, to in each.items()
+        ]
+        for start in range(0, len(pairs), PARTITIONS_PER_ARGUMENT):
+            words.append("--offsets=%s:%s" % (topic, ",".join(pairs[start : start + PARTITIONS_PER_ARGUMENT])))
     sys.stderr.write("To undo, run with the same connection options: %s\n" % output.plain(shlex.join(words)))
 
 
@@ -85,7 +100,7 @@ async def _resolved_offsets(chosen: Any, admin: Admin, committed: Any) -> Offset
     if chosen.by is not None:
         planned = await admin.reset_offsets(chosen.group, topics, by=chosen.by, dry_run=True)
         for topic, each in planned.items():
-            offset_bounds.warn_if_clamped(topic, {n: committed[topic][n] + chosen.by for n in each}, each)
+            offset_bounds.warn_if_clamped(topic, {n: committed[topic][n].offset + chosen.by for n in each}, each)
         return planned
     time, offset = offset_bounds.parse("--to", chosen.to)
     if offset is None:
@@ -103,16 +118,19 @@ async def _exact_offsets(chosen: Any, admin: Admin) -> Offsets:
     """Parse --offsets, and warn about offsets outside the log."""
     if chosen.topic or chosen.partition:
         raise ConfigurationError("--offsets names its topics and partitions; omit --topic and --partition")
-    planned: Dict[str, Dict[int, Optional[int]]] = {}
+    planned: Dict[str, Dict[int, Any]] = {}
     for item in chosen.offsets:
         topic, _, pairs = item.partition(":")
         for match in map(_PARTITION_OFFSET.fullmatch, pairs.split(",")):
             if not (topic and match):
                 raise ConfigurationError("--offsets must be TOPIC:N=OFFSET,..., such as orders:0=1200,1=none")
-            offset = None if match[2] == "none" else settings.offset("--offsets", int(match[2]))
+            offset: Any = None if match[2] is None else settings.offset("--offsets", int(match[2]))
+            if match[3] is not None:
+                offset = OffsetAndMetadata(offset, unquote(match[3]))
             planned.setdefault(topic, {})[int(match[1])] = offset
+    offsets = _without_metadata(planned)
     for topic, logs in (await admin.list_offsets(planned)).items():
-        outside = [n for n, to in planned[topic].items() if to is not None and not logs[n][0] <= to <= logs[n][1]]
+        outside = [n for n, to in offsets[topic].items() if to is not None and not logs[n][0] <= to <= logs[n][1]]
         if outside:
             text = "offset out of range in topic %s, partition %s; consumers will apply their offset reset policy"
             output.warn(text % (topic, offset_bounds.abridged(outside)))

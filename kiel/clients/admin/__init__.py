@@ -8,7 +8,7 @@ from typing import Any, Dict, List, Optional, Union
 from kiel.clients.admin.access import AccessAdmin, Acl
 from kiel.clients.admin.brokers import Broker, BrokerAdmin, ClusterDescription, Feature, Reassignment
 from kiel.clients.admin.configs import Config, ConfigAdmin
-from kiel.clients.admin.groups import Group, GroupListing, GroupMember
+from kiel.clients.admin.groups import Group, GroupListing, GroupMember, OffsetAndMetadata
 from kiel.clients.admin.offsets import GroupLag
 from kiel.clients.admin.quotas import DEFAULT_ENTITY, QuotaAdmin, QuotaEntity
 from kiel.clients.admin.share_groups import ShareGroupAdmin
@@ -18,7 +18,7 @@ from kiel.zookeeper.observer import Observer
 
 __all__ = ["Acl", "Admin", "Broker", "ClusterDescription", "Config", "Feature", "Group", "GroupLag", "GroupListing"]
 __all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition", "DEFAULT_ENTITY", "QuotaEntity"]
-__all__ += ["TransactionDescription", "TransactionListing"]
+__all__ += ["OffsetAndMetadata", "TransactionDescription", "TransactionListing"]
 
 
 class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, TransactionAdmin):

@@ -201,6 +201,11 @@ def _filter(
     principal: Optional[str], operation: Optional[str], resource: Optional[str], name: Optional[str],
     pattern: Optional[str], host: Optional[str], permission: Optional[str],
 ) -> Dict[str, Any]:  # fmt: skip
+    if isinstance(principal, (list, tuple)):
+        raise ConfigurationError("ACLs are selected by principal, operation and other filters; for one Acl, pass *acl")
+    for what, value in ("principal", principal), ("name", name), ("host", host):
+        if value is not None:
+            settings.text(what, value)
     return dict(
         resource_type_filter=_number("resource", resource, RESOURCES),
         resource_name_filter=name,

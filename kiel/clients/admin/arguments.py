@@ -28,10 +28,15 @@ def state_names(given: Any, known: Sequence[str]) -> List[str]:
     return [settings.one_of("states", spellings.get(name, name), known) for name in names]
 
 
+def check_mapping(what: str, given: Any, form: str, value_type: Any = object) -> None:
+    """Raise a ConfigurationError that shows `form`, unless `given` is a mapping with values of this type."""
+    if not isinstance(given, Mapping) or not all(isinstance(each, value_type) for each in given.values()):
+        raise ConfigurationError("%s must have the form %s" % (what, form))
+
+
 def partition_list(what: str, given: Any) -> List[TP]:
     """Convert {topic: [partitions]} to [(topic, partition)]."""
-    if not isinstance(given, Mapping) or not all(isinstance(each, Iterable) for each in given.values()):
-        raise ConfigurationError("%s must have the form {topic: [partitions]}" % what)
+    check_mapping(what, given, "{topic: [partitions]}", Iterable)
     return [
         (topic, settings.whole("a partition", number, -MAX_PARTITION, MAX_PARTITION))
         for topic in texts("a topic", given)
@@ -41,8 +46,7 @@ def partition_list(what: str, given: Any) -> List[TP]:
 
 def partition_values(what: str, given: Any) -> Dict[TP, Any]:
     """Convert {topic: {partition: value}} to {(topic, partition): value}."""
-    if not isinstance(given, Mapping) or not all(isinstance(each, Mapping) for each in given.values()):
-        raise ConfigurationError("%s must have the form {topic: {partition: value}}" % what)
+    check_mapping(what, given, "{topic: {partition: value}}", Mapping)
     return {(topic, number): given[topic][number] for topic, number in partition_list(what, given)}
 
 

@@ -6,7 +6,7 @@ import re
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.arguments import config_text, texts
+from kiel.clients.admin.arguments import check_mapping, config_text, texts
 from kiel.clients.admin.results import checked, error_of
 from kiel.clients.admin.routing import Routes, Routing
 from kiel.exc import ConfigurationError
@@ -95,8 +95,7 @@ class ConfigAdmin(Routing):
         :param operation: "set", or "append" or "subtract" to add or remove items of a list, such as cleanup.policy
         """
         resource_type, code = _kind(kind), OPERATIONS[settings.one_of("operation", operation, list(OPERATIONS))]
-        if not isinstance(changes, Mapping) or not all(isinstance(each, Mapping) for each in changes.values()):
-            raise ConfigurationError("changes must have the form {resource name: {config name: value}}")
+        check_mapping("changes", changes, "{resource name: {config name: value}}", Mapping)
         if operation != "set" and any(None in configs.values() for configs in changes.values()):
             raise ConfigurationError('cannot %s None; use operation="set" to reset a config' % operation)
         wanted = {str(name): configs for name, configs in changes.items()}

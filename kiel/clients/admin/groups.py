@@ -10,6 +10,7 @@ from kiel.clients.admin.arguments import TP, Selection, state_names, texts
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, is_error, successes
 from kiel.clients.admin.routing import preliminary
 from kiel.clients.admin.topics import TopicAdmin
+from kiel.coordination.stranded_retries import MARK
 from kiel.exc import DeadlineError, KielError, ProtocolError, UnsupportedVersionError, UsageError, ZooKeeperError
 from kiel.protocol import errors
 from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
@@ -35,8 +36,8 @@ _BY_INSTANCE = 3
 # The protocol types of consumer groups and share groups.
 CONSUMERS, SHARE = "consumer", "share"
 
-# The prefix of the commit metadata that kiel's consumers write.
-COMMIT_METADATA_PREFIX = "committed by "
+# The prefixes of the commit metadata that consume() and process() write.
+COMMIT_METADATA_PREFIXES = ("committed by ", MARK)
 
 # The maximum number of member hosts in an error message.
 MOST_NAMED = 5
@@ -76,6 +77,13 @@ class Group(NamedTuple):
     protocol: str
     coordinator: Optional[int]
     members: List[GroupMember]
+
+
+class OffsetAndMetadata(NamedTuple):
+    """A committed ``offset`` and its commit ``metadata``, in which ``process()`` stores its progress."""
+
+    offset: int
+    metadata: str
 
 
 class StoredOffset(NamedTuple):
@@ -223,15 +231,18 @@ class GroupAdmin(TopicAdmin):
             return dict.fromkeys([each.member_id for each in response.request.members])
         return {each.group_instance_id or each.member_id: error_of(each, each.member_id) for each in response.members}
 
-    async def committed(self, group: str, topics: Optional[Selection] = None) -> Dict[str, Dict[int, int]]:
+    async def committed(
+        self, group: str, topics: Optional[Selection] = None, metadata: bool = False
+    ) -> Dict[str, Dict[int, Any]]:
         """Return a consumer group's committed offsets as {topic: {partition: offset of the next record}}.
 
-        `topics` is one name, several names or {topic: [partitions]}. The default is all topics.
+        :param topics: one name, several names or {topic: [partitions]}; all topics by default
+        :param metadata: return each offset as an :class:`OffsetAndMetadata`, which ``set_offsets()`` can restore
         """
         deadline = self._deadline()
         selected = {} if topics is None else await self._select_partitions(topics, deadline)
         commits = await self._committed(group, deadline, None if topics is None else list(successes(selected)))
-        offsets = {tp: each.offset for tp, each in successes(commits).items()}
+        offsets = with_metadata(commits) if metadata else {tp: each.offset for tp, each in successes(commits).items()}
         primary = first_error(selected, UsageError) or first_error(commits)
         return by_topic(checked({**failures(selected), **commits, **offsets}, primary))
 
@@ -290,7 +301,7 @@ class GroupAdmin(TopicAdmin):
                 commits = successes(await self._committed(name, preliminary(deadline)))
             except KielError as error:
                 return error
-            if any(each.metadata.startswith(COMMIT_METADATA_PREFIX) for each in commits.values()):
+            if any(each.metadata.startswith(COMMIT_METADATA_PREFIXES) for each in commits.values()):
                 return UsageError(
                     "cannot check whether GroupedConsumer group %s is active, because its members register in "
                     "ZooKeeper; set zk_hosts (--zookeeper)" % name
@@ -299,6 +310,11 @@ class GroupAdmin(TopicAdmin):
 
         described = await self._describe_groups([settings.text("group", name) for name in names], deadline)
         return dict(zip(described, await asyncio.gather(*[check(*item) for item in described.items()])))
+
+
+def with_metadata(commits: Results) -> Results:
+    """Replace each StoredOffset with an OffsetAndMetadata."""
+    return {**commits, **{tp: OffsetAndMetadata(each.offset, each.metadata) for tp, each in successes(commits).items()}}
 
 
 def described_groups(response: Any, kind: str) -> Dict[str, Any]:

@@ -8,7 +8,7 @@ from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tup
 
 from kiel import settings
 from kiel.clients.admin.arguments import TP, Selection, partition_list, partition_values
-from kiel.clients.admin.groups import GroupAdmin, partition_error
+from kiel.clients.admin.groups import GroupAdmin, OffsetAndMetadata, partition_error, with_metadata
 from kiel.clients.admin.results import (
     Results,
     by_topic,
@@ -182,7 +182,8 @@ class OffsetAdmin(GroupAdmin):
         results.update(failures(ranges))
         primary = first_partition_error(results)
         if not dry_run:
-            results.update(failures(await self._commit(group, successes(results), deadline)))
+            commits = {tp: self._as_commit(offset) for tp, offset in successes(results).items()}
+            results.update(failures(await self._commit(group, commits, deadline)))
         return by_topic(checked(results, primary))
 
     async def _shifted(self, group: str, tps: List[TP], by: int, are_named: bool, deadline: float) -> Results:
@@ -195,19 +196,19 @@ class OffsetAdmin(GroupAdmin):
         return results
 
     async def set_offsets(
-        self, group: str, offsets: Mapping[str, Mapping[int, Optional[int]]]
-    ) -> Dict[str, Dict[int, Optional[int]]]:
+        self, group: str, offsets: Mapping[str, Mapping[int, Union[int, OffsetAndMetadata, None]]]
+    ) -> Dict[str, Dict[int, Optional[OffsetAndMetadata]]]:
         """Commit {topic: {partition: offset}} for an inactive consumer group, and return the previous offsets.
 
-        Pass the result to another call to undo this one. Offsets are not clamped to the log. None means no committed
-        offset; setting it deletes the offset, which requires Kafka 2.4.
+        Pass the result to another call to undo this one. An offset is an integer or an :class:`OffsetAndMetadata`, and
+        is not clamped to the log. None means no committed offset; setting it deletes the offset (Kafka 2.4).
 
         :raises UsageError: the group has active members, whose commits would overwrite the new offsets
         """
         wanted, deadline = partition_values("offsets", offsets), self._deadline()
-        commits = {tp: settings.offset("offset", offset) for tp, offset in wanted.items() if offset is not None}
+        commits = {tp: self._as_commit(offset) for tp, offset in wanted.items() if offset is not None}
         checked(await self._check_inactive([group], deadline))
-        previous = _offsets(await self._committed(group, deadline, list(wanted)))
+        previous = with_metadata(await self._committed(group, deadline, list(wanted)))
         results = {tp: previous.get(tp) for tp in wanted}
         readable = {tp: commits[tp] for tp in successes(results) if tp in commits}
         results.update(failures(await self._commit(group, readable, deadline)))
@@ -215,7 +216,13 @@ class OffsetAdmin(GroupAdmin):
         results.update(failures(await self._delete_offsets(group, deletions, deadline)))
         return by_topic(checked(results))
 
-    async def _commit(self, group: str, offsets: Dict[TP, int], deadline: float) -> Results:
+    def _as_commit(self, given: Any) -> OffsetAndMetadata:
+        """Validate an offset or an (offset, metadata) pair."""
+        is_pair = isinstance(given, tuple) and len(given) == 2
+        offset, metadata = given if is_pair else (given, "set by %s" % self.client_id)
+        return OffsetAndMetadata(settings.offset("offset", offset), settings.text("commit metadata", metadata))
+
+    async def _commit(self, group: str, offsets: Dict[TP, OffsetAndMetadata], deadline: float) -> Results:
         """Commit by topic name: a cached topic id would be wrong after the topic is recreated."""
 
         def request(these: List[TP]) -> OffsetCommitRequest:
@@ -229,9 +236,9 @@ class OffsetAdmin(GroupAdmin):
                             OffsetCommitRequestPartition(
                                 partition_index=number,
                                 committed_offset=offset,
-                                committed_metadata="set by %s" % self.client_id,
+                                committed_metadata=metadata,
                             )
-                            for number, offset in each.items()
+                            for number, (offset, metadata) in each.items()
                         ],
                     )
                     for topic, each in parts.items()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Dict, List, Mapping, NamedTuple, Optional
 
 from kiel import settings
+from kiel.clients.admin.arguments import check_mapping
 from kiel.clients.admin.results import checked, error_of
 from kiel.clients.admin.routing import Routing
 from kiel.exc import ConfigurationError
@@ -66,6 +67,7 @@ class QuotaAdmin(Routing):
         Kafka's quotas are "producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"
         and, for IP addresses, "connection_creation_rate". `validate_only` checks the request without applying it.
         """
+        check_mapping("changes", changes, "{QuotaEntity: {quota name: value}}", Mapping)
         entries = {entity: _alteration(entity, quotas) for entity, quotas in changes.items()}
 
         def request(entities: List[QuotaEntity]) -> Any:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any, Dict, List, Optional
 
 from kiel.clients.admin.arguments import TP
-from kiel.clients.admin.groups import SHARE, Group, StoredOffset, described_groups, partition_error
+from kiel.clients.admin.groups import SHARE, Group, OffsetAndMetadata, StoredOffset, described_groups, partition_error
 from kiel.clients.admin.offsets import OffsetAdmin
-from kiel.clients.admin.results import Results, by_topic, error_of, is_error
+from kiel.clients.admin.results import Results, by_topic, checked, error_of, is_error
 from kiel.clients.admin.routing import preliminary
-from kiel.exc import UsageError
+from kiel.exc import DeadlineError, UsageError
 from kiel.protocol import alter_share_group_offsets as alter
 from kiel.protocol import delete_share_group_offsets as delete
 from kiel.protocol import describe_share_group_offsets as describe
@@ -28,7 +28,11 @@ class ShareGroupAdmin(OffsetAdmin):
         return {name: each for name, each in found.items() if not is_error(each, *others)}
 
     async def _is_share_group(self, group: str, deadline: float) -> bool:
-        return isinstance((await self._describe_share_groups([group], preliminary(deadline))).get(group), Group)
+        found = await self._describe_share_groups([group], preliminary(deadline))
+        if isinstance(found.get(group), DeadlineError):
+            checked(found)
+        # The broker checks the members' topics only after it has found the share group.
+        return isinstance(found.get(group), Group) or is_error(found.get(group), "TOPIC_AUTHORIZATION_FAILED")
 
     async def _describe_kafka_groups(self, names: List[str], deadline: float) -> Results:
         found = await super()._describe_kafka_groups(names, deadline)
@@ -63,7 +67,7 @@ class ShareGroupAdmin(OffsetAdmin):
             for group in response.groups
         }
 
-    async def _commit(self, group: str, offsets: Dict[TP, int], deadline: float) -> Results:
+    async def _commit(self, group: str, offsets: Dict[TP, OffsetAndMetadata], deadline: float) -> Results:
         if not (offsets and await self._is_share_group(group, deadline)):
             return await super()._commit(group, offsets, deadline)
 
@@ -75,7 +79,7 @@ class ShareGroupAdmin(OffsetAdmin):
             return alter.AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=partitions)
 
         def request(these: List[TP]) -> Any:
-            topics = [topic(*item) for item in by_topic({tp: offsets[tp] for tp in these}).items()]
+            topics = [topic(*item) for item in by_topic({tp: offsets[tp].offset for tp in these}).items()]
             return alter.AlterShareGroupOffsetsRequest(group_id=group, topics=topics)
 
         return await self._ask_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)

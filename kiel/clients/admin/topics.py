@@ -7,7 +7,7 @@ import itertools
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 
 from kiel import clock, settings
-from kiel.clients.admin.arguments import Selection, config_text, partition_list, partition_values, texts
+from kiel.clients.admin.arguments import Selection, check_mapping, config_text, partition_list, partition_values, texts
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, is_error, successes
 from kiel.clients.admin.routing import UNKNOWN_SECONDS, Routing, preliminary
 from kiel.exc import ConfigurationError, UsageError
@@ -79,6 +79,8 @@ class TopicAdmin(Routing):
         names = texts("topics", topics)
         if assignment is not None and (partitions is not None or replication is not None):
             raise ConfigurationError("cannot combine assignment with partitions or replication; it determines both")
+        check_mapping("assignment", assignment or {}, "{partition: [broker ids]}", Iterable)
+        check_mapping("configs", configs or {}, "{config name: value}")
         made = dict(
             num_partitions=DEFAULT if partitions is None else settings.whole("partitions", partitions, 1),
             replication_factor=DEFAULT
@@ -216,6 +218,7 @@ class TopicAdmin(Routing):
         This changes which partition a key maps to. `assignment` optionally places the new replicas: {topic: [[broker
         ids] for each new partition]}. With `exist_ok`, a topic that already has at least that many is not an error.
         """
+        check_mapping("totals", totals, "{topic: partition count}")
         for topic, total in totals.items():
             settings.whole("the partition count of topic %s" % topic, total, 1)
 
