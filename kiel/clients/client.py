@@ -163,15 +163,17 @@ class Client(object):
         self.cluster = cluster
         cluster.on_change.append(self._note_brokers)
         self._before_first_metadata()
+        closed = "this %s was closed while it was connecting" % type(self).__name__
         try:
             yield cluster.start()
             if self.closing or cluster.stopped:
-                raise ClosedError("this %s was closed while it was connecting" % type(self).__name__)
+                raise ClosedError(closed)
             self._after_first_metadata()
         except KielError:
             cluster.stop()
-            if not self.closing:
-                self.cluster = None
+            if self.closing:
+                raise ClosedError(closed)
+            self.cluster = None
             raise
         self._is_connected = True
         self._goodbye = unclosed.watch(self)
