@@ -8,6 +8,7 @@ from tornado import web
 
 from kiel import clock
 from kiel.clients.client import Client
+from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
@@ -106,6 +107,8 @@ def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> 
         return [Problem("no broker is reachable")]
     if isinstance(client, MEMBERS):
         return list(_of_member(client, stuck_ms))
+    if isinstance(client, BaseConsumer):
+        return list(_stalls(client, _consuming_at(client, client.health()), stuck_ms))
     if isinstance(client, Producer) and client._transactor is not None and client._transactor.machine.state == "fenced":
         return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
     if isinstance(client, Producer) and client._intake.is_full:
@@ -132,7 +135,11 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
     if processing is not None:
         positions = _processing_at(processing)
     else:
-        positions = _oldest_locks(health) if is_share else _consuming_at(consumer, health)
+        positions = _oldest_locks(health) if is_share else _consuming_at(consumer, health, group.member.in_doubt)
+    yield from _stalls(consumer, positions, stuck_ms)
+
+
+def _stalls(consumer: Any, positions: Dict[TP, Any], stuck_ms: float) -> Iterable[Problem]:
     seconds = _stall_trackers.setdefault(consumer, StallTracker()).update(positions, clock.now())
     for (topic, partition), each in sorted(seconds.items()):
         if each * 1000 > stuck_ms:
@@ -140,18 +147,16 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
             yield Problem(text % (topic, partition, each), is_fatal=True)
 
 
-def _consuming_at(consumer: Any, health: Dict[str, Any]) -> Dict[TP, Any]:
+def _consuming_at(consumer: Any, health: Dict[str, Any], in_doubt: Iterable[TP] = ()) -> Dict[TP, Any]:
     """The position of each partition with pending records that the application could consume."""
-    excluded = _deserializer_outages(health).union(consumer._group.member.in_doubt)
-    excluded.update((topic, partition) for topic in health["partitions"] for partition in consumer.paused(topic))
-    readers = consumer._fetcher.readers
+    excluded, readers = _deserializer_outages(health).union(in_doubt), consumer._fetcher.readers
+    excluded.update((topic, partition) for topic in readers for partition in consumer.paused(topic))
     return {
-        (topic, partition): report["position"]
-        for topic, held in health["partitions"].items()
-        for partition, report in held.items()
+        (topic, partition): readers[topic][partition].position
+        for topic in readers
+        for partition, lag in consumer.lag(topic).items()
         # With infrequent probes, the lag of a partition with a full prefetch buffer is unknown.
-        if (readers[topic][partition].buffered if report["lag"] is None else report["lag"])
-        and (topic, partition) not in excluded
+        if (readers[topic][partition].buffered if lag is None else lag) and (topic, partition) not in excluded
     }
 
 

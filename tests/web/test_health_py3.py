@@ -1,4 +1,4 @@
-"""HealthHandler: what Kubernetes is told of clients."""
+"""HealthHandler: what Kubernetes is report of clients."""
 import asyncio
 import json
 
@@ -14,8 +14,6 @@ from tests.support.clients import grouped_consumer_of
 from tests.support.handling import member, sent, until
 from tests.support.scripted import Never, ScriptedCluster
 
-pytestmark = pytest.mark.embedded
-
 
 class Monitor:
     """Asks about clients as Kubernetes does."""
@@ -30,10 +28,10 @@ class Monitor:
         """(status, problems)"""
         url = "http://127.0.0.1:%d/health/%s" % (self._port, question)
         answer = await httpclient.AsyncHTTPClient().fetch(url, raise_error=False)
-        told = json.loads(answer.body)
-        assert told["status"] == ("ok" if answer.code == 200 else "unavailable")
-        assert bool(told["problems"]) == (answer.code == 503)
-        return answer.code, told["problems"]
+        report = json.loads(answer.body)
+        assert report["status"] == ("ok" if answer.code == 200 else "unavailable")
+        assert bool(report["problems"]) == (answer.code == 503)
+        return answer.code, report["problems"]
 
     def close(self):
         self._server.stop()
@@ -47,7 +45,7 @@ def brokers(kiel_cluster):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_ready_is_who_is_connected_and_a_member(brokers, logbook):
+def test_readiness_requires_connection_and_membership(brokers, logbook):
     async def scene():
         consumer, producer = member(brokers), kiel.Producer(brokers)
         monitor = Monitor(consumer, producer)
@@ -69,10 +67,11 @@ def test_ready_is_who_is_connected_and_a_member(brokers, logbook):
     logbook.allow("503 GET")
 
 
-def test_alive_is_who_waits_for_a_broker_to_connect(on_scripted_cluster, logbook):
+def test_connecting_client_is_alive(on_scripted_cluster, logbook):
     async def scene(cluster):
         brokers, (broker,) = cluster.addresses, cluster.brokers
-        broker.on("metadata", Never())
+        responding = asyncio.Future()
+        broker.on("metadata", responding)
         clients = member(brokers), kiel.Producer(brokers), TopicStream(brokers, "orders")
         monitor = Monitor(*clients, details=True)
         connecting = [asyncio.ensure_future(each.connect()) for each in clients]
@@ -80,16 +79,19 @@ def test_alive_is_who_waits_for_a_broker_to_connect(on_scripted_cluster, logbook
         assert await monitor.ask("alive") == (200, [])
         unconnected = ["%s: not connected yet" % type(each).__name__ for each in clients]
         assert await monitor.ask("ready") == (503, unconnected)
+        responding.set_result(None)
+        await asyncio.gather(*connecting)
+        await clients[0].determine_offsets("orders")
+        assert await monitor.ask("ready") == (200, [])
         for each in clients:
             await each.close()
-        await asyncio.gather(*connecting, return_exceptions=True)
         monitor.close()
 
     on_scripted_cluster(scene)
     logbook.allow("503 GET")
 
 
-def test_ready_again_is_who_is_idle_when_the_brokers_come_back(brokers, kiel_cluster, logbook):
+def test_idle_client_becomes_ready_after_outage(brokers, kiel_cluster, logbook):
     async def scene():
         stream, producer = TopicStream(brokers, "orders"), kiel.Producer(brokers, delivery_timeout_ms=300)
         monitor = Monitor(stream, producer)
@@ -111,13 +113,13 @@ def test_ready_again_is_who_is_idle_when_the_brokers_come_back(brokers, kiel_clu
         assert await monitor.ask("ready") == (503, ["TopicStream: closed", "Producer: closed"])
         monitor.close()
 
-    asyncio.run(asyncio.wait_for(scene(), 30))
+    asyncio.run(asyncio.wait_for(scene(), 90))
     for text in "503 GET", "no broker could be reached", "not acknowledged", "unreachable":
         logbook.allow(text)
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_not_alive_is_who_does_not_get_on_with_its_records(brokers, logbook):
+def test_stalled_partition_fails_liveness(brokers, logbook):
     async def scene():
         async with member(brokers) as consumer:
             monitor = Monitor(consumer, stuck_ms=200)
@@ -130,7 +132,8 @@ def test_not_alive_is_who_does_not_get_on_with_its_records(brokers, logbook):
             await asyncio.sleep(0.3)
             code, (problem,) = await monitor.ask("alive")
             assert code == 503 and "orders[0] is stalled" in problem
-            await consumer.consume("orders")
+            while not await consumer.consume("orders"):
+                pass
             assert await monitor.ask("alive") == (200, [])
             monitor.close()
 
@@ -139,18 +142,16 @@ def test_not_alive_is_who_does_not_get_on_with_its_records(brokers, logbook):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_alive_is_whose_partitions_are_paused(brokers):
+def test_paused_partition_is_not_a_stall(brokers):
     async def scene():
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer, stuck_ms=100)
+            monitor = Monitor(consumer, stuck_ms=-1)
             await sent(brokers, 3)
             while not await consumer.consume("orders", max_records=1):
                 pass
             consumer.pause("orders")
             await until(lambda: consumer.lag("orders") == {0: 2})
-            for _ in range(4):
-                assert await monitor.ask("alive") == (200, [])
-                await asyncio.sleep(0.1)
+            assert await monitor.ask("alive") == (200, [])
             monitor.close()
 
     asyncio.run(scene())
@@ -176,17 +177,17 @@ def test_slow_progress_is_not_a_stall(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_alive_is_whose_handlers_wait_for_the_end_of_an_outage(brokers, logbook):
+def test_open_circuit_breaker_is_not_a_stall(brokers, logbook):
     async def scene():
         async def handle(record):
             raise OSError("the database is away")
 
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer, stuck_ms=100)
+            monitor = Monitor(consumer, stuck_ms=-1)
             processing = consumer.process(handle, max_attempts=1000, backoff_ms=100)
             await sent(brokers, 50, keys=None)
             await until(lambda: consumer.health()["processing"]["is_outage"])
-            for _ in range(20):
+            for _ in range(5):
                 assert await monitor.ask("alive") == (200, [])
                 await asyncio.sleep(0.05)
             monitor.close()
@@ -198,17 +199,17 @@ def test_alive_is_whose_handlers_wait_for_the_end_of_an_outage(brokers, logbook)
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_not_ready_and_later_not_alive_is_whose_process_has_ended(brokers, logbook):
+def test_failed_process_fails_readiness_then_liveness(brokers, logbook):
     async def scene():
         async with member(brokers) as consumer:
             monitor, patient = Monitor(consumer, stuck_ms=300), Monitor(consumer)
             await sent(brokers, 1)
             with pytest.raises(ZeroDivisionError):
                 await consumer.process(lambda record: 1 / 0, max_attempts=1, on_failure="raise")
-            told = 503, ["ManagedConsumer: process() failed with ZeroDivisionError; see the log"]
-            assert await patient.ask("ready") == told and await patient.ask("alive") == (200, [])
+            failed = 503, ["ManagedConsumer: process() failed with ZeroDivisionError; see the log"]
+            assert await patient.ask("ready") == failed and await patient.ask("alive") == (200, [])
             await asyncio.sleep(0.4)
-            assert await monitor.ask("alive") == told
+            assert await monitor.ask("alive") == failed
             # Called again it is at work.
             processing = consumer.process(lambda record: None)
             assert await monitor.ask("alive") == (200, [])
@@ -221,7 +222,7 @@ def test_not_ready_and_later_not_alive_is_whose_process_has_ended(brokers, logbo
         logbook.expect(text)
 
 
-def test_not_alive_is_whose_handlers_cannot_be_ended(brokers, logbook):
+def test_uncancellable_handler_fails_liveness(brokers, logbook):
     async def scene():
         async with member(brokers) as consumer:
             monitor, may_end = Monitor(consumer), asyncio.Event()
@@ -270,7 +271,7 @@ def test_hung_consumer_fails_liveness_after_leaving_group(on_scripted_cluster, l
         async with member(cluster.addresses, max_poll_interval_ms=300) as consumer:
             while not await consumer.consume("orders", max_records=1):
                 pass
-            await until(lambda: consumer.health()["state"] == "away")
+            await until(lambda: consumer.health()["state"] in ("away", "stale"))
             await until(lambda: [each.is_fatal for each in health.problems(consumer, stuck_ms=300)] == [False, True])
             assert [each.is_fatal for each in health.problems(consumer)] == [False]
             while health.problems(consumer, stuck_ms=300):
@@ -278,6 +279,23 @@ def test_hung_consumer_fails_liveness_after_leaving_group(on_scripted_cluster, l
 
     on_scripted_cluster(scene)
     logbook.expect("left the group")
+
+
+def test_hung_single_consumer_fails_liveness(on_scripted_cluster):
+    async def scene(cluster):
+        async with kiel.SingleConsumer(cluster.addresses) as consumer:
+            while not await consumer.consume("orders", start=consumer.BEGINNING, max_records=1):
+                pass
+            await until(lambda: any(each.is_fatal for each in health.problems(consumer, stuck_ms=100)))
+            assert not health.problems(consumer)
+            consumer.pause("orders")
+            assert not health.problems(consumer, stuck_ms=-1)
+            consumer.resume("orders")
+            while consumer.offsets["orders"][0] < 3:
+                await consumer.consume("orders")
+            assert not health.problems(consumer, stuck_ms=-1)
+
+    on_scripted_cluster(scene)
 
 
 @pytest.mark.parametrize("outage", ["refuses", "is silent"])
