@@ -92,3 +92,11 @@ def test_compact_id_round_trip(changes):
 @pytest.mark.parametrize("mark", ["", "x", "1\n", "-1", "~", "~1.AAA", "~.AAAAAAAA", "~1." + "_" * 520, "1" * 20])
 def test_invalid_id_is_ignored(mark):
     assert read_mark(mark) is None
+
+
+def test_encoded_events_are_shared_only_for_the_same_entries():
+    buffer = StreamBuffer(10, 1000)
+    first, second = buffer.add(Record(0, 0), "a"), buffer.add(Record(0, 1), "b")
+    assert buffer.encode_events([first, second]) is buffer.encode_events([first, second])
+    for entries in [first], [second], [second._replace(position=("2.7",))], []:
+        assert buffer.encode_events(entries) == b"".join(entry.event for entry in entries)

@@ -13,7 +13,7 @@ from kiel.web.stream import event_ids, fanout, subscriber
 from tests.support import batches
 from tests.support.handling import until
 from tests.support.scripted import ScriptedCluster
-from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, run
+from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, open_websocket, run
 
 both_transports = pytest.mark.parametrize("transport", [Page, WebSocketPage])
 
@@ -70,6 +70,30 @@ def test_ending_one_stream_leaves_others_running(transport, method):
             # A session timer may fire after the browser has left.
             handlers[0].finish()
             handlers[0].close()
+
+    run(scene())
+
+
+def test_close_during_authorize_makes_browser_reconnect():
+    closed = []
+
+    async def authorize(self):
+        asyncio.get_running_loop().call_soon(self.close, 4001, "logged out")
+        return await asyncio.sleep(0, True)
+
+    async def scene():
+        async with streaming() as (stream, append):
+            append([1])
+            await until(lambda: stream.offsets[0])
+            site = Site(stream, authorize=authorize, on_close=lambda self: closed.append(self))
+            page, socket = Page(site), await open_websocket("ws://" + site.address)
+            await page.ended
+            # An EventSource does not reconnect after any other status or content type.
+            assert (page.code, page.headers["Content-Type"]) == (200, "text/event-stream")
+            assert (page.data, page.last) == ([], None)
+            assert await socket.read_message() is None
+            assert (socket.close_code, socket.close_reason, stream.spectator_count) == (4001, "logged out", 0)
+            await until(lambda: len(closed) == 2)
 
     run(scene())
 
@@ -158,19 +182,20 @@ def test_stalled_browser_misses_only_its_own_backlog(options, methods, own, miss
 
 @both_transports
 @both_selections
-def test_gap_is_reported_once_without_other_users_count(transport, options, methods):
+@pytest.mark.parametrize("count, buffered", [(101, ["100"]), (99, [])])
+def test_gap_is_reported_once_without_other_users_count(transport, options, methods, count, buffered):
     async def scene():
         async with streaming(kept=10, **options) as (stream, append):
-            append(range(1, 102))
-            await until(lambda: stream.offsets[0] == 101)
+            append(range(1, count + 1))
+            await until(lambda: stream.offsets[0] == count)
             site = Site(stream, **methods)
             page = transport(site, "0")
-            await page.until(1)
-            assert (page.data, page.missed, page.has_gap) == (["100"], 1, True)
+            await until(lambda: page.has_gap and page.data == buffered)
+            assert page.missed == 1
             again = transport(site, page.last)
             append([200])
             await again.until(1)
-            assert (again.data, again.has_gap) == (["200"], False)
+            assert (again.data, again.missed, again.has_gap) == (["200"], 0, False)
 
     run(scene())
 

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import collections
-from typing import Any, Collection, Deque, Dict, Hashable, List, NamedTuple, Optional
+from typing import Any, Collection, Deque, Dict, Hashable, List, NamedTuple, Optional, Tuple
 
 from kiel.web.stream import event_ids
 
@@ -58,6 +58,7 @@ class StreamBuffer:
         self._by_key: Dict[Hashable, Deque[Entry]] = collections.defaultdict(collections.deque)
         # {partition: the offset from which no record is missing}
         self._complete_from: Dict[int, int] = {}
+        self._last_encoded: Tuple[List[Entry], bytes] = ([], b"")
 
     def __len__(self) -> int:
         return self.end - self.first
@@ -114,6 +115,12 @@ class StreamBuffer:
             return list(self._entries)
         found = {entry.number: entry for key in keys for entry in self._by_key.get(key, ())}
         return [found[number] for number in sorted(found)]
+
+    def encode_events(self, entries: List[Entry]) -> bytes:
+        """Return entries as server-sent events. In a broadcast, consecutive browsers share one result."""
+        if entries != self._last_encoded[0]:
+            self._last_encoded = list(entries), b"".join([entry.event for entry in entries])
+        return self._last_encoded[1]
 
     # -- resuming; `seen` is a browser's position, {partition: next offset}
 

@@ -6,7 +6,7 @@ import inspect
 import json
 import logging
 import weakref
-from typing import Any, List, MutableSet, Optional
+from typing import Any, List, MutableSet, Optional, Tuple
 
 from tornado import iostream, web, websocket
 
@@ -47,7 +47,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._mark: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
         self._last = ""  # the last event id sent over the WebSocket
         self._stream_keys: Optional[RoutingKeys] = None
-        self._is_upgraded = False
+        self._is_upgraded = self._is_disconnected = False
+        self._close_frame: Tuple[Optional[int], Optional[str]] = (None, None)
 
     # -- to be overridden
 
@@ -93,8 +94,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._stream_keys = await self._resolve_routing_keys()
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
         self._mark = await self._stream.catch_up(last)
-        if self._ended.is_set():
-            # The browser has disconnected. Tornado reports that only once, and would still open a WebSocket.
+        if self._finished or self._is_disconnected:
+            # Tornado reports a disconnection only once, and would still open a WebSocket.
             return
         if self.request.headers.get("Upgrade", "").lower() == "websocket":
             await super().get(*args, **kwargs)
@@ -183,7 +184,10 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """Ignore incoming messages; some client libraries send "ping" periodically."""
 
     def _begin(self) -> None:
-        if not self._ended.is_set():
+        if self._ended.is_set():
+            # close() came first, for example during authorize(). Browsers reconnect only if the stream has opened.
+            super().close(*self._close_frame)
+        else:
             self._stream_subscriber = self._stream.add(self, self._stream_keys, self._mark)
 
     def detach(self) -> iostream.IOStream:
@@ -201,12 +205,14 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             self._stream_subscriber = None
 
     def on_connection_close(self) -> None:
+        self._is_disconnected = True
         self._leave_stream()
         # This calls on_close(), which the application may override.
         super().on_connection_close()
 
     def close(self, code: Optional[int] = None, reason: Optional[str] = None) -> None:
         """End this browser's stream, for example at logout. Only a WebSocket receives `code` and `reason`."""
+        self._close_frame = code, reason
         self._leave_stream()
         super().close(code, reason)
 
@@ -257,7 +263,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         events = [_named_event("missed", mark, str(count))] if count else []
         if missed is None:
             events.append(_named_event("gap", mark))
-        events += [entry.event for entry in entries]
+        events.append(self._stream.window.encode_events(entries))
         self.write(b"".join(events) or _named_event("position", mark))
         return self.flush()
 

@@ -197,12 +197,7 @@ class Subscriber:
 
     def _send(self) -> None:
         position = self._buffer.position if self._is_idle() else self._after_missed
-        entries, space, id_bytes = [], WRITE_BYTES, sum(map(len, self._buffer.position))
-        while self._queue and space > 0:
-            entry = self._queue.popleft()
-            entries.append(entry)
-            self._queued_bytes -= entry.size
-            space -= len(entry.data) + id_bytes
+        entries = self._dequeue()
         missed, self._missed, self._after_missed = self._missed, 0, ()
         self._is_writing, self._sent_at, self._passes_since_write = True, clock.now(), 0
         try:
@@ -210,6 +205,21 @@ class Subscriber:
         except websocket.WebSocketClosedError:
             # Tornado has not called on_connection_close() yet.
             self._source.disconnect(self)
+
+    def _dequeue(self) -> List[Entry]:
+        """Remove and return the entries for one write."""
+        queue, id_bytes = self._queue, sum(map(len, self._buffer.position))
+        if self._queued_bytes + id_bytes * len(queue) <= WRITE_BYTES:
+            entries, self._queued_bytes = list(queue), 0
+            queue.clear()
+            return entries
+        entries, space = [], WRITE_BYTES
+        while queue and space > 0:
+            entry = queue.popleft()
+            entries.append(entry)
+            self._queued_bytes -= entry.size
+            space -= len(entry.data) + id_bytes
+        return entries
 
     def _sent(self, sending: Any) -> None:
         self._is_writing = False
