@@ -109,9 +109,9 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
 async def _wait_and_shut_down(shutdown: _Shutdown, awaited: List[asyncio.Future[Any]]) -> None:
     why = await _Signals().wait(awaited)
     first = [each for each in awaited if each.done()]
-    log.info("%s; shutting down with %d requests in flight", why, len(shutdown.requests or ()))
     # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+    log.info("%s; shutting down with %d requests in flight", why, len(shutdown.requests or ()))
     try:
         # A shutdown that has begun continues after cancellation: producers still have records to flush.
         errors = await futures.shielded(asyncio.ensure_future(shutdown.run()))

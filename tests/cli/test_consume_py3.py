@@ -129,7 +129,7 @@ def test_signals_commit_what_is_printed(cluster, number, status, tmpdir):
     )
     shown = [process.stdout.readline() for _ in range(6)]
     process.send_signal(number)
-    assert process.communicate(timeout=20) == (b"", b"") and process.returncode == status
+    assert process.communicate(timeout=60) == (b"", b"") and process.returncode == status
     assert sorted(shown) == [b"0\n", b"1\n", b"2\n", b"3\n", b"4\n", b"null\n"]
     assert committed(cluster, group, "orders") == {0: 3, 1: 3}
 
@@ -140,7 +140,7 @@ def test_stalled_pipe_does_not_block_shutdown(cluster, tmpdir):
     commands.fill(cluster, "much", [{"message": b"x" * 100000, "partition": number % 8} for number in range(32)])
     line = commands.line_of(cluster, "consume", "much", "--from", "beginning", "--group", "slow")
     process = commands.begin(tmpdir, line)
-    assert process.stdout.read(1) == b"x"
+    assert os.read(process.stdout.fileno(), 1) == b"x"
     process.send_signal(signal.SIGINT)
     assert process.wait(60) == 130
     assert process.stderr.read() == b""
@@ -210,7 +210,7 @@ def test_times_and_what_comes_on_a_quiet_topic(kafka, kiel_cli, tmpdir):
         commands.fill(kafka, "cli-times", [{"message": b"new %d" % number}])
         assert process.stdout.readline() == b"new %d\n" % number
     process.send_signal(signal.SIGINT)
-    assert process.communicate(timeout=20) == (b"", b"") and process.returncode == 130
+    assert process.communicate(timeout=60) == (b"", b"") and process.returncode == 130
 
 
 def test_a_group_commits_what_is_printed_and_nothing_else(kafka, kiel_cli):

@@ -5,6 +5,7 @@ import zlib
 
 import pytest
 
+from kiel.cli.commands import copying
 from tests.cli.test_consume_py3 import NOWHERE
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
@@ -95,7 +96,7 @@ def test_what_is_refused_before_anything_is_copied(cluster, arguments, problem, 
 
 
 @pytest.mark.embedded
-def test_what_fails_can_be_gone_on_from(cluster, logbook, kiel_cli):
+def test_what_fails_can_be_gone_on_from(cluster, logbook, kiel_cli, monkeypatch):
     """The target refuses some: the message says up to where it got, and the command that it names copies the rest."""
     cluster.create_topic("numbers", 2)
     values = [b"%05d" % number for number in range(20000)]
@@ -108,6 +109,8 @@ def test_what_fails_can_be_gone_on_from(cluster, logbook, kiel_cli):
             arrived = kiel_cli(other, "consume", "whole", "--from", "beginning", "-e", "-p", number)
             assert arrived == (0, b"".join(value + b"\n" for value in values[number::2]).decode(), "")
         other.create_topic("numbers", 2)
+        # Otherwise all records could share the one request that succeeds.
+        monkeypatch.setattr(copying, "BATCHES", 2)
         other.push_errors("produce", [0, "TOPIC_AUTHORIZATION_FAILED"])
         status, out, err = kiel_cli(cluster, "copy", "numbers", "numbers", "--to-brokers", other.bootstrap)
         assert (status, out) == (1, "")

@@ -12,7 +12,7 @@ from kiel import Admin, cli, connection
 from kiel.cli import advice, options
 from kiel.exc import AuthenticationError, UsageError
 from kiel.sasl import OAuthBearer, Scram
-from tests.support import scripted
+from tests.support import scripted, virtual_time
 from tests.support.accounts import Accounts
 from tests.support.certificates import Authority, server_context
 from tests.support.consulting import doctor
@@ -47,6 +47,12 @@ def offline_resolver(monkeypatch):
         return original(host, *arguments, **keywords)
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+
+
+@pytest.fixture
+def virtual_timeouts():
+    with virtual_time.installed():
+        yield
 
 
 def stages(finding):
@@ -136,12 +142,12 @@ def test_an_address_that_does_not_lead_anywhere(host):
     ],
 )
 @on_loop()
-def test_a_port_that_does_not_answer_as_it_should(api, answer, hint, logbook):
+def test_a_port_that_does_not_answer_as_it_should(api, answer, hint, virtual_timeouts):
     with ScriptedBroker() as broker:
         broker.on(api, answer)
         if isinstance(answer, HangUp) and api == "api_versions":
             broker.on("metadata", answer)
-        document, text = yield doctor([broker.address], "--timeout-ms", "2000" if isinstance(answer, Never) else "9000")
+        document, text = yield doctor([broker.address], "--timeout-ms", "3000")
         assert not document["ok"] and document["brokers"] == [] and document["cluster_id"] is None
         assert hint in text and "\nNo broker is usable.\n" in text
 

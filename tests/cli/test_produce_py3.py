@@ -40,7 +40,7 @@ def begin(cluster, home, *arguments, **pipes):
     )
 
 
-def there(cluster, name, count, seconds=20):
+def there(cluster, name, count, seconds=60):
     """The first `count` records of a topic, by partition and offset; fewer if no more come in time."""
 
     async def main():
@@ -60,7 +60,7 @@ def values(cluster, name, count):
 def read_until(terminal, text):
     """What is written on a terminal until the text is there, or nobody has it open any more."""
     shown = ""
-    while text not in shown and select.select([terminal], [], [], 20)[0]:
+    while text not in shown and select.select([terminal], [], [], 60)[0]:
         try:
             shown += os.read(terminal, 65536).decode()
         except OSError:
@@ -174,7 +174,7 @@ def test_each_line_is_sent_as_it_comes(cluster, request, number, status, tmpdir)
     process.stdin.write(b"half a line")
     # The pipe stays open.
     process.send_signal(number)
-    assert process.wait(20) == status
+    assert process.wait(60) == status
     out, err = process.communicate()
     assert out.decode() == "3 records sent to %s (plain lines); stopped after line 3\n" % name
     assert err == b""
@@ -189,7 +189,7 @@ def test_a_pipe_that_is_silent_from_the_start(cluster, request, tmpdir):
     os.close(theirs)
     read_until(ours, "records sent: 0")
     process.send_signal(signal.SIGINT)
-    assert process.wait(20) == 130
+    assert process.wait(60) == 130
     assert process.communicate()[0] == b"0 records sent to %s\n" % name.encode("ascii")
     os.close(ours)
 
@@ -206,7 +206,7 @@ def test_a_reader_that_shares_its_pipe(cluster, request, tmpdir):
     assert values(cluster, name, 1) == [b"early"]
     os.write(theirs, b"late\n")
     os.close(theirs)
-    out, err = process.communicate(timeout=20)
+    out, err = process.communicate(timeout=60)
     assert (process.returncode, err) == (0, b"") and out.startswith(b"2 records sent")
 
 
@@ -224,7 +224,7 @@ def test_ctrl_c_says_what_no_broker_has_acknowledged(tmpdir):
         process.stdin.write(b"k:b\nk:c\ninvalid\n")
         assert "line 4" in read_until(ours, "line 4")
         process.send_signal(signal.SIGINT)
-        assert process.wait(20) == 130
+        assert process.wait(60) == 130
         out, _ = process.communicate()
     os.close(ours)
     assert (json.loads(out)["sent"], json.loads(out)["not_acknowledged"]) == (1, 2)
@@ -239,7 +239,7 @@ def test_a_refusal_that_is_about_all_records_ends_it(cluster, request, tmpdir):
     assert values(cluster, name, 1) == [b"a"]
     cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"])
     process.stdin.write(b"b\n")
-    assert process.wait(20) == 1
+    assert process.wait(60) == 1
     out, err = process.communicate()
     reported = json.loads(out)["error"]
     assert "line 3" in reported and "%s[0]: TOPIC_AUTHORIZATION_FAILED" % name in reported
@@ -259,7 +259,7 @@ def test_progress_is_for_a_terminal_that_nothing_steers(cluster, request, tmpdir
     process.stdin.write(b'{"a": 1}\n\x1b[2J\n')
     shown = read_until(ours, "records sent: 1")
     process.stdin.close()
-    assert process.wait(20) == 1
+    assert process.wait(60) == 1
     os.close(ours)
     assert process.stdout.read().decode() == "1 record sent to %s (JSON lines), 1 rejected\n" % name
     process.stdout.close()

@@ -43,10 +43,10 @@ def test_dead_letters_come_again_once(kafka, tmpdir, logbook, monkeypatch):
         is_bad = False
         assert await run("--dry-run") == "dlq.shop.baskets: 4 records would be replayed to retry.shop.baskets.0s\n"
         assert await run("--error", "KeyError") == "dlq.shop.baskets: 2 records replayed to retry.shop.baskets.0s\n"
-        told = json.loads(await run("--json"))
-        assert (told["sent"], told["sent_before"], told["no_dead_letters"]) == (2, 2, 0)
+        summary = json.loads(await run("--json"))
+        assert (summary["sent"], summary["sent_before"], summary["no_dead_letters"]) == (2, 2, 0)
         assert (await run()).endswith("0 records replayed to retry.shop.baskets.0s; 4 already replayed\n")
-        await until(lambda: len(seen) == 4, 30)
+        await until(lambda: len(seen) == 4)
         await consumer.close()
         await processing
         # The handler gets them as they were.

@@ -12,8 +12,6 @@ from kiel.web.health import problems
 from tests.support.handling import member, sent, until
 from tests.support.stream_clients import UPGRADE, Page, Site, run
 
-pytestmark = pytest.mark.embedded
-
 
 @pytest.fixture
 def brokers(kiel_cluster):

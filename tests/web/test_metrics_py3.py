@@ -24,11 +24,8 @@ from kiel.consuming import end_offsets
 from kiel.exc import ConfigurationError
 from kiel.web import MetricsHandler, TopicStream, instrument, metric_definitions, otel_metrics, prometheus
 from tests.support import batches
-from tests.support.clients import QUICK
 from tests.support.handling import until
 from tests.support.scripted import ScriptedCluster
-
-pytestmark = pytest.mark.embedded
 
 
 async def scraped(**options):
@@ -58,14 +55,14 @@ def value(samples, **labels):
     return found
 
 
-def test_prometheus_reads_all_of_them(kiel_cluster):
+def test_prometheus_exports_all_clients(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
     brokers = kiel_cluster.brokers
 
     async def scene():
         registry = prometheus_client.CollectorRegistry()
         prometheus_client.Counter("votes", "The application's own", registry=registry).inc(3)
-        stream = TopicStream(brokers, "orders", **QUICK)
+        stream = TopicStream(brokers, "orders", max_wait_time=200)
         async with kiel.Producer(brokers, client_id="web") as producer, stream:
             async with kiel.Producer(brokers, client_id="web") as other:
                 await producer.produce_many("orders", range(10))
@@ -97,8 +94,8 @@ def test_many_partitions_are_written_in_parts():
         client_id = 'a "name"\nof two lines'
 
         def metrics(self):
-            told = {number: {"records": number, "bytes": 1, "batches": 1, "lag": None} for number in range(count)}
-            return {"client_id": self.client_id, "brokers": {}, "requests": {}, "consumed": {"orders": told}}
+            counts = {number: {"records": number, "bytes": 1, "batches": 1, "lag": None} for number in range(count)}
+            return {"client_id": self.client_id, "brokers": {}, "requests": {}, "consumed": {"orders": counts}}
 
     async def scene():
         found = await scraped(clients=[Crowded()], registry=prometheus_client.CollectorRegistry())
@@ -112,7 +109,7 @@ def test_many_partitions_are_written_in_parts():
     asyncio.run(scene())
 
 
-def test_a_broker_that_has_another_id_after_a_restart_has_one_series():
+def test_broker_with_new_id_keeps_its_series():
     async def scene():
         with ScriptedCluster() as cluster:
             cluster.topics = {"orders": {0: 1}}
@@ -132,7 +129,7 @@ def test_a_broker_that_has_another_id_after_a_restart_has_one_series():
     asyncio.run(scene())
 
 
-def test_what_has_no_metrics_is_refused():
+def test_non_client_is_rejected():
     handler = web.Application([("/metrics", MetricsHandler, {"clients": ["localhost:9092"]})])
     assert handler is not None
     with pytest.raises(ConfigurationError, match="clients must be a list"):
@@ -191,14 +188,15 @@ def test_opentelemetry_gets_the_same_from_any_thread(kiel_cluster, exporter, pro
             instrument(producer, meter_provider=provider)
             # Who is known already isn't counted twice.
             instrument(producer, meter_provider=provider)
-            await producer.produce_many("orders", range(10))
+            for number in range(10):
+                await producer.produce("orders", number)
             for flushed in provider.force_flush, lambda: in_thread(provider.force_flush):
                 answer = flushed()
                 if asyncio.isfuture(answer):
                     await answer
                 assert value(exporter.found["messaging.client.sent.messages"]) == 10
                 produced = {"messaging.operation.name": "produce", "messaging.client.id": "kiel"}
-                assert value(exporter.found["messaging.client.operation.duration"], **produced) == 1
+                assert value(exporter.found["messaging.client.operation.duration"], **produced) == 10
             # One that is made later, and has the same name
             async with kiel.Producer(kiel_cluster.brokers) as other:
                 instrument(other, meter_provider=provider)
@@ -210,7 +208,7 @@ def test_opentelemetry_gets_the_same_from_any_thread(kiel_cluster, exporter, pro
     asyncio.run(scene())
 
 
-def test_a_counter_goes_on_where_another_client_has_the_name(kiel_cluster):
+def test_new_client_with_same_id_continues_counter(kiel_cluster):
     """Each reader gets each record once, whether it wants sums or what has come since it asked last."""
     kiel_cluster.create_topic("orders", 1)
     growth = InMemoryMetricReader(preferred_temporality={ObservableCounter: AggregationTemporality.DELTA})
@@ -249,24 +247,24 @@ def test_a_counter_goes_on_where_another_client_has_the_name(kiel_cluster):
     assert sent() == [9, 43]
 
 
-def test_a_sum_never_shrinks_and_old_ones_are_forgotten(monkeypatch):
+def test_totals_are_monotonic_and_bounded(monkeypatch):
     monkeypatch.setattr(otel_metrics, "MOST_PAST", 2)
     total, crowd = otel_metrics.Total(), object()
 
     def samples(counts):
         return [({"messaging.client.id": name}, count) for name, count in counts.items()]
 
-    def told(counts, **last):
+    def totals(counts, **last):
         total.take(crowd, samples(counts), samples(last))
         return {attributes["messaging.client.id"]: count for attributes, count in total.samples()}
 
-    assert told({"a": 5, "b": 1}) == {"a": 5, "b": 1}
+    assert totals({"a": 5, "b": 1}) == {"a": 5, "b": 1}
     # It counts anew, as of a topic that was forgotten.
-    assert told({"a": 2, "b": 1}) == {"a": 7, "b": 1}
+    assert totals({"a": 2, "b": 1}) == {"a": 7, "b": 1}
     # One is closed, and another has its name already.
-    assert told({"a": 3, "b": 9}, b=2) == {"a": 8, "b": 11}
-    assert told({"a": 3}, b=9, c=1, d=1) == {"a": 8, "c": 1, "d": 1}
-    assert told({}) == {"d": 1, "a": 8}
+    assert totals({"a": 3, "b": 9}, b=2) == {"a": 8, "b": 11}
+    assert totals({"a": 3}, b=9, c=1, d=1) == {"a": 8, "c": 1, "d": 1}
+    assert totals({}) == {"d": 1, "a": 8}
 
 
 def test_clients_work_where_opentelemetry_fails(kiel_cluster, logbook):
@@ -286,7 +284,7 @@ def test_clients_work_where_opentelemetry_fails(kiel_cluster, logbook):
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             instrument(producer, meter_provider=Provider())
             delays = producer.metrics()["loop_delay"]["count"]
-            await asyncio.wait_for(producer.produce("orders", 1), 10)
+            await producer.produce("orders", 1)
             await until(lambda: producer.metrics()["loop_delay"]["count"] > delays + 1)
 
     kiel_cluster.create_topic("orders", 1)
@@ -294,9 +292,9 @@ def test_clients_work_where_opentelemetry_fails(kiel_cluster, logbook):
     assert len(logbook.expect("no metrics today")) == 1
 
 
-def test_a_stream_s_requests_are_told_of_though_it_could_not_connect_at_first(kiel_cluster, exporter, provider):
+def test_stream_is_instrumented_after_failed_connect(kiel_cluster, exporter, provider):
     async def scene():
-        stream = TopicStream(kiel_cluster.brokers, "orders", **QUICK)
+        stream = TopicStream(kiel_cluster.brokers, "orders", max_wait_time=200)
         instrument(stream, meter_provider=provider)
         with pytest.raises(kiel.UnknownTopicError):
             await stream.connect()
@@ -314,11 +312,12 @@ def test_attributes_are_those_of_the_conventions(kiel_cluster, exporter, provide
     kiel_cluster.create_topic("orders", 1)
 
     async def scene():
-        producer, consumer = kiel.Producer(kiel_cluster.brokers), kiel.SingleConsumer(kiel_cluster.brokers, **QUICK)
+        producer, consumer = kiel.Producer(kiel_cluster.brokers), kiel.SingleConsumer(kiel_cluster.brokers)
         async with producer, consumer:
             instrument(producer, consumer, meter_provider=provider)
             await producer.produce("orders", 1)
-            assert await consumer.consume("orders", start=consumer.BEGINNING) == [1]
+            while not await consumer.consume("orders", start=consumer.BEGINNING):
+                pass
             provider.force_flush()
         return producer.metrics()["brokers"][1][1]
 
@@ -390,7 +389,8 @@ def in_thread(function):
 
 
 @pytest.mark.parametrize("when", ["on the loop", "after it"])
-def test_opentelemetry_gets_the_last_counts(kiel_cluster, exporter, provider, when):
+def test_opentelemetry_gets_the_last_counts(kiel_cluster, exporter, provider, monkeypatch, when):
+    monkeypatch.setattr(otel_metrics, "COLLECT_SECONDS", 0.05)
     kiel_cluster.create_topic("orders", 1)
 
     async def scene():
@@ -407,7 +407,12 @@ def test_opentelemetry_gets_the_last_counts(kiel_cluster, exporter, provider, wh
     assert value(exporter.found["messaging.client.sent.messages"]) == 10
 
 
-def test_a_client_that_is_closed_is_told_of_once_more(kiel_cluster, exporter, provider):
+def is_collected(reference):
+    gc.collect()
+    return reference() is None
+
+
+def test_closed_client_is_exported_once_and_released(kiel_cluster, exporter, provider):
     async def scene():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             instrument(producer, meter_provider=provider)
@@ -418,8 +423,6 @@ def test_a_client_that_is_closed_is_told_of_once_more(kiel_cluster, exporter, pr
         assert "kiel.producer.unsent" not in exporter.found
         gone = weakref.ref(producer)
         del producer
-        await asyncio.sleep(0.05)
-        gc.collect()
-        assert gone() is None
+        await until(lambda: is_collected(gone))
 
     asyncio.run(scene())

@@ -28,9 +28,9 @@ async def on_a_cluster(scene):
         await scene(cluster)
 
 
-def test_a_full_buffer_is_told_at_once_and_answered_by_503(logbook):
+def test_full_buffer_responds_with_503(logbook):
     async def scene(cluster):
-        async with kiel.Producer(cluster.addresses, bytes, buffer_bytes=20000, request_timeout_ms=2000) as producer:
+        async with kiel.Producer(cluster.addresses, bytes, buffer_bytes=20000) as producer:
             await producer.produce("t", b"first")
             cluster.brokers[0].on("produce", Never())
             listener, port = bind_unused_port()
@@ -45,6 +45,7 @@ def test_a_full_buffer_is_told_at_once_and_answered_by_503(logbook):
             with pytest.raises(kiel.BufferFullError, match="buffer_bytes=20000"):
                 producer.try_produce("t", b"x")
             cluster.brokers[0].on("produce", None)
+            cluster.brokers[0].disconnect()
             assert (await producer.produce("t", b"last")).offset == codes.count(200) + 1
             assert producer.try_produce("t", b"x") is not None
 
@@ -52,7 +53,7 @@ def test_a_full_buffer_is_told_at_once_and_answered_by_503(logbook):
     logbook.expect("503 POST")
 
 
-def test_what_waits_for_its_topic_counts_as_well(logbook):
+def test_records_awaiting_metadata_fill_buffer(logbook):
     async def scene(cluster):
         producer = kiel.Producer(cluster.addresses, buffer_bytes=20000)
         await producer.connect()

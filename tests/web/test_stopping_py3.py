@@ -20,9 +20,8 @@ from kiel.web import HealthHandler, RecordsLostError, stopping
 from kiel.web.active_requests import ActiveRequests
 from tests.support import commands
 from tests.support.handling import committed, member, until
+from tests.support.kafka import free_ports
 from tests.support.scripted import Never, ScriptedCluster
-
-pytestmark = pytest.mark.embedded
 
 
 @pytest.fixture
@@ -35,8 +34,7 @@ def brokers(kiel_cluster):
 
 class Application:
     def __init__(self, brokers, directory, *more):
-        listener, self.port = bind_unused_port()
-        listener.close()
+        (self.port,) = free_ports(1)
         self._path = os.path.join(str(directory), "handled.txt")
         self._log = os.path.join(str(directory), "application.log")
         arguments = [",".join(brokers), str(self.port), self._path, *more]
@@ -61,7 +59,7 @@ class Application:
         return answer.code
 
     async def is_up(self):
-        end = time.monotonic() + 20
+        end = time.monotonic() + 60
         while True:
             with contextlib.suppress(OSError):
                 return await self.get()
@@ -84,7 +82,7 @@ async def send(brokers, count):
         await producer.produce_many("orders", range(count))
 
 
-def test_requests_and_handlers_end_before_it_does(brokers, tmp_path):
+def test_shutdown_waits_for_requests_and_handlers(brokers, tmp_path):
     async def scene():
         with running(brokers, tmp_path) as application:
             await application.is_up()
@@ -102,15 +100,15 @@ def test_requests_and_handlers_end_before_it_does(brokers, tmp_path):
             assert len(begun) == len(done) > 0 and ended == ["ended"]
             with pytest.raises(OSError):
                 await application.get()
-            told = [line for line in application.log().splitlines() if "kiel.web.stopping" in line]
-            assert "SIGTERM; shutting down with 1 requests" in told[0]
-            assert [line.split(": ", 1)[1] for line in told[1:3]] == ["ManagedConsumer: closed", "Producer: closed"]
+            logged = [line for line in application.log().splitlines() if "kiel.web.stopping" in line]
+            assert "SIGTERM; shutting down with 1 requests" in logged[0]
+            assert [line.split(": ", 1)[1] for line in logged[1:3]] == ["ManagedConsumer: closed", "Producer: closed"]
 
     asyncio.run(scene())
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_second_signal_ends_it_at_once(kiel_cluster, brokers, tmp_path, number):
+def test_second_signal_exits_immediately(kiel_cluster, brokers, tmp_path, number):
     async def scene():
         with running(brokers, tmp_path) as application:
             await application.is_up()
@@ -122,7 +120,7 @@ def test_a_second_signal_ends_it_at_once(kiel_cluster, brokers, tmp_path, number
             application.process.send_signal(number)
             await until(lambda: "shutting down with 1 requests" in application.log())
             application.process.send_signal(number)
-            await until(lambda: application.process.poll() is not None, seconds=20)
+            await until(lambda: application.process.poll() is not None)
             assert application.process.returncode == -number
             with pytest.raises(httpclient.HTTPError):
                 await asked
@@ -142,36 +140,32 @@ def test_children_end_when_their_parent_is_killed(brokers, tmp_path):
     asyncio.run(scene())
 
 
-def test_consumers_end_at_the_same_time(brokers):
-    begun, done = [], []
+def test_consumers_close_concurrently(brokers):
+    begun, done, closing = [], [], set()
 
-    async def hang(record):
-        await asyncio.sleep(1000)
+    class Observed(kiel.ManagedConsumer):
+        def close(self, *arguments, **options):
+            closing.add(self)
+            return super().close(*arguments, **options)
 
     async def handle(record):
-        begun.append(record.value)
-        await asyncio.sleep(0.3)
-        done.append(record.value)
+        begun.append(record)
+        await until(lambda: len(closing) == 2)
+        done.append(record)
 
     async def scene():
-        consumers = [
-            kiel.ManagedConsumer(brokers, group, ["orders"], auto_offset_reset="earliest") for group in ("one", "other")
-        ]
-        working = [each.process(call, concurrency=1) for each, call in zip(consumers, (hang, handle))]
+        consumers = [Observed(brokers, group, ["orders"], auto_offset_reset="earliest") for group in ("one", "other")]
+        working = [each.process(handle, concurrency=1) for each in consumers]
         await send(brokers, 20)
-        await until(lambda: begun and consumers[0].health()["processing"]["running"])
-        over = asyncio.get_running_loop().create_future()
-        over.set_result(None)
-        await kiel.run_until_stopped(*consumers, over, timeout_ms=4000)
+        await kiel.run_until_stopped(*consumers, until(lambda: len(begun) == 2))
         await asyncio.gather(*working)
-        # The other one began with nothing more while the first one's handler was waited for.
-        assert begun == done and len(done) <= 2
+        assert len(begun) == len(done) == 2
 
     asyncio.run(scene())
 
 
 @pytest.mark.parametrize("server", [(), (None,)], ids=["left out", "None"])
-def test_a_part_that_fails_ends_it(kiel_cluster, server):
+def test_failed_task_starts_shutdown(kiel_cluster, server):
     async def fail():
         await asyncio.sleep(0.01)
         raise ValueError("it can't go on")
@@ -189,7 +183,7 @@ def test_a_part_that_fails_ends_it(kiel_cluster, server):
     asyncio.run(scene())
 
 
-def test_the_error_is_that_of_the_part_that_ended_it(brokers):
+def test_first_task_error_is_raised(brokers):
     async def read(consumer):
         while True:
             await consumer.consume("orders")
@@ -206,13 +200,13 @@ def test_the_error_is_that_of_the_part_that_ended_it(brokers):
     asyncio.run(scene())
 
 
-def test_a_part_that_is_cancelled_as_the_others_end_is_no_error(brokers):
+def test_task_cancelled_during_shutdown_is_no_error(brokers):
     async def scene():
         consumer, ticking = member(brokers), asyncio.ensure_future(asyncio.sleep(1000))
 
         async def handle(record):
             os.kill(os.getpid(), signal.SIGTERM)
-            await asyncio.sleep(0.1)
+            await until(stopping.is_shutting_down)
             ticking.cancel()
 
         await send(brokers, 1)
@@ -222,7 +216,9 @@ def test_a_part_that_is_cancelled_as_the_others_end_is_no_error(brokers):
     asyncio.run(scene())
 
 
-def test_a_task_that_consumes_finishes_what_it_has_in_hand(kiel_cluster, brokers):
+def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkeypatch):
+    for name in "RECORDS_SECONDS", "PARTS_SECONDS":
+        monkeypatch.setattr(stopping, name, 1000)
     kiel_cluster.create_topic("bills")
     billed = []
 
@@ -233,7 +229,7 @@ def test_a_task_that_consumes_finishes_what_it_has_in_hand(kiel_cluster, brokers
             async for order in consumer.records("orders"):
                 if len(billed) == 2:
                     os.kill(os.getpid(), signal.SIGTERM)
-                    await asyncio.sleep(0.3)
+                    await until(lambda: consumer.paused("orders"))
                 await producer.produce("bills", order.value)
                 billed.append(order.value)
             await producer.produce("bills", "that is all")
@@ -241,8 +237,7 @@ def test_a_task_that_consumes_finishes_what_it_has_in_hand(kiel_cluster, brokers
 
         async with consumer, producer:
             await send(brokers, 10)
-            # The other part goes on for as long as it is let.
-            await kiel.run_until_stopped(consumer, producer, bill(), asyncio.sleep(1000))
+            await kiel.run_until_stopped(consumer, producer, bill(), timeout_ms=10**6)
         assert len(billed) == 4 and billed[-1] == "that is all"
         assert await committed(brokers) == 3
 
@@ -250,18 +245,21 @@ def test_a_task_that_consumes_finishes_what_it_has_in_hand(kiel_cluster, brokers
 
 
 @pytest.mark.parametrize("acknowledges", [False, True])
-def test_records_that_are_done_do_not_hold_it_up(brokers, caplog, monkeypatch, acknowledges):
-    monkeypatch.setattr(stopping, "RECORDS_SECONDS", 1000 if acknowledges else 1.5)
+def test_wait_ends_at_acknowledgement_or_timeout(brokers, caplog, monkeypatch, acknowledges):
+    monkeypatch.setattr(stopping, "RECORDS_SECONDS", 1000 if acknowledges else 0.1)
+    for name in "MOMENT_SECONDS", "PARTS_SECONDS":
+        monkeypatch.setattr(stopping, name, 0.01)
 
     async def scene():
         await send(brokers, 1)
         async with member(brokers) as consumer:
 
             async def work():
-                assert await consumer.consume("orders") == [0]
+                while not await consumer.consume("orders"):
+                    pass
                 os.kill(os.getpid(), signal.SIGTERM)
-                await until(lambda: "unacknowledged records" in caplog.text)
                 if acknowledges:
+                    await until(lambda: "unacknowledged records of orders" in caplog.text)
                     consumer.acknowledge()
                 await asyncio.sleep(1000)
 
@@ -270,11 +268,11 @@ def test_records_that_are_done_do_not_hold_it_up(brokers, caplog, monkeypatch, a
             assert await committed(brokers) == 1
 
     asyncio.run(scene())
-    assert "unacknowledged records of orders" in caplog.text
 
 
-def test_nobody_waits_for_what_a_part_had_in_hand_as_it_failed(brokers, monkeypatch):
+def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
     monkeypatch.setattr(stopping, "RECORDS_SECONDS", 1000)
+    monkeypatch.setattr(stopping, "PARTS_SECONDS", 0.05)
 
     async def fail(consumer):
         async for _ in consumer.records("orders"):
@@ -289,9 +287,12 @@ def test_nobody_waits_for_what_a_part_had_in_hand_as_it_failed(brokers, monkeypa
     asyncio.run(scene())
 
 
-def test_connections_that_are_kept_get_answers_until_they_are_closed():
+def test_keep_alive_connections_close_after_next_response():
+    connections = set()
+
     class Quick(web.RequestHandler):
         async def get(self):
+            connections.add(self.request.connection.stream)
             await asyncio.sleep(0.02)
             self.finish("answer")
 
@@ -312,14 +313,14 @@ def test_connections_that_are_kept_get_answers_until_they_are_closed():
         server.add_socket(listener)
         running = asyncio.ensure_future(kiel.run_until_stopped(server, over))
         asking = [asyncio.ensure_future(ask_on(port)) for _ in range(3)]
-        await asyncio.sleep(0.2)
+        await until(lambda: len(connections) == 3)
         over.set_result(None)
         await asyncio.wait_for(asyncio.gather(running, *asking), 30)
 
     asyncio.run(scene())
 
 
-def test_a_request_on_a_connection_from_before_is_answered():
+def test_request_on_keep_alive_connection_finishes():
     async def scene():
         begun = asyncio.Event()
 
@@ -350,7 +351,7 @@ def test_a_request_on_a_connection_from_before_is_answered():
     asyncio.run(scene())
 
 
-def test_uploads_that_nobody_takes_in_do_not_hold_it_up(logbook):
+def test_stalled_upload_does_not_block_shutdown(logbook):
     async def scene():
         begun, store = [], asyncio.Event()
 

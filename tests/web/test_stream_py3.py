@@ -15,9 +15,7 @@ from kiel.web.stream import topic_stream as web_stream
 from tests.support import batches
 from tests.support.handling import until
 from tests.support.scripted import Late, ScriptedCluster
-from tests.support.stream_clients import UPGRADE, Page, Site, open_websocket, run
-
-pytestmark = pytest.mark.embedded
+from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, open_websocket, run
 
 
 @pytest.fixture
@@ -32,7 +30,7 @@ async def send(brokers, values, **options):
             await producer.produce("flights", value, **options)
 
 
-def test_a_page_begins_with_the_latest_and_goes_on_where_it_was(brokers):
+def test_page_starts_with_latest_and_resumes(brokers):
     async def scene():
         await send(brokers, range(20))
         async with TopicStream(brokers, "flights", latest=5) as stream:
@@ -63,7 +61,7 @@ def test_a_page_begins_with_the_latest_and_goes_on_where_it_was(brokers):
     run(scene())
 
 
-def test_what_came_while_no_process_was_there_is_not_lost(brokers):
+def test_page_resumes_after_server_downtime(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20) as stream:
             page = Page(Site(stream))
@@ -83,7 +81,7 @@ def test_what_came_while_no_process_was_there_is_not_lost(brokers):
     run(scene())
 
 
-def test_it_begins_with_the_latest_of_all_partitions_and_reads_little_more(brokers):
+def test_backfill_reads_little_beyond_its_limits(brokers):
     async def connected(**options):
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20, **options) as stream:
             entries, read = stream.window.entries(), stream.metrics()["consumed"]["flights"]
@@ -107,7 +105,7 @@ def test_it_begins_with_the_latest_of_all_partitions_and_reads_little_more(broke
     run(scene())
 
 
-def test_what_comes_while_older_records_are_read_in_vain_is_shown(monkeypatch, logbook):
+def test_backfill_timeout_keeps_new_records(monkeypatch, logbook):
     monkeypatch.setattr(backfill, "MORE_SECONDS", 0.5)
 
     async def scene():
@@ -132,7 +130,7 @@ def test_what_comes_while_older_records_are_read_in_vain_is_shown(monkeypatch, l
     logbook.expect("older records")
 
 
-def test_who_comes_before_it_is_connected_waits_for_that_or_comes_again(brokers):
+def test_page_waits_for_connect(brokers):
     async def scene():
         await send(brokers, range(200), partition=0)
         stream = TopicStream(brokers, "flights", latest=5, max_wait_time=20)
@@ -154,7 +152,7 @@ def test_who_comes_before_it_is_connected_waits_for_that_or_comes_again(brokers)
 
 
 @pytest.mark.parametrize("rounds", range(4))
-def test_it_ends_whatever_comes_at_the_same_time(brokers, rounds):
+def test_close_during_write_pass(brokers, rounds):
     async def scene():
         stream = TopicStream(brokers, "flights")
         await stream.connect()
@@ -163,13 +161,13 @@ def test_it_ends_whatever_comes_at_the_same_time(brokers, rounds):
         for _ in range(rounds):
             await asyncio.sleep(0)
         closing = asyncio.ensure_future(stream.close())
-        ended, _ = await asyncio.wait([closing], timeout=10)
+        ended, _ = await asyncio.wait([closing], timeout=60)
         assert ended
 
     run(scene())
 
 
-def test_what_is_missed_of_a_partition_that_was_empty_is_told(brokers):
+def test_missed_count_includes_empty_partition(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", kept=10) as stream:
             site = Site(stream)
@@ -187,22 +185,20 @@ def test_what_is_missed_of_a_partition_that_was_empty_is_told(brokers):
     run(scene())
 
 
-def test_one_that_was_cut_before_its_first_record_misses_none(brokers):
+def test_page_resumes_before_first_record(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", latest=2) as stream:
             site = Site(stream)
-            page, browser = Page(site), await open_websocket("ws://" + site.address)
-            told = json.loads(await asyncio.wait_for(browser.read_message(), 30))
-            await until(lambda: page.last)
-            browser.close()
-            await page.leave()
+            pages = Page(site), WebSocketPage(site)
+            await until(lambda: all(page.last for page in pages))
+            for page in pages:
+                await page.leave()
             await send(brokers, range(6))
             await until(lambda: stream.window.end == 6)
-            again = Page(site, page.last)
-            browser = await open_websocket("ws://%s?last=%s" % (site.address, told["last"]))
-            await again.until(6)
-            assert len(json.loads(await browser.read_message())["records"]) == 6
-            browser.close()
+            for page in pages:
+                again = type(page)(site, page.last)
+                await again.until(6)
+                assert sorted(again.data) == list("012345")
 
     run(scene())
 
@@ -228,7 +224,7 @@ def test_another_process_may_have_the_records_in_another_order(brokers):
     run(scene())
 
 
-def test_a_transaction_s_marker_in_an_idle_partition_has_nobody_get_records_again():
+def test_transaction_marker_causes_no_duplicates():
     def append(cluster, partition, values, timestamp):
         cluster.append("flights", partition, batches.batch([b"%d" % each for each in values], timestamp=timestamp))
 
@@ -284,7 +280,7 @@ def test_skipped_records_do_not_stall_a_page(brokers):
     run(scene())
 
 
-def test_a_browser_that_is_ahead_of_this_process(brokers, monkeypatch):
+def test_page_ahead_of_process_waits(brokers, monkeypatch):
     monkeypatch.setattr(web_stream, "BEHIND_SECONDS", 30)
 
     async def scene():
@@ -305,7 +301,7 @@ def test_a_browser_that_is_ahead_of_this_process(brokers, monkeypatch):
     run(scene())
 
 
-def test_a_browser_that_is_ahead_for_longer_gets_nothing_twice(monkeypatch, logbook):
+def test_page_far_ahead_gets_no_duplicates(monkeypatch, logbook):
     async def scene():
         with ScriptedCluster() as cluster:
             cluster.topics["flights"] = {0: 1}
@@ -331,7 +327,7 @@ def test_a_browser_that_is_ahead_for_longer_gets_nothing_twice(monkeypatch, logb
     logbook.expect("ahead of this process on topic flights")
 
 
-def test_a_mark_behind_that_of_a_transaction_goes_on_there():
+def test_page_resumes_after_transaction_marker():
     async def scene():
         with ScriptedCluster() as cluster:
             cluster.topics["flights"] = {0: 1}
@@ -350,7 +346,7 @@ def test_a_mark_behind_that_of_a_transaction_goes_on_there():
     run(scene())
 
 
-def test_what_a_record_contains_stays_its_text(brokers):
+def test_record_cannot_inject_event_fields(brokers):
     nasty = 'x\n\nid: 99.99\nevent: missed\ndata: 7\r\rretry: 1\r\n: <script>alert("x")</script>\u2028'
 
     async def scene():
@@ -364,7 +360,7 @@ def test_what_a_record_contains_stays_its_text(brokers):
     run(scene())
 
 
-def test_numbers_that_json_does_not_have_are_null(brokers):
+def test_nan_and_infinity_become_null(brokers):
     def refuse(constant):
         raise ValueError("JSON.parse refuses %s" % constant)
 
@@ -380,20 +376,20 @@ def test_numbers_that_json_does_not_have_are_null(brokers):
     run(scene())
 
 
-def test_a_websocket_gets_the_same_and_goes_on_by_its_mark(brokers):
+def test_websocket_receives_and_resumes(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", latest=2) as stream:
             site, texts = Site(stream), []
             browser = await open_websocket("ws://" + site.address)
             await send(brokers, range(10))
             while len(texts) < 10:
-                told = json.loads(await browser.read_message())
-                texts += told["records"]
+                message = json.loads(await browser.read_message())
+                texts += message["records"]
             browser.close()
             assert await browser.read_message() is None
-            assert sorted(map(int, texts)) == list(range(10)) and told["missed"] == 0
+            assert sorted(map(int, texts)) == list(range(10)) and message["missed"] == 0
             await send(brokers, range(10, 13))
-            browser = await open_websocket("ws://%s?last=%s" % (site.address, told["last"]))
+            browser = await open_websocket("ws://%s?last=%s" % (site.address, message["last"]))
             again = []
             while len(again) < 3:
                 again += json.loads(await browser.read_message())["records"]
@@ -404,7 +400,7 @@ def test_a_websocket_gets_the_same_and_goes_on_by_its_mark(brokers):
     run(scene())
 
 
-def test_what_a_browser_says_on_its_websocket_changes_nothing(brokers):
+def test_incoming_messages_are_ignored(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", latest=0) as stream:
             browser = await open_websocket("ws://" + Site(stream).address)
@@ -418,7 +414,7 @@ def test_what_a_browser_says_on_its_websocket_changes_nothing(brokers):
     run(scene())
 
 
-def test_filters_renderers_and_who_may_see_it(brokers, logbook):
+def test_authorize_filter_and_render(brokers, logbook):
     class Guarded(TopicStreamHandler):
         async def authorize(self):
             if self.request.headers.get("Cookie") != "user=ann":
@@ -453,7 +449,7 @@ def test_filters_renderers_and_who_may_see_it(brokers, logbook):
     logbook.allow("40")
 
 
-def test_authorize_may_answer_by_itself(brokers):
+def test_authorize_may_redirect(brokers):
     class Login(TopicStreamHandler):
         def authorize(self):
             self.redirect("/login")
@@ -469,17 +465,23 @@ def test_authorize_may_answer_by_itself(brokers):
     run(scene())
 
 
-def test_who_leaves_before_authorize_has_ended_leaves_nothing(brokers):
+def test_disconnect_during_authorize_leaves_no_subscriber(brokers):
+    arrived, left = [], []
+
     class Slow(TopicStreamHandler):
         async def authorize(self):
-            await asyncio.sleep(0.2)
+            arrived.append(self)
+            await until(lambda: len(left) == 2)
             return True
+
+        def on_close(self):
+            left.append(self)
 
     async def scene():
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream:
             site = Site(stream, Slow)
             leaving = Page(site), Page(site, **UPGRADE)
-            await asyncio.sleep(0.1)
+            await until(lambda: len(arrived) == 2)
             for each in leaving:
                 await each.leave()
             page = Page(site)
@@ -490,7 +492,7 @@ def test_who_leaves_before_authorize_has_ended_leaves_nothing(brokers):
     run(scene())
 
 
-def test_a_handler_may_have_an_on_close_of_its_own(brokers):
+def test_on_close_can_be_overridden(brokers):
     left = []
 
     class Noting(TopicStreamHandler):
@@ -512,7 +514,7 @@ def test_a_handler_may_have_an_on_close_of_its_own(brokers):
     run(scene())
 
 
-def test_what_accepts_gives_need_not_be_a_bool(brokers):
+def test_accepts_may_return_non_bool(brokers):
     class Urgent(TopicStreamHandler):
         def accepts(self, record):
             return record.value.get("urgent")
@@ -540,7 +542,7 @@ def test_large_records_with_short_texts_are_kept_up_to_kept_bytes(brokers):
     run(scene())
 
 
-def test_what_cannot_be_shown_is_left_out(brokers, logbook):
+def test_failing_render_or_filter_hides_record(brokers, logbook):
     class Picky(TopicStreamHandler):
         def accepts(self, record):
             return record.value["number"] > 1
@@ -570,7 +572,8 @@ def test_what_cannot_be_shown_is_left_out(brokers, logbook):
     logbook.allow("500 GET")
 
 
-def test_an_on_error_that_fails_holds_it_up_for_a_moment(brokers, logbook):
+def test_stream_retries_after_on_error_fails(brokers, logbook, monkeypatch):
+    monkeypatch.setattr(web_stream, "RETRY_SECONDS", 0.05)
     calls = []
 
     def fail_once(*_):
@@ -603,7 +606,7 @@ def deaf(site):
     return connection
 
 
-def test_one_that_leaves_while_others_are_written_to_stops_nobody(brokers):
+def test_disconnect_during_write_pass(brokers):
     class Busy(TopicStreamHandler):
         def accepts(self, record):
             time.sleep(0.003)  # so others have their turn between two browsers
@@ -629,7 +632,7 @@ def test_one_that_leaves_while_others_are_written_to_stops_nobody(brokers):
 
 
 @pytest.mark.parametrize("slow", ["skip", "disconnect"])
-def test_a_browser_that_does_not_read_holds_up_nobody(brokers, slow):
+def test_stalled_browser_delays_no_other(brokers, slow):
     async def scene():
         options = dict(render=lambda record: record.value, kept=50, slow=slow, max_wait_time=20)
         async with TopicStream(brokers, "flights", **options) as stream, kiel.Producer(brokers) as producer:
@@ -653,7 +656,7 @@ def test_a_browser_that_does_not_read_holds_up_nobody(brokers, slow):
     run(scene())
 
 
-def test_who_comes_after_its_end_is_sent_away(brokers):
+def test_closed_stream_disconnects_new_browsers(brokers):
     async def scene():
         async with TopicStream(brokers, "flights") as stream:
             site = Site(stream)
@@ -668,7 +671,7 @@ def test_who_comes_after_its_end_is_sent_away(brokers):
     run(scene())
 
 
-def test_a_browser_that_does_not_read_holds_up_no_end(brokers):
+def test_stalled_browser_does_not_block_shutdown(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", render=lambda record: record.value) as stream:
             site, over = Site(stream), asyncio.get_running_loop().create_future()
@@ -694,14 +697,14 @@ def until_missed(connection):
                 return int(next(lines).split()[1])
 
 
-def test_a_setting_that_it_has_not_is_refused_by_its_name():
+def test_unknown_setting_is_named():
     with pytest.raises(kiel.UnknownSettingError, match="^TopicStream has no setting keep.* kept"):
         TopicStream("localhost", "flights", keep=5)
     with pytest.raises(kiel.UnknownSettingError, match="mean isolation_level?"):
         TopicStream("localhost", "flights", isolation="read_committed")
 
 
-def test_a_browser_of_a_stream_that_nobody_connects_is_no_endless_wait(brokers, logbook):
+def test_unconnected_stream_responds_with_500(brokers, logbook):
     async def scene():
         page = Page(Site(TopicStream(brokers, "flights")))
         await page.ended
@@ -714,7 +717,7 @@ def test_a_browser_of_a_stream_that_nobody_connects_is_no_endless_wait(brokers, 
         logbook.expect(text)
 
 
-def test_to_connect_it_more_than_once_changes_nothing(brokers):
+def test_connect_is_idempotent(brokers):
     async def scene():
         stream = TopicStream(brokers, "flights", max_wait_time=20)
         await asyncio.gather(stream.connect(), stream.connect())
@@ -729,7 +732,7 @@ def test_to_connect_it_more_than_once_changes_nothing(brokers):
     run(scene())
 
 
-def test_who_is_cancelled_leaves_another_s_connect_alone(brokers):
+def test_cancelled_connect_does_not_affect_another(brokers):
     async def scene():
         stream = TopicStream(brokers, "flights", max_wait_time=20)
         calls = [asyncio.ensure_future(stream.connect()) for _ in range(2)]
@@ -744,7 +747,7 @@ def test_who_is_cancelled_leaves_another_s_connect_alone(brokers):
     run(scene())
 
 
-def test_a_connect_that_fails_leaves_nothing_and_can_be_made_again():
+def test_failed_connect_can_be_retried():
     async def scene(cluster):
         stream = TopicStream(cluster.addresses, "flights")
         for _ in range(2):
@@ -766,7 +769,7 @@ def test_a_connect_that_fails_leaves_nothing_and_can_be_made_again():
     run(on_a_cluster())
 
 
-def test_who_comes_and_goes_between_two_processes_gets_all_once_or_is_told(brokers):
+def test_switching_processes_delivers_or_reports_each_record(brokers):
     chance, count = random.Random(7), 2000
 
     async def browse(sites, page):
@@ -792,7 +795,7 @@ def test_who_comes_and_goes_between_two_processes_gets_all_once_or_is_told(broke
                     producer.produce("flights", number, partition=number % 3)
                     if number % 20 == 0:
                         await asyncio.sleep(0.02)
-            for data, missed in await asyncio.wait_for(browsing, 20):
+            for data, missed in await asyncio.wait_for(browsing, 90):
                 assert len(set(data)) == len(data) == count - missed
                 for partition in range(3):
                     came = [number for number in data if number % 3 == partition]

@@ -1,0 +1,7 @@
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def complete_backfill(monkeypatch):
+    """A busy machine must not cut a stream's backfill short."""
+    monkeypatch.setattr("kiel.web.stream.backfill.MORE_SECONDS", 60)
