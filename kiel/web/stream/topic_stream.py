@@ -310,8 +310,8 @@ class SizingSerde(Serde):
         decode = self._inner.decoder(topic, is_key)
         return lambda data, headers=None: (len(data), decode(data, headers))
 
-    def prefetch(self, upcoming: Any, is_key: bool) -> None:
-        self._inner.prefetch(upcoming, is_key)
+    def prefetch(self, upcoming: Any, is_key: bool) -> Any:
+        return self._inner.prefetch(upcoming, is_key)
 
 
 def _sizing(deserialize: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
