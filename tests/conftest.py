@@ -17,7 +17,9 @@ collect_ignore_glob = ["*_py3.py"] if six.PY2 else []
 
 WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
 # These directories test against the scripted broker, on the virtual clock.
-VIRTUAL_TIME = "cancellation clients cluster connection consuming coordination processing producing sasl share".split()
+VIRTUAL_TIME = (
+    "cancellation clients cluster connection consuming coordination processing producing sasl share web"
+).split()
 
 # Property tests generate the same examples on every run, however busy the machine is.
 hypothesis.settings.register_profile(
