@@ -85,6 +85,10 @@ class ShareBuffer:
         """Whether more records are about to become ready."""
         return any(each.hold is None for each in self._raw)
 
+    def held(self) -> List[RecordSlice]:
+        """Return the records that are held for a deserializer outage."""
+        return [each.records for each in self._raw if each.hold is not None and each.hold.attempts]
+
     def prepare(self) -> float:
         """Deserialize for one time slice, and return when to continue. Raises what `on_error` calls for."""
         now, slice_end = clock.now(), time.monotonic() + constants.SLICE_SECONDS
@@ -129,7 +133,7 @@ class ShareBuffer:
         if isinstance(cause, SchemaError):
             raise cause
         if isinstance(cause, NotReady):
-            self._deserializer.prefetch(raw.records.records())
+            self._holds.request_schemas(cause, self._deserializer, raw.records.records())
         if is_transient(cause):
             raw.hold = raw.hold or HoldStatus(self._holds, (record.topic, record.partition), record.offset)
             raw.retry_at = clock.now() + raw.hold.failed(cause)

@@ -4,7 +4,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from typing import Any, Dict, List, Optional, Tuple
+from typing import Any, Dict, List, Optional, Set, Tuple
 
 from kiel import clock
 from kiel.consuming.delivery import AWAIT_SECONDS
@@ -63,7 +63,10 @@ class ShareDelivery:
     def demand(self) -> int:
         if self.call is None or self.is_paused or self.buffer.ready or self.buffer.is_working:
             return 0
-        return self._limit - len(self.buffer)
+        return self._limit - len(self.buffer) + sum(map(len, self.buffer.held()))
+
+    def held(self) -> Set[Tuple[str, int]]:
+        return {each.acquisition.tp[:2] for each in self.buffer.held()}
 
     def receive(self, slices: List[RecordSlice]) -> None:
         if self._limit:

@@ -39,6 +39,9 @@ class Receiver(Protocol):
     def demand(self) -> int:
         """Return the number of records that it can take now."""
 
+    def held(self) -> Set[TP]:
+        """Return the partitions with a deserializer outage, which are not fetched."""
+
     def receive(self, slices: List[RecordSlice]) -> None:
         """Take responsibility for acknowledging these records, and check for errors. The list may be empty."""
 
@@ -56,6 +59,7 @@ class ShareFetcher:
         self._unreported: Dict[TP, str] = {}
         self._flushes: Dict[object, Dict[TP, str]] = {}
         self._assigned: FrozenSet[TP] = frozenset()
+        self._held: Set[TP] = set()
         self._retry_at: Dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
         self._errors, self._warnings, self._changed = ErrorPacing(), TopicWarnings(log), futures.Bell()
@@ -83,7 +87,7 @@ class ShareFetcher:
         cluster = self.client.cluster
         self._retry_at = {tp: due for tp, due in self._retry_at.items() if due > now}
         by_leader: Dict[Any, Set[SharePartition]] = collections.defaultdict(set)
-        for tp in self._assigned.difference(self._retry_at):
+        for tp in self._assigned.difference(self._retry_at, self._held):
             by_leader[cluster.leader(*tp)].add(SharePartition(*tp, cluster.topic_ids[tp[0]]))
         if None in by_leader:
             for each in by_leader.pop(None):
@@ -114,7 +118,8 @@ class ShareFetcher:
         self._is_scheduled, now = False, clock.now()
         if self.client.cluster.stopped:
             return
-        if now >= self._route_at:
+        held, self._held = self._held, self.receiver.held()
+        if now >= self._route_at or held != self._held:
             self._route(now)
         can_fetch = []
         for link in self.links.values():
