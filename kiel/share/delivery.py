@@ -40,14 +40,15 @@ class ShareDelivery:
     def start(self, limit: int, as_records: bool) -> Any:
         """Accept the previous batch, and return a Future of the next one."""
         self.settle(ACCEPT)
-        self.member.application_came()
         self.call = call = Handover()
         self.call.on_cancel = self._end
         self._limit, self._as_records, self._return_by = limit, as_records, math.inf
         self._wait = WaitPolicy(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
-        self._fetcher.wake()
         # Always yielding to the event loop keeps acknowledgements and renewals flowing.
         self._timer = self._client.loop.asyncio_loop.call_soon(self._poll)
+        # The request goes first, so that the remaining work overlaps with the broker's.
+        self._fetcher.dispatch()
+        self.member.application_came()
         return call
 
     @property

@@ -112,9 +112,10 @@ class ShareFetcher:
         """Dispatch in the next event-loop iteration, so that this one's acknowledgements share a request."""
         if not (self._is_scheduled or self.client.cluster.stopped):
             self._is_scheduled = True
-            self.client.loop.asyncio_loop.call_soon(self._dispatch)
+            self.client.loop.asyncio_loop.call_soon(self.dispatch)
 
-    def _dispatch(self) -> None:
+    def dispatch(self) -> None:
+        """Send each idle leader its next request."""
         self._is_scheduled, now = False, clock.now()
         if self.client.cluster.stopped:
             return
@@ -175,7 +176,7 @@ class ShareFetcher:
 
     def _tick(self) -> None:
         self._timer, self._timer_due = None, math.inf
-        self._dispatch()
+        self.dispatch()
 
     # -- results
 
