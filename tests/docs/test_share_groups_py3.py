@@ -1,5 +1,6 @@
 """Runs the examples and commands of docs/share_groups.rst."""
 import asyncio
+import re
 import signal
 import subprocess
 import sys
@@ -19,7 +20,8 @@ def command(cluster, *words):
 
 def test_handler_enqueues_and_workers_process(kiel_cluster):
     page, brokers, sent = blocks.namespace(PAGE), kiel_cluster.brokers, []
-    kiel_cluster.create_topic("mails")
+    for line in re.findall(r"^    kiel ((?:topics|configs) .*)", blocks.page(PAGE), re.MULTILINE):
+        command(kiel_cluster, *line.split()).check_returncode()
 
     async def send_mail(address):
         sent.append(address)
