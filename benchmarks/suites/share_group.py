@@ -1,26 +1,36 @@
 """ShareConsumer's throughput against confluent-kafka's, its memory and its event-loop lag."""
 import asyncio
+import collections
+import socket
 import statistics
 import time
 import tracemalloc
 import uuid
-from typing import Any, Callable, Dict, List, NamedTuple
+from typing import Any, Callable, Dict, List, NamedTuple, cast
 
 import confluent_kafka
 
 import kiel
 from benchmarks.ticker import Ticker
+from kiel.protocol.conversation import Conversation
+from kiel.share.lock_tracker import ACCEPT, RENEW, AckRange, Acks, SharePartition
+from kiel.share.session import ShareSession
+from tests.support.kafka import random_id
 
 TITLE = "Share groups"
 DESCRIPTION = (
-    "One member reads and accepts 100-byte records from one partition, with a limit of 500 records per fetch. Record "
-    "batches hold 500 records, because confluent-kafka exceeds its limit to finish a batch. Figures are medians of "
-    "alternating runs after a warm-up. A client that is not busy is waiting for the broker."
+    "One member reads and accepts 100-byte records from one partition. The limit per fetch is 500 records, both "
+    "clients' default, or 2,000, the most that a partition locks by default. Record batches hold 500 records, because "
+    "confluent-kafka exceeds its limit to finish a batch. Figures are medians of alternating runs after a warm-up. "
+    "A share session allows one request at a time, and the broker writes accepted offsets to ``__share_group_state`` "
+    "before it responds. The broker's ceiling is the throughput of a client that takes no time: it counts only the "
+    "waits for responses on a bare socket. The goal is 1.5 times confluent-kafka's throughput, unless the ceiling "
+    "is below that."
 )
-LIMIT = 500
+BATCH_SIZE, DEFAULT_LIMIT, MAX_LIMIT = 500, 500, 2000
+GOAL = 1.5
 
-# Below this CPU use, even a client that cost nothing could not be 1.5 times as fast.
-BROKER_BOUND_PERCENT = 33
+Row = Dict[str, Any]
 
 
 class ShareRun(NamedTuple):
@@ -44,16 +54,70 @@ class ShareStopwatch:
         return ShareRun(self._count / seconds, 100 * (time.process_time() - self._cpu) / seconds)
 
 
+class BareShareClient:
+    """Sends a member's requests on a blocking socket, and decodes no records.
+
+    ``waits`` is {operation: the seconds from each request to the first byte of its response}.
+    """
+
+    def __init__(self, connection: socket.socket, group: str, partition: SharePartition) -> None:
+        self._connection, self._partition = connection, partition
+        self._conversation, self._session = Conversation("bare"), ShareSession(group, random_id())
+        self.waits: Dict[str, List[float]] = collections.defaultdict(list)
+
+    def _exchange(self, operation: str, request: Any) -> List[Any]:
+        _, frame = self._conversation.send(request, 2)
+        began = time.perf_counter()
+        self._connection.sendall(frame)
+        self._connection.recv(1, socket.MSG_PEEK)
+        self.waits[operation].append(time.perf_counter() - began)
+        responses: List[Any] = []
+        while not responses:
+            data = self._connection.recv(self._conversation.wanted)
+            if not data:
+                raise ConnectionError("the broker closed the connection")
+            responses = self._conversation.receive(data)
+        response = responses[0][1]
+        results = [each for topic in response.responses for each in topic.partitions]
+        if any(each.error_code or getattr(each, "acknowledge_error_code", 0) for each in [response, *results]):
+            raise RuntimeError("the broker refused a request: %r" % response)
+        return results
+
+    def read(self, count: int, limit: int, piggyback: bool) -> float:
+        """Return the records per second of waiting. Without `piggyback`, renew and accept in separate requests."""
+        partitions, timed = frozenset([self._partition]), 0
+        ranges: List[Any] = []
+        while count > 0:
+            request = self._session.fetch(partitions, self._acks(ranges, ACCEPT), limit, 0.5, 2**20)
+            ranges = [each for result in self._exchange("fetch", request) for each in result.acquired_records]
+            count -= sum(each.last_offset - each.first_offset + 1 for each in ranges)
+            if ranges and not timed:  # As for the other clients, timing starts after the first batch.
+                timed = count
+                self.waits.clear()
+            if ranges and not piggyback:
+                self._exchange("renew", self._session.acknowledge(self._acks(ranges, RENEW)))
+            if ranges and not (piggyback and count):
+                self._exchange("accept", self._session.acknowledge(self._acks(ranges, ACCEPT)))
+                ranges = []
+        return timed / sum(sum(each) for each in self.waits.values())
+
+    def _acks(self, ranges: List[Any], kind: int) -> Acks:
+        acks = [AckRange(each.first_offset, each.last_offset, kind, cast(Any, None)) for each in ranges]
+        return {self._partition: acks} if acks else {}
+
+
 class ShareBenchmark:
     def __init__(self, port: int, count: int) -> None:
         self._address, self._topic, self._count = "127.0.0.1:%d" % port, "jobs-" + uuid.uuid4().hex, count
+        self._port = port
 
     async def fill(self, admin: Any) -> None:
         self._admin = admin
         await admin.create_topics(self._topic, 1, 1)
-        async with kiel.Producer(self._address, serializer=bytes, batch_size=LIMIT, linger_ms=1000) as producer:
-            for _ in range(self._count // LIMIT):
-                await producer.produce_many(self._topic, [b"x" * 100] * LIMIT)
+        async with kiel.Producer(self._address, serializer=bytes, batch_size=BATCH_SIZE, linger_ms=1000) as producer:
+            for _ in range(self._count // BATCH_SIZE):
+                await producer.produce_many(self._topic, [b"x" * 100] * BATCH_SIZE)
+            self._partition = SharePartition(self._topic, 0, cast(Any, producer).cluster.topic_ids[self._topic])
 
     async def _new_group(self) -> str:
         group, reset = uuid.uuid4().hex, "share.auto.offset.reset"
@@ -67,9 +131,9 @@ class ShareBenchmark:
                 await asyncio.sleep(0.01)
         return group
 
-    async def with_kiel(self, after_batch: Callable[[], Any] = lambda: None) -> ShareRun:
+    async def with_kiel(self, limit: int, after_batch: Callable[[], Any] = lambda: None) -> ShareRun:
         group, watch = await self._new_group(), ShareStopwatch(self._count)
-        async with kiel.ShareConsumer(self._address, group, [self._topic], bytes, LIMIT) as consumer:
+        async with kiel.ShareConsumer(self._address, group, [self._topic], bytes, limit) as consumer:
             while watch.remaining > 0:
                 watch.add(len(await consumer.consume()))
                 after_batch()
@@ -77,8 +141,8 @@ class ShareBenchmark:
             await consumer.commit()
             return watch.result()
 
-    async def with_confluent(self) -> ShareRun:
-        config = {"bootstrap.servers": self._address, "group.id": await self._new_group(), "max.poll.records": LIMIT}
+    async def with_confluent(self, limit: int) -> ShareRun:
+        config = {"bootstrap.servers": self._address, "group.id": await self._new_group(), "max.poll.records": limit}
         consumer, watch = confluent_kafka.ShareConsumer(config), ShareStopwatch(self._count)
         try:
             consumer.subscribe([self._topic])
@@ -89,9 +153,20 @@ class ShareBenchmark:
         finally:
             consumer.close()
 
+    async def ceiling(self, limit: int) -> ShareRun:
+        with socket.create_connection(("127.0.0.1", self._port), 60) as connection:
+            client = BareShareClient(connection, await self._new_group(), self._partition)
+            return ShareRun(client.read(self._count, limit, piggyback=True), 0)
+
+    async def response_ms(self) -> Dict[str, float]:
+        with socket.create_connection(("127.0.0.1", self._port), 60) as connection:
+            client = BareShareClient(connection, await self._new_group(), self._partition)
+            client.read(self._count, DEFAULT_LIMIT, piggyback=False)
+            return {name: 1000 * statistics.median(waits) for name, waits in client.waits.items()}
+
     async def lag_ms(self) -> float:
         ticker, marks = Ticker(), []
-        await self.with_kiel(lambda: marks.append(len(ticker.delays)))
+        await self.with_kiel(DEFAULT_LIMIT, lambda: marks.append(len(ticker.delays)))
         ticker.stop()
         delays = sorted(ticker.delays[marks[0] - 1 : marks[-1]])
         return float(delays[int(0.99 * len(delays))])
@@ -99,33 +174,46 @@ class ShareBenchmark:
     async def growth_mib(self) -> float:
         sizes: List[int] = []
         tracemalloc.start()
-        await self.with_kiel(lambda: sizes.append(tracemalloc.get_traced_memory()[0]))
+        await self.with_kiel(DEFAULT_LIMIT, lambda: sizes.append(tracemalloc.get_traced_memory()[0]))
         tracemalloc.stop()
         quarter = len(sizes) // 4
         return (statistics.median(sizes[-quarter:]) - statistics.median(sizes[:quarter])) / 2**20
 
 
-async def _measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
+    clients: List[Any] = [bench.with_kiel, bench.with_confluent, bench.ceiling]
+    runs = []
+    for _ in range(rounds):
+        runs.append([await client(limit) for client in clients])
+    ours, theirs, ceiling = (sorted(each)[len(each) // 2] for each in zip(*runs[-3:]))
+    speed, bound = ({}, {"at_most": GOAL}) if ceiling.rate < GOAL * theirs.rate else ({"at_least": GOAL}, {})
+    rows: List[Row] = [
+        {"label": "kiel", "value": ours.rate, "unit": "records/s"},
+        {"label": "confluent-kafka", "value": theirs.rate, "unit": "records/s"},
+        {"label": "kiel / confluent-kafka", "value": ours.rate / theirs.rate, "unit": "times", **speed},
+        {"label": "broker's ceiling / confluent-kafka", "value": ceiling.rate / theirs.rate, "unit": "times", **bound},
+        {"label": "kiel's CPU", "value": ours.busy, "unit": "% of a core"},
+        {"label": "confluent-kafka's CPU", "value": theirs.busy, "unit": "% of a core"},
+    ]
+    return [dict(row, label=f"limit {limit:,}: {row['label']}") for row in rows]
+
+
+async def _measure(port: int, smoke: bool) -> List[Row]:
     bench = ShareBenchmark(port, 4000 if smoke else 250000)
     async with kiel.Admin("127.0.0.1:%d" % port) as admin:
         await bench.fill(admin)
         growth = await bench.growth_mib()
-        pairs = [(await bench.with_kiel(), await bench.with_confluent()) for _ in range(1 if smoke else 5)][-3:]
-        lag = await bench.lag_ms()
-    ours, theirs = (sorted(runs)[len(runs) // 2] for runs in zip(*pairs))
-    # The goal is 1.5 times the throughput, unless both clients mostly wait for the broker.
-    is_broker_bound = max(ours.busy, theirs.busy) <= BROKER_BOUND_PERCENT
-    speed, busy = ({}, {"at_most": BROKER_BOUND_PERCENT}) if is_broker_bound else ({"at_least": 1.5}, {})
-    return [
-        {"label": "kiel", "value": ours.rate, "unit": "records/s"},
-        {"label": "confluent-kafka", "value": theirs.rate, "unit": "records/s"},
-        {"label": "kiel / confluent-kafka", "value": ours.rate / theirs.rate, "unit": "times", **speed},
-        {"label": "kiel is busy", "value": ours.busy, "unit": "% of the time", **busy},
-        {"label": "confluent-kafka is busy", "value": theirs.busy, "unit": "% of the time", **busy},
+        rows = await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 5)
+        rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 3)
+        response, lag = await bench.response_ms(), await bench.lag_ms()
+    return rows + [
+        {"label": "broker's time to fetch 500 records", "value": response["fetch"], "unit": "ms"},
+        {"label": "broker's time to renew them (no state write)", "value": response["renew"], "unit": "ms"},
+        {"label": "broker's time to accept them (state write)", "value": response["accept"], "unit": "ms"},
         {"label": "event-loop lag, p99", "value": lag, "unit": "ms", "at_most": 5},
         {"label": "heap growth from the first quarter to the last", "value": growth, "unit": "MiB", "at_most": 1},
     ]
 
 
-def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+def measure(port: int, smoke: bool) -> List[Row]:
     return asyncio.run(_measure(port, smoke))
