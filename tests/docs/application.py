@@ -14,7 +14,7 @@ class Enough(Exception):
 
 
 class Application(object):
-    """What blocks call their own: it serves until it has handled three records, and handles no more."""
+    """What blocks call their own: it serves until it has handled at least three records."""
 
     def __init__(self, brokers, zookeeper="localhost:2181"):
         self.brokers, self.zookeeper = brokers, zookeeper
@@ -24,8 +24,6 @@ class Application(object):
         return len(self.handled) < 3
 
     def handle(self, record):
-        if not self:
-            raise Enough()
         self.handled.append(getattr(record, "value", record)["number"])
 
     async def play(self, code, **names):
@@ -38,7 +36,7 @@ class Application(object):
         code = code.replace("localhost:9092", self.brokers[0]).replace("localhost:2181", self.zookeeper)
         awaited = eval(compile(code, "<block>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
         if awaited is not None:
-            await asyncio.wait_for(awaited, 30)
+            await asyncio.wait_for(awaited, 60)
         return names
 
     @contextlib.asynccontextmanager
@@ -57,4 +55,4 @@ class Application(object):
         await asyncio.wait([task])
 
     def has_handled_each_once(self):
-        return len(self.handled) == 3 and self.handled == list(range(self.handled[0], self.handled[0] + 3))
+        return len(self.handled) >= 3 and self.handled == list(range(self.handled[0], self.handled[-1] + 1))

@@ -1,6 +1,5 @@
 """Every block of Python in the README and the manual, run as it stands there."""
 import asyncio
-import contextlib
 import datetime
 import json
 import os
@@ -20,6 +19,8 @@ from kiel import sasl
 from tests.docs import blocks
 from tests.docs.application import Application, Enough
 from tests.docs.web_application import WebApplication
+from tests.support.admin import wait_for_partitions
+from tests.support.admin_calls import eventually
 from tests.support.certificates import Authority
 
 PAGES = ["README.md"] + sorted(
@@ -102,8 +103,7 @@ def test_a_handler_for_each_record(application, kiel_cluster, code):
     done = None
 
     async def charge(order):
-        with contextlib.suppress(Enough):
-            application.handle(order)
+        application.handle(order)
         if not application:
             done.set()
 
@@ -124,8 +124,7 @@ def test_a_handler_of_lists(application, kiel_cluster, code):
     class Database:
         async def insert_many(self, orders):
             for order in orders:
-                with contextlib.suppress(Enough):
-                    application.handle(order)
+                application.handle(order)
             if not application:
                 asyncio.ensure_future(consumer.close())
 
@@ -142,10 +141,15 @@ def test_a_handler_of_lists(application, kiel_cluster, code):
 
 @plays("docs/consuming.rst", "async with kiel.SingleConsumer")
 def test_records(application, code):
+    def handle(record):
+        application.handle(record)
+        if not application:
+            raise Enough()
+
     async def scene():
         async with application.sending("events"):
             with pytest.raises(Enough):
-                await application.play(code[0])
+                await application.play(code[0], handle=handle)
             assert application.has_handled_each_once()
 
     asyncio.run(scene())
@@ -162,8 +166,7 @@ def test_a_handler_that_fails(application, code, caplog):
 
     async def scene():
         async with application.sending("events"), kiel.SingleConsumer(application.brokers) as consumer:
-            with contextlib.suppress(Enough):
-                await application.play(code[0], consumer=consumer, handle=handle)
+            await application.play(code[0], consumer=consumer, handle=handle)
 
     asyncio.run(scene())
     assert application.has_handled_each_once()
@@ -243,7 +246,7 @@ def test_coroutines_of_tornado(application, code):
         async with kiel.Producer(application.brokers) as producer:
             await producer.produce("orders", {"number": 1})
         names = await application.play(code[0])
-        assert await names["first_orders"](application.brokers) == [{"number": 1}]
+        assert await eventually(lambda: names["first_orders"](application.brokers), bool) == [{"number": 1}]
 
     asyncio.run(scene())
 
@@ -404,9 +407,11 @@ def test_an_admin(kafka, capsys, code):
         await application.play(code[0])
         async with kiel.Admin(kafka.bootstrap) as admin:
             await application.play(code[1], admin=admin)
+            wait_for_partitions([kafka.port(1)], "orders", 3)
             await admin.reset_offsets("billing", "orders", to=0)
             await application.play(code[2], admin=admin, datetime=datetime)
-            assert await admin.committed("billing") == {"orders": {0: 0, 1: 0, 2: 0}}
+            # The billing example uses the same group on this broker.
+            assert await admin.committed("billing", "orders") == {"orders": {0: 0, 1: 0, 2: 0}}
 
     asyncio.run(scene())
     lines = capsys.readouterr().out.splitlines()

@@ -7,18 +7,16 @@ import pytest
 import kiel
 from tests.docs import blocks
 from tests.docs.application import Application
+from tests.support.admin_calls import eventually
 
 pytestmark = pytest.mark.kafka
 
 
-class Rounds(Application):
-    """It serves for so many looks."""
-
-    left = 4
+class Stoppable(Application):
+    is_serving = True
 
     def __bool__(self):
-        self.left -= 1
-        return self.left > 0
+        return self.is_serving
 
 
 def code(text):
@@ -27,14 +25,14 @@ def code(text):
 
 
 async def committed(brokers, topic):
-    """The values of the records that are committed there."""
-    async with kiel.SingleConsumer(brokers, isolation_level="read_committed", max_wait_time=500) as consumer:
-        found = []
-        while True:
-            values = await consumer.consume(topic, start=consumer.BEGINNING)
-            found += values
-            if not values:
-                return found
+    """Return the topic's committed values. Read to the log end, because markers arrive after a commit returns."""
+    async with kiel.Admin(brokers) as admin:
+        ((_, end),) = (await admin.list_offsets(topic))[topic].values()
+    async with kiel.SingleConsumer(brokers, isolation_level="read_committed", max_wait_time=50) as consumer:
+        found = await consumer.consume(topic, start=consumer.BEGINNING)
+        while (consumer.position(topic, 0) or 0) < end:
+            found += await consumer.consume(topic)
+        return found
 
 
 async def done(consumer, topic):
@@ -66,11 +64,17 @@ def sums(kafka):
 
 def test_sums(kafka, sums):
     kafka.create_topic("numbers", 2)
+    application = Stoppable(kafka.bootstrap)
+
+    async def stop_when_summed():
+        await eventually(lambda: committed(kafka.bootstrap, "sums"), lambda found: sum(found) >= 45)
+        application.is_serving = False
 
     async def scene():
         await fill(kafka.bootstrap, "numbers", range(10))
         async with kiel.Producer(kafka.bootstrap, transactional_id="sums") as producer:
-            names = await Rounds(kafka.bootstrap).play(code('"sums", ["numbers"]'), producer=producer)
+            playing = application.play(code('"sums", ["numbers"]'), producer=producer)
+            names, _ = await asyncio.gather(playing, stop_when_summed())
             assert await done(names["consumer"], "numbers") == 10
             await names["consumer"].close()
         assert sum(await committed(kafka.bootstrap, "sums")) == 45

@@ -4,9 +4,9 @@ import json
 import sys
 
 from tornado import httpclient
-from tornado.testing import bind_unused_port
 
 from tests.support import process
+from tests.support.kafka import free_ports
 
 
 class WebApplication(process.Server):
@@ -14,19 +14,21 @@ class WebApplication(process.Server):
 
     def __init__(self, code, broker):
         super().__init__("web-application-")
-        unused, port = bind_unused_port()
-        unused.close()
+        (port,) = free_ports(1)
         self.url = "http://127.0.0.1:%d" % port
         assert "localhost:9092" in code and "listen(8888)" in code
         code = code.replace("localhost:9092", broker).replace("listen(8888)", 'listen(%d, "127.0.0.1")' % port)
         self.start([sys.executable, "-u", "-W", "always", "-c", code])
+
+    def log(self):
+        return process.without_stall_warnings(super().log())
 
     async def until(self, condition):
         async def look():
             while not await condition():
                 await asyncio.sleep(0.02)
 
-        await asyncio.wait_for(look(), 30)
+        await asyncio.wait_for(look(), 60)
 
     async def ask(self, path, body=None):
         """The answer's JSON; None where nobody listens."""

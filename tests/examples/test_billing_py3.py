@@ -13,6 +13,7 @@ import pytest
 
 import kiel
 from tests.support import process
+from tests.support.admin_calls import eventually
 from tests.support.flights import EXAMPLES
 
 COMMAND = [sys.executable, "-u", "-W", "always", os.path.join(EXAMPLES, "billing.py")]
@@ -21,7 +22,7 @@ COMMAND = [sys.executable, "-u", "-W", "always", os.path.join(EXAMPLES, "billing
 def run(*arguments):
     """(exit code, lines on stdout, stderr)"""
     ended = subprocess.run(COMMAND + list(arguments), capture_output=True, text=True, timeout=60, **process.OWN_GROUP)
-    return ended.returncode, ended.stdout.splitlines(), ended.stderr
+    return ended.returncode, ended.stdout.splitlines(), process.without_stall_warnings(ended.stderr)
 
 
 @pytest.mark.embedded
@@ -83,7 +84,7 @@ class Worker(process.Server):
         return int(re.findall(r"^charged: (\d+)", "charged: 0\n" + self.log(), re.MULTILINE)[-1])
 
     async def until(self, condition):
-        end = time.monotonic() + 30
+        end = time.monotonic() + 60
         while not condition():
             assert time.monotonic() < end and self.running, self.log()
             await asyncio.sleep(0.02)
@@ -91,7 +92,7 @@ class Worker(process.Server):
     def end(self, number):
         """Have it end in order; gives what it has written to the log."""
         assert self.stop(number) == 0, self.log()
-        lines = self.log().splitlines()
+        lines = process.without_stall_warnings(self.log()).splitlines()
         assert re.fullmatch(r"charged: \d+", lines[-1]), self.log()
         return [line for line in lines if not line.startswith("charged: ")]
 
@@ -106,7 +107,7 @@ def test_workers_on_a_real_kafka_go_on_where_one_has_ended(kafka):
         return workers[-1]
 
     async def scene():
-        async with kiel.Producer(brokers, serializer=bytes) as producer:
+        async with kiel.Producer(brokers, serializer=bytes) as producer, kiel.Admin(brokers) as admin:
             values = [b'{"number": %d}' % number for number in range(300)]
             # What isn't an order, and would clear a terminal
             values[5:8] = b'{"number": "\\u001b[2J"}', b"\x1b[2J", b"null"
@@ -119,11 +120,12 @@ def test_workers_on_a_real_kafka_go_on_where_one_has_ended(kafka):
             await second.until(lambda: first.charged + second.charged == 290)
             # It goes on with what comes.
             await producer.produce(topic, b'{"number": 300}')
-            await second.until(lambda: first.charged + second.charged == 291)
+            # Order 150 may still be retrying after all others are charged. Only the commit shows that it is finished.
+            await eventually(
+                lambda: admin.committed("billing", topic), lambda found: sum(found.get(topic, {}).values()) == 301
+            )
             said += second.end(signal.SIGINT)
-
-        async with kiel.Admin(brokers) as admin:
-            assert sum((await admin.committed("billing", topic))[topic].values()) == 301
+            assert first.charged + second.charged == 291
             kept = await admin.list_offsets("dlq.billing." + topic)
         assert sum(end for _, end in kept["dlq.billing." + topic].values()) == 10
         return said

@@ -54,7 +54,7 @@ class Dashboard(Server):
 
     def failure(self):
         """What it says as it ends by itself."""
-        end = time.monotonic() + 20
+        end = time.monotonic() + 60
         while self.running:
             assert time.monotonic() < end, self.log()
             time.sleep(0.02)
@@ -77,7 +77,7 @@ def start(tmp_path, monkeypatch):
         each.close()
 
 
-async def until(condition, seconds=15):
+async def until(condition, seconds=60):
     """Wait until `condition()` is true. It is called on a thread, since a browser takes its time to answer."""
     end = time.monotonic() + seconds
     while not await in_thread(condition):
@@ -240,7 +240,7 @@ async def wait_for_event(port, count):
     stream = await tcpclient.TCPClient().connect("127.0.0.1", port)
     try:
         await stream.write(b"GET /events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-        await asyncio.wait_for(stream.read_until(b'"count": %d,' % count), 30)
+        await asyncio.wait_for(stream.read_until(b'"count": %d,' % count), 60)
     finally:
         stream.close()
 
@@ -299,7 +299,7 @@ def test_flights_are_sent_and_ctrl_c_ends_it(start):
     async def visit():
         await dashboard.serves()
         client, events, url = httpclient.AsyncHTTPClient(), [], "http://127.0.0.1:%d/" % dashboard.port
-        reading = asyncio.ensure_future(client.fetch(url + "events", streaming_callback=events.append))
+        reading = asyncio.ensure_future(client.fetch(url + "events", streaming_callback=events.append, request_timeout=0))
         await until(lambda: b"".join(events).count(b'data: {"') > 100)
         told = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b'data: {"')]
         assert told[99]["count"] == 100 and {"carrier", "flight", "origin", "dest"} <= set(told[99]["flight"])

@@ -2,7 +2,6 @@
 import collections
 import json
 import os
-import re
 import signal
 import sys
 import threading
@@ -10,11 +9,11 @@ import time
 
 import pytest
 from six.moves.urllib import request
-from tornado.testing import bind_unused_port
 
 from tests.support.embedded import embedded_cluster
 from tests.support.flights import EXAMPLES
-from tests.support.process import Server
+from tests.support.kafka import free_ports
+from tests.support.process import Server, without_stall_warnings
 
 SCRIPT = os.path.join(EXAMPLES, "webapp.py")
 PARTITIONS = 4
@@ -24,17 +23,15 @@ pytestmark = pytest.mark.embedded
 
 
 class Process(Server):
-    """One process of the application, with the options that its docstring advises for this cluster."""
+    """One process of the application."""
 
     def __init__(self, brokers, *arguments):
         super(Process, self).__init__("webapp-")
-        unused, self.port = bind_unused_port()
-        unused.close()
-        with open(SCRIPT) as source:
-            said = re.search("--brokers HOST:PORT (.*) --port 8888\n", source.read()).group(1).split()
+        (self.port,) = free_ports(1)
         self.start([
             sys.executable, "-W", "always", SCRIPT, "--brokers", brokers, "--port", str(self.port),
-        ] + said + list(arguments))  # fmt: skip
+            "--session-timeout-ms", "20000",
+        ] + list(arguments))  # fmt: skip
 
     def wait_until_it_serves(self):
         until(lambda: "serving on port %d\n" % self.port in self.log() or not self.running)
@@ -66,13 +63,13 @@ class Process(Server):
     def end(self, number):
         """Have it end in order: how many votes it has counted, by its own word."""
         assert self.stop(number) == 0, self.log()
-        lines = self.log().splitlines()
+        lines = without_stall_warnings(self.log()).splitlines()
         # Nothing was left open, and nothing went wrong.
         assert [line for line in lines if not line.startswith(("INFO: ", "serving on ", "counted "))] == []
         return int(lines[-1].split()[1])
 
 
-def until(condition, seconds=20):
+def until(condition, seconds=60):
     end = time.time() + seconds
     while not condition():
         assert time.time() < end, "it did not come to that in %s s" % seconds

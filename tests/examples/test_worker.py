@@ -128,7 +128,7 @@ def test_the_counter_has_three_workers_share_numbers(kafka, zookeeper):
 def test_a_worker_without_a_kafka():
     worker = Worker("--brokers", "127.0.0.1:1")
     try:
-        end = time.time() + 20
+        end = time.time() + 60
         while worker.running:
             assert time.time() < end, worker.log()
             time.sleep(0.02)

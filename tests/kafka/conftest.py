@@ -19,3 +19,11 @@ def topic(kafka, request):
     name = request.node.name.replace("[", "-").rstrip("]")
     kafka.create_topic(name)
     return name
+
+
+@pytest.fixture
+def broker_outage(logbook):
+    """Allow the warnings that depend only on how long a stopped broker stays down."""
+    yield
+    for text in "no broker could be reached", "its partitions are stalled", "the partition is stalled":
+        logbook.allow(text)

@@ -88,7 +88,7 @@ def test_topics_are_as_kafka_topics_shows_them(kafka_cluster):
 @on_loop(timeout=110)
 def test_partitions_move_and_are_led_anew(kafka_cluster):
     kafka_cluster.place_topic("admin-moves", [[1, 2], [2, 3]])
-    yield written(kafka_cluster, "admin-moves", 100)
+    yield [written(kafka_cluster, "admin-moves", 50, partition) for partition in (0, 1)]
     admin = yield admin_of(kafka_cluster)
     sizes = (yield admin.partition_sizes(["admin-moves"]))["admin-moves"]
     assert {number: sorted(each) for number, each in sizes.items()} == {0: [1, 2], 1: [2, 3]}

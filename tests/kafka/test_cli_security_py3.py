@@ -65,4 +65,5 @@ def test_acl_removal_reports_deny_and_prefixed_rules(superuser):
     status, _, err = superuser("acls remove " + rule)
     assert status == 1 and all(text in err for text in ("DENY rule", "prefixed rule", "--exact", "--yes"))
     assert rules("remove --exact --yes") == [("literal", "*", "allow")]
+    eventually(lambda: len(rules("list")) == 3)
     assert len(rules("remove --yes")) == 3

@@ -7,6 +7,7 @@ from tests.support import kafka as kafka_servers
 from tests.support import needs
 from tests.support.consuming import gathered
 from tests.support.loop import on_loop
+from tests.support.waiting import until
 
 
 @pytest.fixture(scope="module")
@@ -39,15 +40,16 @@ def test_what_was_idle_for_long_just_works(impatient):
 @pytest.mark.slow
 @pytest.mark.kafka
 @on_loop(timeout=60)
-def test_a_broker_that_stops_answering_is_found_by_the_request_time_out(impatient, logbook):
+def test_a_broker_that_stops_answering_is_found_by_the_request_time_out(impatient, logbook, broker_outage):
     impatient.create_topic("stopped")
-    producer = kiel.Producer(impatient.bootstrap, request_timeout_ms=1000, delivery_timeout_ms=6000)
+    producer = kiel.Producer(impatient.bootstrap, request_timeout_ms=4000, delivery_timeout_ms=10000)
     yield producer.connect()
     yield producer.produce("stopped", 1)
     impatient.pause(1)
     try:
         with pytest.raises(kiel.ProduceError) as failure:
             yield producer.produce("stopped", 2)
+        yield until(lambda: any("no broker could be reached" in line for line in logbook.lines()))
     finally:
         impatient.resume(1)
     assert isinstance(failure.value.cause, kiel.KielError)
@@ -55,4 +57,3 @@ def test_a_broker_that_stops_answering_is_found_by_the_request_time_out(impatien
     assert sent.offset >= 1
     yield producer.close()
     logbook.expect("stopped[0]: ")
-    logbook.expect("no broker could be reached")

@@ -63,7 +63,10 @@ def test_start_at_a_datetime(kafka, start, expected):
     kafka.create_topic(topic)
     yield produce(kafka, topic, [0, 1, 2, 3], timestamp=lambda number: NOON + 1000 * number)
     consumer = yield consumer_of(kafka, max_wait_time=500)
-    assert (yield consumer.consume(topic, start=start)) == expected
+    values = yield consumer.consume(topic, start=start)
+    while consumer.position(topic, 0) != 4:
+        values += yield consumer.consume(topic)
+    assert values == expected
     # Where there is no record of that time or later, it is what comes from now on.
     yield produce(kafka, topic, [4], timestamp=NOON)
     assert (yield gathered(consumer, topic, 1)) == [4]
@@ -149,13 +152,14 @@ def test_deleted_while_they_are_held_here(kafka, logbook):
     topic = "held"
     kafka.create_topic(topic)
     yield produce(kafka, topic, list(range(10)))
-    consumer = yield consumer_of(kafka)
-    values = yield consumer.consume(topic, start=BEGINNING, max_records=2)
+    consumer = yield consumer_of(kafka, auto_offset_reset="earliest")
+    values = yield gathered(consumer, topic, 2, max_records=2)
     yield until(lambda: consumer.lag(topic) == {0: 8})
     kafka.delete_records(topic, 0, 10)
     yield produce(kafka, topic, list(range(10, 15)))
     kafka.delete_records(topic, 0, 12)
-    values += yield gathered(consumer, topic, 11)
+    while 14 not in values:
+        values += yield consumer.consume(topic)
     assert [value for value in values if value not in (10, 11)] == [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 14]
     logbook.allow("out of range")
     yield consumer.close()
@@ -194,16 +198,13 @@ def test_a_topic_is_deleted_while_another_is_consumed(kafka):
     assert (yield gathered(consumer, "going", 1)) == [0]
     assert (yield consumer.consume("staying", start=BEGINNING)) == []
     kafka.delete_topic("going")
-    errors, others = [], []
-    for number in range(10):
+    error = yield failure(gathered(consumer, "going", 1))
+    assert isinstance(error, UnknownTopicError) and "going" in str(error)
+    for number in range(5):
         yield produce(kafka, "staying", [number])
-        others += yield gathered(consumer, "staying", 1)
-        try:
-            assert (yield consumer.consume("going")) == []
-        except UnknownTopicError as error:
-            errors.append(error)
-    assert others == list(range(10))
-    assert len(errors) == 1 and "going" in str(errors[0])
+        assert (yield gathered(consumer, "staying", 1)) == [number]
+        assert (yield consumer.consume("going")) == []
+
     # What kiel asked for didn't bring it back; made again, it is another topic.
     kafka.create_topic("going", partitions=2)
     yield produce(kafka, "going", list(range(10)), partition=lambda number: number % 2)
@@ -223,7 +224,7 @@ def test_a_topic_is_deleted_and_made_again_at_once(kafka):
     kafka.delete_topic("again")
     kafka.create_topic("again")
     yield produce(kafka, "again", list(range(100, 130)))
-    values, end = [], time.time() + 20
+    values, end = [], time.time() + 50
     while len(values) < 30:
         assert time.time() < end, values
         try:
@@ -240,6 +241,7 @@ def test_partitions_are_added_while_consuming(kafka):
     kafka.create_topic("growing")
     consumer = yield consumer_of(kafka, metadata_max_age_ms=1000)
     assert (yield consumer.consume("growing")) == []
+    yield until(lambda: consumer.position("growing", 0) == 0)
     kafka.create_partitions("growing", 3)
     yield produce(kafka, "growing", list(range(30)), partition=lambda number: number % 3)
     assert sorted((yield gathered(consumer, "growing", 30))) == list(range(30))
@@ -258,7 +260,7 @@ def test_a_record_larger_than_max_bytes(kafka, options):
     for partition in range(8):
         yield produce(kafka, topic, ["x" * 600000, "small"], partition=partition)
     consumer = yield consumer_of(kafka, **options)
-    values = yield gathered(consumer, topic, 16, seconds=20)
+    values = yield gathered(consumer, topic, 16)
     assert sorted(map(len, values)) == [5] * 8 + [600000] * 8
     assert consumer.offsets == {topic: {partition: 2 for partition in range(8)}}
     yield consumer.close()

@@ -15,7 +15,7 @@ confluent_kafka = pytest.importorskip("confluent_kafka")
 kafka_python = pytest.importorskip("kafka")
 pytestmark = pytest.mark.kafka
 
-SECONDS = 20
+SECONDS = 50
 NOON = 1700000000000
 HEADERS = [("color", b"blue"), ("color", b""), ("gr\u00f6\u00dfe", None)]
 # (timestamp, key, value, headers). The long values are there since librdkafka compresses no batch that gains nothing.

@@ -20,7 +20,7 @@ from tests.support.waiting import until
 
 SESSION_MS = 6000
 LONG_SECONDS = 9
-MAX_POLL_MS = 2000
+MAX_POLL_MS = 3000
 
 # What a member in a process of its own tells of (tests/support/held_member.py)
 Event = collections.namedtuple("Event", "time kind values")
@@ -190,23 +190,24 @@ def check_repeats(events, other, stream, committed, held_at):
 
 
 @pytest.mark.slow
-@on_loop(timeout=60)
+@on_loop(timeout=110)
 def test_a_long_batch_and_a_held_loop(kafka):
     yield [a_long_batch(kafka), a_held_loop(kafka)]
 
 
-@on_loop(timeout=60)
+@on_loop(timeout=110)
 def test_an_application_that_stays_away(kafka, logbook):
     """Its batch takes longer than max_poll_interval_ms, with the loop free."""
     topic = "held-away"
     kafka.create_topic(topic, partitions=2)
     # The session outlasts the test, so only a LeaveGroup request can free the partition.
     options = dict(session_timeout_ms=300000)
-    consumer = yield member_of(kafka, "g-away", [topic], max_poll_interval_ms=MAX_POLL_MS, **options)
     other, stream = App((yield member_of(kafka, "g-away", [topic], **options)), topic), Stream(kafka, topic, 2)
+    yield until(lambda: other.handled)
+    consumer = yield member_of(kafka, "g-away", [topic], max_poll_interval_ms=MAX_POLL_MS, **options)
     handled, batch = yield with_a_batch(consumer, other, topic)
-    yield until(lambda: len(other.share) == 2)
-    assert consumer.health()["state"] == "away" and consumer.allocation == {topic: []}
+    yield until(lambda: len(other.share) == 2 and consumer.health()["state"] == "away")
+    assert consumer.allocation == {topic: []}
     (text,) = logbook.expect("max_poll_interval_ms")
     assert "group g-away: left" in text
     yield until(lambda: set(places_of(batch)) <= set(places_of(other.handled)))
@@ -228,7 +229,7 @@ def test_an_application_that_stays_away(kafka, logbook):
 
 
 @pytest.mark.slow
-@on_loop(timeout=60)
+@on_loop(timeout=110)
 def test_a_loop_that_is_held_for_half_a_second_again_and_again_keeps_its_partitions(kafka, logbook):
     topic = "held-often"
     kafka.create_topic(topic)

@@ -74,7 +74,7 @@ def test_a_kafka_that_keeps_no_offsets_in_zookeeper(kafka, zookeeper):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seconds, session_ms, how", [
-    (7, 4000, "stands still"),
+    (7, 6000, "stands still"),
     pytest.param(11, 8000, "is killed", marks=pytest.mark.soak),
     (3, 40000, "stands still"),
     pytest.param(20, 10000, "stands still", marks=pytest.mark.soak),
@@ -103,8 +103,10 @@ def test_a_zookeeper_that_is_silent_under_load(kafka, zookeeper, logbook, second
     yield until(lambda: [link_of(app).session.state == "silent" for app in apps] == [is_long] * 2)
     zookeeper.heal()
     yield until(lambda: set(produced) == {value for app in apps for value in app.values})
+    yield until(lambda: all(link_of(app).session.state == "connected" for app in apps))
     yield until(lambda: [len(app.share) for app in apps] == [2, 2])
-    assert {app.consumer.name for app in apps} == names == apps[0].consumer.allocator.members
+    yield until(lambda: apps[0].consumer.allocator.members == names)
+    assert {app.consumer.name for app in apps} == names
     have_survived = [link_of(app).session_id for app in apps] == sessions
     assert have_survived or (is_long and how == "stands still")
     yield [app.stop() for app in apps]

@@ -43,8 +43,8 @@ def test_one_member_goes_on_where_it_stopped(kafka):
     assert consumer.allocation == {"m-one": [0, 1, 2]}
     assert (yield consumer.committed("m-one")) == {0: None, 1: None, 2: None}
     assert (yield consumer.consume("m-one")) == []
-    yield until(lambda: not consumer._group.offsets.commits.pending)
-    assert (yield consumer.committed("m-one")) == {0: 3, 1: 3, 2: 3}
+    while (yield consumer.committed("m-one")) != {0: 3, 1: 3, 2: 3}:
+        yield gen.sleep(0.05)
     yield consumer.close()
     yield produce(kafka, "m-one", [9, 10, 11], 3)
     again = yield member_of(kafka, "g-one", ["m-one"])
@@ -143,7 +143,7 @@ def test_callbacks(kafka):
     yield until(lambda: len(app.share) == len(other.share) == 1 and len(calls) == 3)
     assert calls[1:] == [("before", both), ("after", both, app.share)]
     yield other.stop()
-    yield until(lambda: len(app.share) == 2)
+    yield until(lambda: len(app.share) == 2 and calls[-1][0] == "after")
     yield app.stop()
     assert calls[-1] == ("before", both)
 
@@ -191,17 +191,20 @@ def test_cooperative_members_keep_what_does_not_move(kafka):
 
 @on_loop(timeout=60)
 def test_a_static_member_keeps_its_share(kafka):
+    def static_member(name):
+        return member_of(kafka, "g-static", ["m-static"], group_instance_id=name, session_timeout_ms=60000)
+
     kafka.create_topic("m-static", partitions=2)
-    first = App((yield member_of(kafka, "g-static", ["m-static"], group_instance_id="one")), "m-static")
-    second = App((yield member_of(kafka, "g-static", ["m-static"], group_instance_id="two")), "m-static")
+    first = App((yield static_member("one")), "m-static")
+    second = App((yield static_member("two")), "m-static")
     yield until(lambda: len(first.share) == len(second.share) == 1)
     share, generation = second.share, first.consumer.health()["generation"]
     yield second.stop()
-    again = App((yield member_of(kafka, "g-static", ["m-static"], group_instance_id="two")), "m-static")
+    again = App((yield static_member("two")), "m-static")
     yield until(lambda: len(again.share) == 1)
     assert again.share == share and len(first.share) == 1
     assert first.consumer.health()["generation"] == generation
-    usurper = yield member_of(kafka, "g-static", ["m-static"], group_instance_id="two")
+    usurper = yield static_member("two")
     yield until(lambda: usurper.health()["state"] == "stable")
     error = yield failure(again.ended)
     assert isinstance(error, BrokerError) and error.name == "FENCED_INSTANCE_ID"
@@ -311,12 +314,11 @@ def test_auto_offset_reset(kafka):
 def test_a_loop_that_is_held(kafka, logbook):
     kafka.create_topic("m-held")
     yield produce(kafka, "m-held", [1])
-    consumer = yield member_of(kafka, "g-held", ["m-held"])
+    consumer = yield member_of(kafka, "g-m-held", ["m-held"], session_timeout_ms=60000)
     assert (yield next_values(consumer, "m-held", 1)) == [1]
     generation = consumer.health()["generation"]
     time.sleep(2)
-    yield gen.sleep(0.5)
-    assert "heartbeats of group g-held are late" in logbook.expect("the event loop")[0]
+    yield until(lambda: any("heartbeats of group g-m-held are late" in line for line in logbook.lines()))
     assert (yield consumer.consume("m-held")) == []
     assert consumer.health()["generation"] == generation
     yield consumer.close()

@@ -64,15 +64,17 @@ def test_partitions_are_added_while_two_members_consume(kafka, reset):
     apps = []
     for _ in range(2):
         apps.append(App((yield member_of(kafka, group, [topic], **options)), topic))
-    yield until(lambda: sorted(len(app.share) for app in apps) == [0, 1])
-    (reader,) = [app.consumer for app in apps if app.share]
-    yield until(lambda: reader.offsets == {topic: {0: 0}})
+    # The partition may move when the second member joins.
+    yield until(lambda: all(app.consumer.health()["state"] == "stable" for app in apps))
+    yield until(lambda: any(app.consumer.offsets == {topic: {0: 0}} for app in apps))
+    while reset == "latest" and (yield apps[0].consumer.committed(topic, [0])) != {0: 0}:
+        yield gen.sleep(0.05)
     kafka.create_partitions(topic, 3)
     # At once, and so before any member knows of them: they start from the earliest offset.
     yield produce(kafka, topic, list(range(30)), 3)
     yield until(lambda: len(apps[0].handled) + len(apps[1].handled) >= 30)
     assert sorted(apps[0].values + apps[1].values) == list(range(30))
-    assert sorted(len(app.share) for app in apps) == [1, 2]
+    yield until(lambda: sorted(len(app.share) for app in apps) == [1, 2])
     yield [app.stop() for app in apps]
 
 
@@ -83,7 +85,7 @@ def test_a_topic_is_deleted_and_made_again(kafka, logbook, reset):
     for topic in (kept_topic, gone_topic):
         kafka.create_topic(topic, partitions=2)
     consumer = yield member_of(
-        kafka, "group-of-%s" % gone_topic, [kept_topic, gone_topic], auto_offset_reset=reset, metadata_max_age_ms=2000
+        kafka, "group-of-%s" % gone_topic, [kept_topic, gone_topic], auto_offset_reset=reset, metadata_max_age_ms=1000
     )
     kept, gone = Bearing(consumer, kept_topic), Bearing(consumer, gone_topic)
     yield until(lambda: consumer.offsets == {topic: {0: 0, 1: 0} for topic in (kept_topic, gone_topic)})
@@ -95,7 +97,7 @@ def test_a_topic_is_deleted_and_made_again(kafka, logbook, reset):
     yield until(lambda: gone.told)
     yield produce(kafka, kept_topic, list(range(10)), 2)
     yield until(lambda: len(kept.values) == 10)
-    yield gen.sleep(2)
+    yield gen.sleep(1)
     (told,) = gone.told
     assert isinstance(told, UnknownTopicError) and gone_topic in str(told) and kept.told == []
     # What kiel asked for didn't bring it back: it can be made.

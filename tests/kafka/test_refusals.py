@@ -8,7 +8,7 @@ from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer
 from kiel.exc import AuthenticationError, AuthorizationError
 from kiel.sasl import Mechanism
 from tests.support.certificates import Authority
-from tests.support.consuming import Noting
+from tests.support.consuming import Noting, gathered
 from tests.support.loop import on_loop
 from tests.support.relay import Relay
 from tests.support.secrets import WRONG_PASSWORD
@@ -101,7 +101,7 @@ def test_acls_that_refuse_topic_and_group(secured_kafka, zookeeper, logbook):
         yield producer.close()
 
     def consume(client):
-        return client.consume("theirs")
+        return gathered(client, "theirs", 1, start=None)
 
     # Kafka 0.10 says of topics that somebody may know nothing of that they don't exist.
     if secured_kafka.version != "0.10.2.2":

@@ -7,16 +7,13 @@ from tornado import gen
 
 from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer
 from kiel.sasl import Mechanism
-from tests.support.clients import QUICK
+from tests.support.clients import REAL
 from tests.support.loop import on_loop
 from tests.support.managing import App
 from tests.support.secured import ONLY_LATEST, mechanism_of
 from tests.support.waiting import until
 
 VERSIONS = ["4.4.0", pytest.param("2.8.2", marks=pytest.mark.soak), pytest.param("0.10.2.2", marks=pytest.mark.slow)]
-
-# Some forty clients prove who they are at once: on a busy machine the last ones wait for the others.
-PATIENT = dict(QUICK, connect_timeout_ms=20000, api_timeout_ms=20000)
 
 
 def ways_into(kafka):
@@ -32,9 +29,9 @@ def ways_into(kafka):
 @gen.coroutine
 def apps_of(topic, zookeeper, options):
     """An application for each kind of consumer, with one of the `options` each, that reads the topic from the start."""
-    group = dict(PATIENT, topics=[topic], auto_offset_reset="earliest")
+    group = dict(REAL, topics=[topic], auto_offset_reset="earliest")
     consumers = [
-        SingleConsumer(**dict(PATIENT, **options[0])),
+        SingleConsumer(**dict(REAL, **options[0])),
         ManagedConsumer(group="managed-" + topic, **dict(group, **options[1])),
         GroupedConsumer(group="grouped-" + topic, zk_hosts=zookeeper.address, **dict(group, **options[2])),
     ]

@@ -6,7 +6,7 @@ import kiel
 
 async def two_partitions(consumer, topic):
     """{partition: [values]} of two partitions, all in hand at once."""
-    end = asyncio.get_running_loop().time() + 20
+    end = asyncio.get_running_loop().time() + 60
     await consumer.determine_offsets(topic)
     while any(lag != 2 for lag in consumer.lag(topic).values()):
         assert asyncio.get_running_loop().time() < end, consumer.lag(topic)

@@ -150,6 +150,8 @@ def test_apache_s_tool_shows_offsets_that_a_transaction_has_committed(kafka, top
             await producer.produce_many(topic, range(5))
         async with producer.transaction(consumer):
             assert await gathered(consumer, topic, 3, start=None, max_records=3) == [0, 1, 2]
+        # Unlike the tool, this waits for the transaction marker.
+        assert await consumer.committed(topic) == {0: 3}
         await consumer.close()
         await producer.close()
 

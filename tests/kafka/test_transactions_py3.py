@@ -5,6 +5,7 @@ import pytest
 
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered
+from tests.support.waiting import until
 
 confluent_kafka = pytest.importorskip("confluent_kafka")
 pytestmark = pytest.mark.kafka
@@ -72,7 +73,9 @@ def test_nothing_but_an_aborted_transaction(kafka, topic, level):
         kafka.delete_records(topic, 0, 1)
         consumer = await consumer_of(kafka, isolation_level=level)
         assert await consumer.consume(topic, start=consumer.BEGINNING) == []
-        assert consumer.position(topic, 0) == 2
+        # The broker writes the marker after it has answered the abort.
+        while consumer.position(topic, 0) != 2:
+            assert await consumer.consume(topic) == []
         await consumer.close()
 
     run(main())
@@ -89,7 +92,7 @@ def test_an_open_transaction_holds_up_read_committed_alone(kafka, topic):
         assert await gathered(uncommitted, topic, 2) == [1, 2]
         assert await committed.consume(topic, start=committed.BEGINNING) == []
         # The end is the last stable offset, before the first open transaction.
-        assert committed.lag(topic) == {0: 0}
+        await until(lambda: committed.lag(topic) == {0: 0})
         writer.commit()
         assert await gathered(committed, topic, 2) == [1, 2]
         await committed.close()
@@ -106,7 +109,7 @@ def test_the_end_of_read_committed_is_before_an_open_transaction(kafka, topic):
         writer.begin().write(topic, 2)
         consumer = await consumer_of(kafka, isolation_level="read_committed")
         assert await consumer.consume(topic, start=consumer.END) == []
-        assert consumer.position(topic, 0) == 2
+        await until(lambda: consumer.position(topic, 0) == 2)
         writer.commit()
         assert await gathered(consumer, topic, 1) == [2]
         await consumer.close()

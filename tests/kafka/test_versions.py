@@ -110,7 +110,7 @@ def everything(kafka, topic, count, **options):
     """[(partition, key, value)] of all that is in a topic."""
     consumer = SingleConsumer(kafka.bootstrap, deserializer=bytes, **dict(QUICK, **options))
     yield consumer.connect()
-    found, end = [], time.time() + 20
+    found, end = [], time.time() + 50
     while len(found) < count:
         assert time.time() < end, found
         found += yield consumer.consume_records(topic, start=consumer.BEGINNING)

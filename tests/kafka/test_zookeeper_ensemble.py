@@ -14,7 +14,7 @@ from tests.support.noting import NotingApp, Takings, have_come_to
 from tests.support.relay import Relay
 from tests.support.waiting import at_most, until
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(200)]
+pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(400)]
 
 # Half of the defaults: a member's session lasts as long as the servers believe in each other. But ticks are a quarter
 # of the default. The servers end sessions at whole ticks, and that much later others take over.
@@ -22,6 +22,8 @@ SESSION = 5
 TICK_MS, SYNC_LIMIT = 500, 10
 # So many seconds all goes on after others have taken over from a server, and after it is mended.
 MORE = 1
+# ZooKeeper doubles the pause between election rounds, up to a minute.
+ELECTION_SECONDS = 180
 
 
 @pytest.fixture(scope="module")
@@ -56,12 +58,12 @@ class Trial(object):
             yield until(lambda: self._flows(self._apps))
             self.checkpoint = yield checkpoint(self._apps[self.near[0]].consumer, self._topic, self.flow)
             yield self._hurt()
-            yield until(lambda: self._flows(self.near))
+            yield until(lambda: self._flows(self.near), ELECTION_SECONDS)
             self.without_it = time.time() - self._hurt_at
             yield gen.sleep(MORE)
             self._mend()
             mended_at = time.time()
-            yield self._ensemble.until_whole(60)
+            yield self._ensemble.until_whole(ELECTION_SECONDS)
             yield until(lambda: self._flows(self._apps))
             self.with_it = time.time() - mended_at
             yield gen.sleep(MORE)
@@ -195,7 +197,7 @@ class Killed(Trial):
 @gen.coroutine
 def prove(kind, role, name, kafka, ensemble, record_property):
     """No partition has two owners at a time, and whatever happens to a server, each record is handled."""
-    yield ensemble.connect()
+    yield ensemble.connect(ELECTION_SECONDS)
     try:
         leader = ensemble.leader
         number = leader if role == "leader" else min(set(NUMBERS) - {leader})
@@ -220,7 +222,7 @@ def prove(kind, role, name, kafka, ensemble, record_property):
     (CutOff, "leader", "the leader is cut off"),
     pytest.param(CutOffAndStalled, "leader", "the leader is cut off and stalls", marks=pytest.mark.soak),
 ])
-@on_loop(timeout=180)
+@on_loop(timeout=380)
 def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_property, kind, role, name):
     try:
         yield prove(kind, role, name, kafka, ensemble, record_property)
@@ -231,6 +233,6 @@ def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_pr
 
 
 @pytest.mark.soak
-@on_loop(timeout=180)
+@on_loop(timeout=380)
 def test_the_leader_is_killed_and_comes_back(kafka, ensemble, record_property):
     yield prove(Killed, "leader", "the leader is killed", kafka, ensemble, record_property)

@@ -40,7 +40,7 @@ class Peer(ZooKeeperServer):
     @property
     def mode(self):
         """What it takes itself for: "leader", "follower", or None while it serves nobody."""
-        return self.ask(b"srvr").decode("utf-8").partition("Mode: ")[2].partition("\n")[0] or None
+        return self.ask(b"srvr", 10).decode("utf-8").partition("Mode: ")[2].partition("\n")[0] or None
 
 
 class ElectionRelay(Relay):

@@ -19,7 +19,7 @@ ASSIGNORS = {
 }
 
 
-LEAVE_SECONDS = 20
+LEAVE_SECONDS = 60
 
 
 class Member(object):

@@ -1,5 +1,6 @@
 """Processes that tests start: tools that run to their end, and servers that never outlive the tests."""
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -59,6 +60,11 @@ def _run(args, input, timeout, cwd):
         text = (out + err).decode("utf-8", "replace")
         raise ProcessError("%s %s:\n%s" % (" ".join(args), why, text))
     return out
+
+
+def without_stall_warnings(output):
+    """Remove what kiel's watchdog logs, with its stack, when a busy machine stalls a program."""
+    return re.sub(r"(?m)^.*heartbeats of group .* are late; after .*\n(?:(?:  .*\n)+\n)?", "", output)
 
 
 class Server(object):

@@ -74,10 +74,10 @@ class ZooKeeperServer(object):
         if not self._server.running:
             self.start()
 
-    def ask(self, word):
+    def ask(self, word, seconds=1):
         """What it answers to one of its words of four letters; nothing if it can't be reached."""
         try:
-            with closing(socket.create_connection(("127.0.0.1", self.port), 1)) as asked:
+            with closing(socket.create_connection(("127.0.0.1", self.port), seconds)) as asked:
                 asked.sendall(word)
                 return b"".join(iter(lambda: asked.recv(1000), b""))
         except socket.error:

@@ -15,6 +15,7 @@ from tornado import gen
 from kiel import clock
 from kiel.exc import AllocationError, ConfigurationError, UsageError, ZooKeeperError
 from kiel.zookeeper import PartitionAllocator, naive_allocator
+from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.relay import Relay
 from tests.support.waiting import failure, until
@@ -193,7 +194,7 @@ def test_a_callback_that_raises_does_not_end_the_membership(zookeeper, group, lo
 
     member = Member(zookeeper.address, group, on_rebalance=on_rebalance)
     try:
-        yield member.allocator.start({"t": range(4)}, 3000)
+        yield member.allocator.start({"t": range(4)}, SOON * 1000)
         before = len(calls)
         yield member.allocator.add_partitions({"t": [4]})
         yield until(lambda: member.numbers == [0, 1, 2, 3, 4] and len(calls) > before, SOON)
@@ -260,8 +261,8 @@ def test_a_function_that_raises_is_told_of_and_used_again_as_soon_as_it_works(zo
 def test_a_name_that_a_live_member_has_is_refused_in_time(zookeeper, group):
     one = yield joined(zookeeper.address, group)
     namesake, began = Member(zookeeper.address, group), time.time()
-    error = yield failure(namesake.allocator.start({"t": [9]}, 1000))
-    assert 0.9 < time.time() - began
+    error = yield failure(namesake.allocator.start({"t": [9]}, 4000))
+    assert 3.9 < time.time() - began
     assert isinstance(error, ZooKeeperError) and "already named a" in str(error)
     assert one.state == "connected" and one.numbers == [0, 1, 2, 3] and "t:9" not in one.allocator.partitions
     yield stop(one)
@@ -281,8 +282,7 @@ def test_a_port_that_never_answers_times_out(group):
 
 @on_loop()
 def test_a_port_where_nothing_listens_is_an_error_at_once(group):
-    with silent_port() as address:
-        pass
+    address = "127.0.0.1:%d" % free_ports(1)[0]
     error = yield failure(Member(address, group).allocator.start({"t": [0]}, NEVER_MS))
     assert isinstance(error, ZooKeeperError) and address + ": connection refused" in str(error)
 
@@ -322,7 +322,8 @@ class Deaf(Relay):
 @on_loop()
 def test_an_attempt_that_is_not_answered_does_not_take_the_sessions_whole_time(zookeeper, group):
     relay = Deaf(zookeeper.port)
-    member = yield joined("127.0.0.1:%d" % relay.port, group, session_timeout_ms=(SOON + 1) * 1000)
+    member = Member("127.0.0.1:%d" % relay.port, group, session_timeout_ms=15000)
+    yield member.allocator.start({"t": [0]}, 14000)
     assert relay.count > 1
     yield stop(member)
     relay.first.close()
@@ -331,8 +332,7 @@ def test_an_attempt_that_is_not_answered_does_not_take_the_sessions_whole_time(z
 
 @on_loop()
 def test_one_server_of_several_is_enough(zookeeper, group):
-    with silent_port() as gone:
-        pass
+    gone = "127.0.0.1:%d" % free_ports(1)[0]
     members = yield [
         joined(hosts, group, name)
         for name, hosts in [
@@ -516,16 +516,20 @@ def test_what_is_released_is_free_and_who_waits_for_it_is_told(zookeeper, group)
 def test_nothing_is_kept_of_a_partition_that_was_waited_for(zookeeper, group):
     one, other = yield [joined(zookeeper.address, group, name) for name in "ab"]
     yield until(lambda: shared(one, other), SOON)
-    kept = []
-    for _ in range(4):
+
+    def callbacks():
         gc.collect()
-        kept.append(sum(isinstance(each, functools.partial) for each in gc.get_objects()))
+        return sum(isinstance(each, functools.partial) for each in gc.get_objects())
+
+    before = callbacks()
+    for _ in range(30):
         assert (yield taken_by(one, T0)) == {T0}
         assert (yield taken_by(other, T0)) == set()
         del other.calls[:]
         yield one.allocator.release([T0])
         yield until(lambda: other.calls, SOON)
-    assert kept[-1] <= kept[1], kept
+    # A leak adds at least one per round. Requests in flight hold a few.
+    yield until(lambda: callbacks() < before + 15)
     yield stop(one, other)
 
 
@@ -565,22 +569,25 @@ SILENT = "has not responded for the session timeout"
 
 @on_loop(60)
 def test_while_zookeeper_is_silent_for_longer_than_the_session_nobody_has_anything(zookeeper, group, logbook):
-    one, other = yield [joined(zookeeper.address, group, name, session_timeout_ms=2000) for name in "ab"]
+    one, other = yield [joined(zookeeper.address, group, name, session_timeout_ms=4000) for name in "ab"]
     yield until(lambda: shared(one, other), SOON)
+    # A busy machine can cause other silences.
+    logbook.allow(SILENT)
     zookeeper.pause()
-    yield gen.sleep(2.01)
+    yield gen.sleep(4.01)
     assert not any(member.allocator.link.session.is_certain(clock.now()) for member in (one, other))
     # (A doubt takes a second at most.)
     yield until(lambda: one.state == other.state == "silent")
     assert one.numbers == other.numbers == [] and one.calls[-1] == other.calls[-1] == {}
     yield gen.sleep(1)
     assert one.state == other.state == "silent"
+    assert len(logbook.expect(SILENT)) == 2
     zookeeper.resume()
     yield until(lambda: shared(one, other), SOON)
     assert one.allocator.members == {"a", "b"}
     yield stop(one, other)
     assert one.errors == other.errors == []
-    assert len(logbook.expect(SILENT)) == 2
+    logbook.allow(SILENT)
 
 
 def count_on_less(link, seconds=0.5):
@@ -589,6 +596,13 @@ def count_on_less(link, seconds=0.5):
     link.answered(link.session_id, clock.now())
 
 
+@pytest.fixture
+def long_doubt(monkeypatch):
+    """Give a busy ZooKeeper time to confirm a session before the member considers it silent."""
+    monkeypatch.setattr("kiel.zookeeper.session.DOUBT_SECONDS", SOON)
+
+
+@pytest.mark.usefixtures("long_doubt")
 @on_loop()
 def test_after_the_machine_has_slept_nothing_is_certain_until_zookeeper_has_spoken(zookeeper, group, monkeypatch):
     member = yield joined(zookeeper.address, group)
@@ -611,6 +625,7 @@ def test_a_session_that_survives_a_silence_has_all_that_it_had(zookeeper, group,
     zookeeper.kill()
     yield until(lambda: member.state == "silent", SOON)
     assert member.numbers == [] and member.allocator.places
+    member.allocator.link.session.timeout = 30
     yield beside(zookeeper.start)
     yield until(lambda: member.state == "connected", SOON)
     assert member.numbers == [0, 1, 2, 3] and member.allocator.link.session_id == before
@@ -635,14 +650,15 @@ def test_a_zookeeper_that_is_killed_and_comes_back_in_time_takes_nothing_from_an
     yield stop(member)
 
 
+@pytest.mark.usefixtures("long_doubt")
 @on_loop()
 def test_a_loop_that_was_held_for_longer_than_the_session_loses_nothing(zookeeper, group):
     """Kazoo's thread has kept the session meanwhile."""
-    member = yield joined(zookeeper.address, group, session_timeout_ms=3000)
+    member = yield joined(zookeeper.address, group, session_timeout_ms=6000)
     assert (yield taken_by(member, T0)) == {T0}
     before = member.allocator.link.session_id
     del member.calls[:]
-    time.sleep(3.5)
+    time.sleep(6.5)
     yield until(lambda: member.state == "connected" and member.allocator.link.doubts() is None, SOON)
     assert member.allocator.link.session_id == before
     assert all(member.calls)
@@ -658,5 +674,5 @@ def test_a_list_of_partitions_that_is_none_is_an_error_that_names_its_node(zooke
     path = "/kiel/groups/%s/partitions" % group
     with plain_client(zookeeper.address) as client:
         client.create(path, data, makepath=True)
-        error = yield failure(Member(zookeeper.address, group).allocator.start({"t": [0]}, 3000))
+        error = yield failure(Member(zookeeper.address, group).allocator.start({"t": [0]}, SOON * 1000))
         assert isinstance(error, ZooKeeperError) and path in str(error)

@@ -28,13 +28,13 @@ def test_a_server_that_has_lost_its_leader_vouches_for_no_session(logbook, group
         yield until(lambda: sorted(str(peer.mode) for peer in peers) == ["follower", "follower", "leader"])
         (leader,) = [peer for peer in peers if peer.mode == "leader"]
         follower = next(peer for peer in peers if peer is not leader)
-        member = yield joined(follower.address, group, session_timeout_ms=3000)
+        member = yield joined(follower.address, group, session_timeout_ms=6000)
         assert (yield taken_by(member, ("t", 0))) == {("t", 0)}
         leader.pause()
         yield until(lambda: member.state == "silent")
         # (It is there still, and believes in its leader.)
         assert follower.mode == "follower"
-        logbook.expect("has not responded for the session timeout")
         leader.resume()
         yield until(lambda: member.state == "connected" and member.numbers == [0, 1, 2, 3], SOON)
         yield stop(member)
+        logbook.expect("has not responded for the session timeout")
