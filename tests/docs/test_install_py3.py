@@ -23,6 +23,7 @@ def call(*command, **environment):
     """Run a command where no source of kiel's is in reach, and give what it prints."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KIEL_", "MAKE"))}
     kept["CFLAGS"] = "-O0"  # compiles in a fraction of the time
+    kept["PIP_COMPILE"] = "false"
     # (The pip that Python 3.8 has leaves its certificates there.)
     with tempfile.TemporaryDirectory() as kept["TMPDIR"]:
         try:
@@ -68,7 +69,9 @@ def test_what_a_package_index_shows(clone):
     assert URL + "/docs/performance.rst" in links and [link for link in links if not link.startswith("https://")] == []
 
 
-def test_each_way_to_install_it(clone, version, tmp_path):
+# make dist has already compiled the clone once.
+@pytest.mark.parametrize("from_git", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["wheel", "git"])
+def test_each_way_to_install_it(clone, version, from_git, tmp_path):
     call(interpreter(version), "-m", "venv", tmp_path / "env")
     python, program, packages = tmp_path / "env/bin/python", tmp_path / "program.py", clone / "dist"
     program.write_text(blocks.python("README.md")[0])
@@ -81,7 +84,6 @@ def test_each_way_to_install_it(clone, version, tmp_path):
         assert sorted(call(python, program).splitlines()) == ["{'number': %d}" % number for number in range(3)]
         assert call(python, "-c", WHICH).strip() == expected
 
-    install("git+file://%s" % clone, "compiled")
+    install("git+file://%s" % clone if from_git else wheel, "compiled")
     install(sdist, "pure", "--force-reinstall", "--no-deps", CC="false")
-    install(wheel, "compiled", "--force-reinstall", "--no-deps")
     install(pure, "pure", "--force-reinstall", "--no-deps")

@@ -57,6 +57,7 @@ def test_a_page_with_a_topic(kiel_cluster):
         site.close()
 
 
+@pytest.mark.slow
 def test_the_page_goes_on_after_an_answer_of_a_proxy():
     """While an application starts anew a proxy answers in its place."""
     asked = []

@@ -127,6 +127,7 @@ class Page:
         return [line["message"] for line in self.window.get_log("browser") if line["source"] != "network"]
 
 
+@pytest.mark.slow
 @pytest.mark.kiel_cluster(brokers=3)
 def test_in_a_browser(kiel_cluster, start):
     kiel_cluster.create_topic("flights", 3, 3)
@@ -273,6 +274,7 @@ def test_restarted_server_counts_idle_partitions(kiel_cluster, start):
     asyncio.run(visit())
 
 
+@pytest.mark.slow
 def test_a_small_phone_shows_flights_whole(kiel_cluster, start):
     kiel_cluster.create_topic("flights")
     dashboard = start("--brokers", kiel_cluster.bootstrap, "--rate", "0")

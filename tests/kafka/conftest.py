@@ -10,6 +10,7 @@ def secured_kafka(request, running_zookeeper, tmpdir_factory):
     needs.kafka(request.param)
     authority = Authority(str(tmpdir_factory.mktemp("certificates")))
     with secured.server(secured.Security(request.param, authority), running_zookeeper.address + "/secured") as server:
+        server.let_in()
         yield server
 
 

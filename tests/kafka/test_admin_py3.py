@@ -12,6 +12,7 @@ from tornado import gen
 import kiel
 from kiel import Acl, Admin, Producer
 from kiel.clients.admin import DEFAULT_ENTITY, QuotaEntity
+from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tests.support import commands, process
 from tests.support.admin import wait_for_partitions
 from tests.support.admin_calls import eventually
@@ -20,6 +21,7 @@ from tests.support.loop import on_loop
 from tests.support.old_kafka import OldKafka
 from tests.support.secured import ONLY_LATEST
 from tests.support.waiting import failure, until
+from tests.testing.wire import Wire
 
 OLD = (pytest.param("2.8.2", marks=pytest.mark.soak), "1.1.1")
 TOOLS = "org.apache.kafka.tools."
@@ -665,6 +667,13 @@ def test_groups_of_an_older_kafka(old):
     assert (yield admin.committed("g")) == {"of-groups": {1: 0} if is_new else {0: 1, 1: 0}}
     yield admin.delete_groups("g")
     assert "g" not in (yield admin.list_groups())
+
+    # This member sends no heartbeats, so it cannot notice its removal and rejoin.
+    protocols = [JoinGroupRequestProtocol(name="any", metadata=b"")]
+    request = JoinGroupRequest(group_id="g", session_timeout_ms=HELD_MS, protocol_type="other", protocols=protocols)
+    with Wire(old.bootstrap[0]) as wire:
+        yield admin.remove_members("g", wire.ask(request, 0).member_id)
+    assert (yield admin.describe_groups("g"))["g"].members == []
     yield admin.close()
 
 

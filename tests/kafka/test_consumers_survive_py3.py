@@ -165,7 +165,7 @@ async def trial(servers, groups, flow, count, chance):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @on_loop(timeout=580)
-def test_groups_survive_broker_kills(kafka_cluster, pairs, kills, logbook, record_property):
+def test_groups_survive_broker_kills(kafka_cluster, pairs, kills, broker_outage, record_property):
     groups = sorted({group for pair in pairs for group in pair}, key=lambda group: group.name)
     flow = Flow(kafka_cluster.bootstrap, groups[0].topic)
     deaths = yield trial(kafka_cluster, groups, flow, kills, random.Random(SEED))
@@ -173,6 +173,5 @@ def test_groups_survive_broker_kills(kafka_cluster, pairs, kills, logbook, recor
     accounts = {group: Account(group, kafka_cluster, flow, deaths, handled) for group in groups}
     measured = ["%d records, %d brokers killed" % (len(flow.appended), len(deaths))]
     record_property("figures", "\n".join(measured + [str(accounts[group]) for group in groups]))
-    logbook.allow("no broker could be reached")
     faults = [fault for group, _ in pairs for fault in accounts[group].describe_faults()]
     assert not faults, "\n".join(faults)

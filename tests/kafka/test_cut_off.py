@@ -5,26 +5,18 @@ import pytest
 from tornado import gen
 
 import kiel
-from tests.support import group_log, needs
+from tests.support import group_log
 from tests.support.group_trial import PARTITIONS, Flow, checkpoint
 from tests.support.loop import on_loop
 from tests.support.noting import NotingApp, have_come_to
 from tests.support.relay import Relay
-from tests.support.relayed import RelayedServers
 from tests.support.waiting import at_most, until
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(150)]
+pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(150), pytest.mark.usefixtures("broker_outage")]
 
 SESSION = 6  # seconds
 # The cut lasts this many seconds after the other member has taken over.
 MORE = 1
-
-
-@pytest.fixture(scope="module")
-def servers():
-    needs.kafka()
-    with RelayedServers(brokers=3, config={"min.insync.replicas": 2}) as started:
-        yield started
 
 
 class CutOff(object):
@@ -186,14 +178,14 @@ def prove(trial, record_property):
     kiel.RangeProtocol, pytest.param(kiel.CooperativeStickyProtocol, marks=pytest.mark.soak),
 ])
 @on_loop(timeout=120)
-def test_member_stops_when_cut_off_from_coordinator(servers, protocol, logbook, record_property):
-    yield prove(FromCoordinator(servers, protocol), record_property)
+def test_member_stops_when_cut_off_from_coordinator(kafka_cluster, protocol, logbook, record_property):
+    yield prove(FromCoordinator(kafka_cluster, protocol), record_property)
     logbook.expect("delivery is paused")
     logbook.expect("lost membership of generation")
 
 
 @on_loop(timeout=120)
-def test_member_stops_when_cut_off_from_zookeeper(servers, zookeeper, logbook, record_property):
-    yield prove(FromZooKeeper(servers, zookeeper), record_property)
+def test_member_stops_when_cut_off_from_zookeeper(kafka_cluster, zookeeper, logbook, record_property):
+    yield prove(FromZooKeeper(kafka_cluster, zookeeper), record_property)
     logbook.expect("has not responded for the session timeout")
     logbook.expect("ZooKeeper session expired")

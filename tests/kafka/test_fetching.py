@@ -4,13 +4,18 @@ from tornado import gen
 
 from kiel.clients.client import Client
 from kiel.clients.producer import Producer
+from kiel.protocol.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
 from kiel.protocol.fetch import FetchRequest
-from tests.support import needs
+from tests.support import admin
 from tests.support.clients import REAL
 from tests.support.consuming import Noting, gathered
-from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
 from tests.support.waiting import until
+from tests.testing.wire import Wire
 
 FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH = 70, 71
 
@@ -27,16 +32,6 @@ def producer_of(servers):
     producer = Producer(servers.bootstrap, serializer=lambda value: b"%d" % value)
     yield producer.connect()
     raise gen.Return(producer)
-
-
-@pytest.fixture(scope="module")
-def racks():
-    """Three brokers, each in a rack of its own, that send consumers to the replica in theirs."""
-    needs.kafka()
-    selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
-    config = {"replica.selector.class": selector, "min.insync.replicas": 1}
-    with KafkaServers(brokers=3, config=config, racks={1: "north", 2: "east", 3: "south"}) as servers:
-        yield servers
 
 
 class Meddler(Client):
@@ -71,7 +66,9 @@ def test_a_session_that_someone_else_ends_or_goes_on_with(kafka, next_epoch, err
     waits = dict(retry_backoff_ms=20000, retry_backoff_max_ms=20000)
     producer, consumer, meddler = (yield producer_of(kafka)), (yield noting(kafka, **waits)), Meddler(kafka.bootstrap)
     yield meddler.connect()
-    for number in range(20):
+    number = 0
+    # The meddler has to guess the epoch, so it may need more attempts.
+    while number < 20 or error not in [fetch[-1] for fetch in consumer.fetches]:
         yield producer.produce(topic, number, partition=number % 3)
         assert (yield gathered(consumer, topic, 1)) == [number]
         if number % 5 == 4:
@@ -79,24 +76,23 @@ def test_a_session_that_someone_else_ends_or_goes_on_with(kafka, next_epoch, err
             request = FetchRequest(session_id=consumer.session_id, session_epoch=epoch, max_wait_ms=0)
             request.has_topic_ids = True
             yield meddler.send({1: request})
-    assert error in [fetch[-1] for fetch in consumer.fetches]
+        number += 1
     yield [producer.close(), consumer.close(), meddler.close()]
 
 
 @pytest.mark.slow
 @on_loop(timeout=90)
-def test_a_replica_in_the_same_rack_is_read_from_until_it_goes(racks):
-    racks.heal()
-    racks.place_topic("near", [[1, 2, 3]])
-    producer, consumer = (yield producer_of(racks)), (yield noting(racks, rack="south"))
-    others = yield [noting(racks, rack=rack) for rack in ("north", "west", None)]
+def test_a_replica_in_the_same_rack_is_read_from_until_it_goes(kafka_cluster, broker_outage):
+    kafka_cluster.place_topic("near", [[1, 2, 3]])
+    producer, consumer = (yield producer_of(kafka_cluster)), (yield noting(kafka_cluster, rack="south"))
+    others = yield [noting(kafka_cluster, rack=rack) for rack in ("north", "west", None)]
     for number in range(10):
         yield producer.produce("near", number, partition=0)
         for each in [consumer] + others:
             assert (yield gathered(each, "near", 1)) == [number]
     assert set(consumer.sources) == {3}
     assert {source for each in others for source in each.sources} == {1}
-    racks.kill(3)
+    kafka_cluster.kill(3)
     for number in range(10, 20):
         yield producer.produce("near", number, partition=0)
         assert (yield gathered(consumer, "near", 1)) == [number]
@@ -106,18 +102,23 @@ def test_a_replica_in_the_same_rack_is_read_from_until_it_goes(racks):
 
 @pytest.mark.slow
 @on_loop(timeout=90)
-def test_a_new_leader_is_known_from_the_old_ones_refusal(racks):
+def test_a_new_leader_is_known_from_the_old_ones_refusal(kafka_cluster):
     """KIP-951."""
-    racks.heal()
-    racks.place_topic("moving", [[2, 1]])
-    racks.shut_down(2)
-    racks.start_broker(2)
-    producer, consumer = yield [producer_of(racks), noting(racks)]
+    kafka_cluster.place_topic("moving", [[1, 2]])
+    # Reordering the replicas changes only the preferred leader.
+    reordered = ReassignableTopic(name="moving", partitions=[ReassignablePartition(partition_index=0, replicas=[2, 1])])
+    with Wire(kafka_cluster.bootstrap[0]) as wire:
+        wire.ask(AlterPartitionReassignmentsRequest(topics=[reordered]), 0)
+    producer, consumer = yield [producer_of(kafka_cluster), noting(kafka_cluster)]
     yield producer.produce("moving", 0, partition=0)
     assert (yield gathered(consumer, "moving", 1)) == [0]
     # Each answer about metadata brings new ones.
     brokers = consumer.cluster.brokers
-    racks.lead_again("moving", 0)
+    kafka_cluster.lead_again("moving", 0)
+    # A new leader that is not ready yet would cause a metadata refresh.
+    ports = [kafka_cluster.port(1), kafka_cluster.port(2)]
+    admin.wait_for_metadata(ports, lambda topic, partition: topic.name != "moving" or partition.leader_id == 2)
+    admin.wait_for_partitions(ports, "moving", 1)
     for number in range(1, 10):
         yield producer.produce("moving", number, partition=0)
         assert (yield gathered(consumer, "moving", 1)) == [number]
@@ -128,18 +129,16 @@ def test_a_new_leader_is_known_from_the_old_ones_refusal(racks):
 
 @pytest.mark.slow
 @on_loop(timeout=120)
-def test_records_that_came_in_place_of_lost_ones_are_not_missed(racks, logbook):
+def test_records_that_came_in_place_of_lost_ones_are_not_missed(kafka_cluster, logbook, broker_outage):
     """Broker 2 has to lead though it wasn't there for the last records, and gets others in their place."""
-    racks.heal()
-    racks.place_topic("unclean", [[1, 2]], {"unclean.leader.election.enable": "true"})
-    producer, consumer = (yield producer_of(racks)), (yield noting(racks))
+    kafka_cluster.place_topic("unclean", [[1, 2]], {"unclean.leader.election.enable": "true", "min.insync.replicas": 1})
+    producer, consumer = (yield producer_of(kafka_cluster)), (yield noting(kafka_cluster))
     for first, gone in ((0, 2), (5, 1)):
         yield [producer.produce("unclean", number, partition=0) for number in range(first, first + 5)]
         assert (yield gathered(consumer, "unclean", 5)) == list(range(first, first + 5))
-        racks.shut_down(gone)
-    racks.start_broker(2)
+        kafka_cluster.shut_down(gone)
+    kafka_cluster.start_broker(2)
     yield [producer.produce("unclean", number, partition=0) for number in range(100, 110)]
-    assert (yield gathered(consumer, "unclean", 10, seconds=30)) == list(range(100, 110))
+    assert (yield gathered(consumer, "unclean", 10)) == list(range(100, 110))
     logbook.expect("unclean[0]: the new leader lacks records that were read, from offset 5 to offset 9")
-    logbook.allow("reach")
     yield [producer.close(), consumer.close()]

@@ -7,6 +7,7 @@ import itertools
 import time
 
 import pytest
+from tornado import gen
 
 from kiel import Producer, compression
 from tests.compression import codecs
@@ -42,15 +43,16 @@ def written(server, topic):
     return [kind for kind, _ in itertools.groupby(found)]
 
 
-@on_loop(timeout=90)
-def test_console_consumers_read_what_kiel_writes(server):
+@gen.coroutine
+def check_console_consumers(server):
+    """test_versions.py runs this on the brokers that it starts anyway."""
     headers = {"headers": [("color", b"blue"), ("size", None)]} if server.magic == 2 else {}
     expected = []
     for codec in codecs_of(server):
         producer = Producer(server.bootstrap, compression=codec, serializer=lambda value: value, linger_ms=50)
         yield producer.connect()
         yield [
-            producer.produce("to-console", value, key=key, timestamp=NOON + number, **headers)
+            producer.produce("to-console", value, key=key, partition=0, timestamp=NOON + number, **headers)
             for number, (key, value) in enumerate(TO_CONSOLE)
         ]
         yield producer.close()

@@ -1,6 +1,7 @@
 """The broker that coordinates a group goes away, in each way that there is, while the group's members are at work.
 
-The short round with a killed coordinator is in test_consumers_survive_py3.py.
+The short round with a killed coordinator is in test_consumers_survive_py3.py. For a classic group whose coordinator
+shuts down, it is in test_rolling_upgrade.py.
 """
 import itertools
 import re
@@ -16,7 +17,7 @@ from tests.support.admin import coordinator_of
 from tests.support.group_trial import PARTITIONS, Trial
 from tests.support.loop import on_loop
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(200)]
+pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(200), pytest.mark.usefixtures("broker_outage")]
 
 SEED = 40404
 MEMBERS = 3
@@ -25,7 +26,7 @@ BROKERS = {1, 2, 3}
 BROKER_SECONDS = 5.5
 HASTY, PATIENT = 4, 30  # seconds of a group's session: less than that, and more
 KIP_848 = "consumer"
-PROTOCOLS = [None, pytest.param("CooperativeStickyProtocol", marks=pytest.mark.soak), KIP_848]
+PROTOCOLS = [pytest.param(each, marks=pytest.mark.soak) for each in (None, "CooperativeStickyProtocol")] + [KIP_848]
 OFFSETS = "__consumer_offsets"
 QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
 # The batch that a member finishes when it has lost its partitions.
@@ -40,6 +41,7 @@ def servers(request):
     config = {
         "broker.session.timeout.ms": int(BROKER_SECONDS * 1000),
         "broker.heartbeat.interval.ms": 500,
+        "auto.leader.rebalance.enable": "false",
         "group.min.session.timeout.ms": 1000,
         # A coordinator that is left alone with its records isn't to write any.
         "min.insync.replicas": 2,

@@ -1,10 +1,7 @@
 """GroupedConsumer against Apache Kafka and ZooKeeper: offset storage and ZooKeeper outages."""
 import time
-import uuid
-from contextlib import closing
 
 import pytest
-from kazoo.client import KazooClient
 from tornado import gen
 
 from kiel import Producer
@@ -30,31 +27,6 @@ def produce(kafka, topic, values):
     yield producer.connect()
     yield [producer.produce(topic, value, partition=value % 4) for value in values]
     yield producer.close()
-
-
-@pytest.mark.slow
-@on_loop(timeout=60)
-def test_offsets_may_be_kept_in_zookeeper(zookeeper):
-    needs.kafka("3.9.2")
-    address = "%s/kafka-%s" % (zookeeper.address, uuid.uuid4())
-    with KafkaServers("3.9.2", zookeeper=address) as kafka:
-        kafka.create_topic("stored", partitions=4)
-        yield produce(kafka, "stored", range(20))
-        options = dict(offset_storage="zookeeper")
-        first = App((yield grouped_member_of(kafka, zookeeper, "g-stored", ["stored"], **options)), "stored")
-        yield until(lambda: len(first.handled) == 20)
-        yield first.stop()
-        with closing(KazooClient(address)) as client:
-            client.start()
-            assert client.get("/consumers/g-stored/offsets/stored/2")[0] == b"5"
-            client.stop()
-        yield produce(kafka, "stored", range(20, 24))
-        second = App((yield grouped_member_of(kafka, zookeeper, "g-stored", ["stored"], **options)), "stored")
-        yield until(lambda: len(second.handled) == 4)
-        assert sorted(second.values) == [20, 21, 22, 23]
-        while (yield second.consumer.committed("stored", [0])) != {0: 6}:
-            yield gen.sleep(0.05)
-        yield second.stop()
 
 
 @gen.coroutine

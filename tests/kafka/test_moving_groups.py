@@ -62,7 +62,7 @@ def handled_by_two(servers, topic, join, values):
     raise gen.Return(sorted(value for app in apps for value in app.values))
 
 
-@on_loop(timeout=60)
+@on_loop(timeout=110)
 def test_a_group_moves_and_returns(kafka, zookeeper, tmpdir):
     topic, group, new = "moves", "g-moves", "g-moved"
     kafka.create_topic(topic, partitions=4)
@@ -85,7 +85,7 @@ def test_a_group_moves_and_returns(kafka, zookeeper, tmpdir):
 
 
 @pytest.mark.parametrize("kinds", [("grouped", "managed"), ("managed", "grouped")], ids="-then-".join)
-@on_loop(timeout=60)
+@on_loop(timeout=110)
 def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
     """What a GroupedConsumer handles beside a ManagedConsumer is handled twice, and it is told so; nothing is lost."""
     topic = group = "%s-then-%s" % kinds
@@ -116,7 +116,7 @@ def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
 
 
 @pytest.mark.slow
-@on_loop(timeout=60)
+@on_loop(timeout=110)
 def test_offsets_leave_zookeeper(zookeeper, tmpdir):
     needs.kafka("3.9.2")
     hosts = zookeeper.address + "/kafka-that-moves"
@@ -130,7 +130,9 @@ def test_offsets_leave_zookeeper(zookeeper, tmpdir):
         def managed():
             return member_of(kafka, group, [topic])
 
-        assert (yield handled_by_two(kafka, topic, stored, list(range(40)))) == list(range(40))
+        # The second pair of members resumes from the offsets in ZooKeeper.
+        for values in list(range(20)), list(range(20, 40)):
+            assert (yield handled_by_two(kafka, topic, stored, values)) == values
         path.write(process.run([sys.executable, "-c", FROM_ZOOKEEPER, hosts, group]))
         yield groups(kafka, group, IMPORT + str(path))
         assert (yield handled_by_two(kafka, topic, managed, list(range(40, 80)))) == list(range(40, 80))

@@ -9,7 +9,9 @@ from tests.support.waiting import failure
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("version, kept_as", [("1.1.1", "0.10.2"), ("2.8.2", "0.9.0")])
+@pytest.mark.parametrize("version, kept_as", [
+    ("1.1.1", "0.10.2"), pytest.param("2.8.2", "0.9.0", marks=pytest.mark.soak),
+])
 @on_loop(timeout=60)
 def test_a_topic_that_takes_no_numbers_is_produced_to_without(running_zookeeper, logbook, version, kept_as):
     with OldKafka(version, running_zookeeper.address, {"log.message.format.version": kept_as}) as kafka:

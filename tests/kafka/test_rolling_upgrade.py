@@ -28,14 +28,16 @@ class Upgrade(Trial):
     """A Trial that leaves the members in peace, and upgrades the brokers."""
 
     @gen.coroutine
-    def run(self, members):
+    def run(self, members, count):
+        """Upgrade `count` brokers, starting with the group coordinator."""
         yield self._begin(members)
         began = time.time()
-        for broker_id in BROKERS:
+        coordinator = admin.coordinator_of(self._servers.port(1), self._settings["group"])
+        for broker_id in sorted(BROKERS, key=lambda each: each != coordinator)[:count]:
             yield self._upgrade(broker_id)
             yield self._settle(time.time())
             yield self._rest()
-        self.rounds.append(group_log.Round("upgrade", "of all brokers", began, time.time()))
+        self.rounds.append(group_log.Round("upgrade", "of the brokers", began, time.time()))
         yield self._end()
 
     @gen.coroutine
@@ -75,7 +77,7 @@ def upgrade(servers, tmpdir):
 def log_of(servers, count):
     """{partition: [(offset, value), ...]} of the topic, which has to have `count` records."""
     reader = yield consumer_of(servers)
-    records = yield gathered(reader, TOPIC, count, seconds=30, records=True)
+    records = yield gathered(reader, TOPIC, count, records=True)
     assert not any(reader.lag(TOPIC).values())
     yield reader.close()
     log = {}
@@ -90,13 +92,14 @@ def last_fetch(port):
     return {api.api_key: api.max_version for api in answer.api_keys}[FetchRequest.key]
 
 
+@pytest.mark.parametrize("count", [1, pytest.param(len(BROKERS), marks=pytest.mark.soak)])
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @on_loop(timeout=380)
-def test_rolling_upgrade_loses_nothing(servers, upgrade, record_property):
-    yield upgrade.run(members=2)
+def test_rolling_upgrade_loses_nothing(servers, upgrade, count, broker_outage, record_property):
+    yield upgrade.run(members=2, count=count)
     record_property("figures", "Rolling upgrade from %s to %s: %s" % (OLD, NEW, upgrade.summary()))
-    assert [last_fetch(servers.port(broker_id)) for broker_id in BROKERS] == [NEW_FETCH] * len(BROKERS)
+    assert [last_fetch(servers.port(broker_id)) for broker_id in BROKERS].count(NEW_FETCH) == count
     events, appended, (round_,) = upgrade.events, upgrade.flow.appended, upgrade.rounds
 
     # Numbers go to the partitions in turn, and each was acknowledged.

@@ -16,13 +16,16 @@ TRANSACTION_MS = 5000
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
 
 VERSIONS = ("4.4.0", "2.8.2", "1.1.1")
+# (version, group protocol, brokers) of the full trials
+FULL = [(version, "classic", 3) for version in VERSIONS] + [("4.4.0", "consumer", 3)]
 SEED = int(os.environ.get("KIEL_SEED", 98447))
 
 
-def soak(*values):
-    """Return the parameters of a full trial on each Kafka version and group protocol."""
-    kinds = [(version, "classic") for version in VERSIONS] + [("4.4.0", "consumer")]
-    return [pytest.param(*kind, *values, marks=pytest.mark.soak) for kind in kinds]
+@pytest.fixture(scope="module")
+def one_broker():
+    needs.kafka()
+    with RelayedServers(config=dict(CONFIG, **{"min.insync.replicas": 1})) as started:
+        yield started
 
 
 @pytest.fixture
@@ -52,50 +55,68 @@ def trial_of(tmp_path):
 
 
 @pytest.mark.parametrize("disconnects", [6, pytest.param(40, marks=pytest.mark.soak)])
-def test_exactly_once_across_disconnects(disconnects, trial_of, record_property):
-    needs.kafka()
+def test_exactly_once_across_disconnects(one_broker, disconnects, trial_of, record_property):
+    trial = trial_of(one_broker, "hung-up-%d" % disconnects, brokers=one_broker.relayed)
 
-    async def scene(servers, trial):
-        relays = servers.relays()
+    async def scene():
+        relays = one_broker.relays()
         try:
             await trial.hang_up(relays.values(), disconnects)
             return await trial.faults()
         finally:
             await asyncio.gather(*[relay.close() for relay in relays.values()])
 
-    with RelayedServers(config=dict(CONFIG, **{"min.insync.replicas": 1})) as servers:
-        trial = trial_of(servers, "hung-up", brokers=servers.relayed)
-        faults = asyncio.run(scene(servers, trial))
-    record_property("figures", trial.figures())
-    assert not faults, faults
-
-
-@pytest.mark.parametrize("version, protocol, brokers, kills", [("4.4.0", "classic", 3, (3, 1))] + soak(3, (24, 6)))
-def test_exactly_once_across_member_and_broker_kills(servers, protocol, kills, trial_of, logbook, record_property):
-    trial = trial_of(servers, "killed", group_protocol=protocol)
-
-    async def scene():
-        await trial.run(member_kills=kills[0], broker_kills=kills[1])
-        return await trial.faults()
-
     faults = asyncio.run(scene())
     record_property("figures", trial.figures())
-    logbook.allow("no broker could be reached")
     assert not faults, faults
 
 
-@pytest.mark.parametrize(
-    "version, protocol, brokers, rounds",
-    [("4.4.0", "classic", 1, 1), ("4.4.0", "consumer", 1, 1), ("1.1.1", "classic", 1, 1)] + soak(3, 3),
-)
-def test_paused_member_cannot_commit_its_transaction(servers, protocol, rounds, trial_of, record_property):
-    trial = trial_of(servers, "stopped", group_protocol=protocol, transaction_timeout_ms=TRANSACTION_MS)
+@pytest.fixture
+def check_kills(trial_of, broker_outage, record_property):
+    async def check(servers, protocol, **kills):
+        trial = trial_of(servers, "killed", group_protocol=protocol)
+        await trial.run(**kills)
+        faults = await trial.faults()
+        record_property("figures", trial.figures())
+        assert not faults, faults
 
-    async def scene():
-        await trial.stop(*["produced", "sent"] * rounds)
-        return await trial.faults(), await trial.stopped_with()
+    return check
 
-    faults, (had, written, counted) = asyncio.run(scene())
-    record_property("figures", trial.figures())
-    assert not faults, faults
-    assert had and written == had and counted == []
+
+def test_exactly_once_across_member_and_broker_kills(kafka_cluster, check_kills):
+    asyncio.run(check_kills(kafka_cluster, "classic", member_kills=3, broker_kills=1))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("version, protocol, brokers", FULL)
+def test_exactly_once_across_many_kills(servers, protocol, check_kills):
+    asyncio.run(check_kills(servers, protocol, member_kills=24, broker_kills=6))
+
+
+@pytest.fixture
+def check_pauses(trial_of, record_property):
+    async def check(servers, protocol, moments):
+        trial = trial_of(servers, "paused-" + protocol, group_protocol=protocol, transaction_timeout_ms=TRANSACTION_MS)
+        await trial.stop(*moments)
+        faults, (had, written, counted) = await trial.faults(), await trial.stopped_with()
+        record_property("figures", trial.figures())
+        assert not faults, faults
+        assert had and written == had and counted == []
+
+    return check
+
+
+@pytest.mark.parametrize("protocol, moment", [("classic", "sent"), ("consumer", "produced")])
+def test_paused_member_cannot_commit_its_transaction(one_broker, protocol, moment, check_pauses):
+    asyncio.run(check_pauses(one_broker, protocol, [moment]))
+
+
+@pytest.mark.parametrize("version, brokers", [("1.1.1", 1)])
+def test_paused_member_is_fenced_by_transactional_id(servers, check_pauses):
+    asyncio.run(check_pauses(servers, "classic", ["produced"]))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("version, protocol, brokers", FULL)
+def test_exactly_once_across_many_pauses(servers, protocol, check_pauses):
+    asyncio.run(check_pauses(servers, protocol, ["produced", "sent"] * 3))

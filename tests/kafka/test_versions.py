@@ -16,13 +16,15 @@ from tornado import gen
 
 from kiel import CooperativeStickyProtocol, GroupedConsumer, ManagedConsumer, Producer, SingleConsumer
 from kiel.exc import UnsupportedVersionError
+from tests.kafka.test_foreign_tools import check_console_consumers
 from tests.support import maven, needs
+from tests.support.consoles import kafka_with_consoles, number_of
 from tests.support.consulting import doctor
 from tests.support.consuming import Noting, gathered
 from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
 from tests.support.managing import App
-from tests.support.old_kafka import PARTITIONS, OldKafka
+from tests.support.old_kafka import PARTITIONS
 from tests.support.waiting import failure, until
 
 pytestmark = pytest.mark.slow
@@ -30,7 +32,7 @@ pytestmark = pytest.mark.slow
 VERSIONS = ("0.8.2.2", "0.9.0.1", "0.10.2.2", "1.1.1", "2.8.2", "3.9.2", "4.4.0")
 # The last Kafka that can have a ZooKeeper; here it has none, but where a test is about that.
 LAST_WITH_ZOOKEEPER = "3.9.2"
-QUICK = dict(max_wait_time=300, retry_backoff_ms=50)
+QUICK = dict(max_wait_time=100, retry_backoff_ms=50)
 
 PAGE = os.path.join(os.path.dirname(__file__), "..", "..", "docs", "compatibility.rst")
 FEATURES = (
@@ -53,21 +55,10 @@ FEATURES = (
 )
 
 
-def number_of(version):
-    return tuple(int(part) for part in version.split("."))
-
-
-def server_of(version, zookeeper):
-    if version in maven.SCALA:
-        return OldKafka(version, zookeeper.address)
-    return KafkaServers(version, config={"num.partitions": PARTITIONS})
-
-
 @pytest.fixture(scope="module", params=VERSIONS)
 def kafka(request, running_zookeeper):
     needs.kafka(request.param)
-    with server_of(request.param, running_zookeeper) as server:
-        server.number = number_of(server.version)
+    with kafka_with_consoles(request.param, running_zookeeper.address, PARTITIONS) as server:
         yield server
 
 
@@ -142,6 +133,11 @@ def test_what_is_produced_is_consumed(kafka, note, logbook):
         assert [(record.key, record.value) for record in found] == contents
         assert [record.offset for record in found] == list(range(len(contents)))
         note(codec or "Producer")
+
+
+@on_loop(timeout=110)
+def test_console_consumers_read_what_kiel_writes(kafka):
+    yield check_console_consumers(kafka)
 
 
 @on_loop(timeout=60)

@@ -145,6 +145,19 @@ def wait_for_partitions(ports, name, count):
             time.sleep(0.02)
 
 
+def wait_for_metadata(ports, condition):
+    """Wait until `condition(topic, partition)` holds for every partition in the metadata of every broker."""
+    deadline = time.time() + 3 * ANSWER_SECONDS
+    for port in ports:
+        while True:
+            topics = call(port, MetadataRequest(topics=None), 4).topics
+            pending = [(each.name, part) for each in topics for part in each.partitions if not condition(each, part)]
+            if not pending:
+                break
+            assert time.time() < deadline, "the broker at port %d reports %r" % (port, pending)
+            time.sleep(0.1)
+
+
 def _partitions_led(port, name):
     answer = metadata(port, [name])
     if answer is None:

@@ -20,15 +20,15 @@ def number_of(version):
 VERSIONS = tuple(sorted(maven.SCALA, key=number_of)) + (LAST_WITH_ZOOKEEPER, maven.KAFKA)
 
 
-def kafka_with_consoles(version, zookeeper):
+def kafka_with_consoles(version, zookeeper, partitions=1):
     """One broker of that version, to be entered. Those with the old way of keeping a cluster use `zookeeper`."""
     if version in maven.SCALA:
-        return OldKafkaWithConsoles(version, zookeeper)
-    return KafkaWithConsoles(version)
+        return OldKafkaWithConsoles(version, zookeeper, {"num.partitions": partitions})
+    return KafkaWithConsoles(version, config={"num.partitions": partitions})
 
 
 class Consoles(object):
-    """A broker's tools. Its topics are made when they are first asked for, with one partition."""
+    """A broker's tools. Its topics are made when they are first asked for."""
 
     @property
     def number(self):
@@ -81,9 +81,6 @@ class Consoles(object):
 
 
 class OldKafkaWithConsoles(Consoles, OldKafka):
-    def __init__(self, version, zookeeper):
-        super(OldKafkaWithConsoles, self).__init__(version, zookeeper, {"num.partitions": 1})
-
     @property
     def _data(self):
         return os.path.join(self._server.directory, "data")

@@ -124,6 +124,7 @@ class KafkaServers(object):
             if not server.running:
                 self._launch(broker_id)
         self.wait_until_ready()
+        admin.wait_for_metadata(self._running_ports(), lambda _, each: len(each.isr_nodes) == len(each.replica_nodes))
 
     def log(self, broker_id):
         """What the broker has logged (warnings and errors)."""

@@ -33,3 +33,17 @@ class RelayedServers(KafkaServers):
         settings["advertised.listeners"] += ",RELAYED://127.0.0.1:%d" % advertised
         settings["listener.security.protocol.map"] = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,RELAYED:PLAINTEXT"
         return settings
+
+
+def shared_cluster():
+    """Return the three brokers behind the kafka_cluster fixture. Each is in its own rack."""
+    config = {
+        "min.insync.replicas": 2,
+        "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+        # The periodic election would move leaders in the middle of an unrelated test.
+        "auto.leader.rebalance.enable": "false",
+        "broker.heartbeat.interval.ms": 500,
+        "group.min.session.timeout.ms": 1000,
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms": 1000,
+    }
+    return RelayedServers(brokers=3, config=config, racks={1: "north", 2: "east", 3: "south"})

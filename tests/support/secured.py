@@ -1,6 +1,5 @@
 """Real Kafkas with TLS, SASL and an authorizer: one broker each, with a listener for every kind of security."""
 import base64
-import contextlib
 import json
 import os
 import time
@@ -178,13 +177,9 @@ class OldSecuredKafka(OldKafka):
         return self.security.settings(super(OldSecuredKafka, self)._settings())
 
 
-@contextlib.contextmanager
 def server(security, zookeeper):
-    """A Kafka with this Security that is ready for its users; an old one keeps its nodes in `zookeeper`."""
-    kafka = OldSecuredKafka(security, zookeeper) if security.version in OLD else SecuredServers(security)
-    with kafka:
-        kafka.let_in()
-        yield kafka
+    """A Kafka with this Security, to be entered; an old one keeps its nodes in `zookeeper`."""
+    return OldSecuredKafka(security, zookeeper) if security.version in OLD else SecuredServers(security)
 
 
 def _store(path):
