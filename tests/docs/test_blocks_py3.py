@@ -400,7 +400,9 @@ def test_a_web_application_ends_with_its_worker(kiel_cluster, code):
 
 
 @plays("docs/admin.rst", "async with kiel.Admin", "except kiel.AdminError", "reset_offsets")
-def test_an_admin(kafka, capsys, code):
+def test_an_admin(kafka, capsys, monkeypatch, code):
+    # The first example describes a topic that it has just created, which a busy broker learns of late.
+    monkeypatch.setattr("kiel.clients.admin.routing.UNKNOWN_SECONDS", 60)
     application = Application(kafka.bootstrap)
 
     async def scene():

@@ -301,7 +301,7 @@ def test_flights_are_sent_and_ctrl_c_ends_it(start):
     async def visit():
         await dashboard.serves()
         client, events, url = httpclient.AsyncHTTPClient(), [], "http://127.0.0.1:%d/" % dashboard.port
-        reading = asyncio.ensure_future(client.fetch(url + "events", streaming_callback=events.append, request_timeout=0))
+        reading = client.fetch(url + "events", streaming_callback=events.append, request_timeout=0)
         await until(lambda: b"".join(events).count(b'data: {"') > 100)
         told = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b'data: {"')]
         assert told[99]["count"] == 100 and {"carrier", "flight", "origin", "dest"} <= set(told[99]["flight"])

@@ -29,11 +29,14 @@ class Peer(ZooKeeperServer):
         self.number, self._addresses = number, addresses
         self._times = {"tickTime": tick_ms, "initLimit": init_limit, "syncLimit": sync_limit}
 
+    def _is_ready(self):
+        # It serves clients only after an election, which needs the other peers.
+        return self.ask(b"ruok") == b"imok"
+
     def _settings(self):
         with open(self._path("myid"), "w") as target:
             target.write("%d" % self.number)
         settings = dict(super(Peer, self)._settings(), dataDir=self._server.directory, **self._times)
-        settings["4lw.commands.whitelist"] = "ruok,srvr"
         settings.update(("server.%d" % each, "127.0.0.1:%d:%d" % ports) for each, ports in self._addresses.items())
         return settings
 

@@ -51,7 +51,7 @@ class ZooKeeperServer(object):
 
     def wait_until_ready(self):
         end = time.time() + START_SECONDS
-        while self.ask(b"ruok") != b"imok":
+        while not self._is_ready():
             assert self._server.running and time.time() < end, self._server.log()[-4000:]
             time.sleep(0.05)
 
@@ -83,6 +83,10 @@ class ZooKeeperServer(object):
         except socket.error:
             return b""
 
+    def _is_ready(self):
+        # It answers ruok while it still drops clients.
+        return b"Mode: " in self.ask(b"srvr")
+
     def _path(self, name):
         return os.path.join(self._server.directory, name)
 
@@ -97,5 +101,5 @@ class ZooKeeperServer(object):
             "forceSync": "no",
             "maxClientCnxns": 0,
             "admin.enableServer": "false",
-            "4lw.commands.whitelist": "ruok",
+            "4lw.commands.whitelist": "ruok,srvr",
         }
