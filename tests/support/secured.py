@@ -65,7 +65,7 @@ class Security(object):
         is_old = version == "0.10.2.2"
         self.mechanisms = ["PLAIN"] + SCRAM + ([] if is_old else ["OAUTHBEARER"]) + (["GSSAPI"] if kdc else [])
         self.listeners = LISTENERS if is_old else dict(LISTENERS, **SPECIAL)
-        self.ports = {}
+        self.ports = dict(zip(self.listeners, free_ports(len(self.listeners))))
         self._certificate, self._kdc = certificate, kdc
         self._trust_store = authority.trust_store()
         self._stores = {
@@ -103,8 +103,6 @@ class Security(object):
     def settings(self, settings):
         """What the `settings` of a Kafka with a PLAINTEXT listener become with all the others, on free ports."""
         plain = settings["listeners"].split(",")[0]
-        free = [port for port in free_ports(len(self.listeners) + 2) if str(port) not in settings["listeners"]]
-        self.ports = dict(zip(self.listeners, free))
         added = sorted(self.ports.items())
         secured = {
             "listeners": ",".join([settings["listeners"]] + ["%s://127.0.0.1:%d" % each for each in added]),
