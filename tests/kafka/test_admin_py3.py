@@ -195,7 +195,7 @@ def test_offsets_are_found_by_time_set_and_restored(kafka):
     assert (yield admin.offsets_at(name, 1500)) == {name: {0: (1, 2000), 1: None}}
     assert (yield admin.set_offsets(name, {name: {0: 2}})) == {name: {0: None}}
     previous = yield admin.set_offsets(name, {name: {0: 1, 1: 99}})
-    assert (yield admin.set_offsets(name, previous)) == {name: {0: 1, 1: 99}}
+    assert (yield admin.set_offsets(name, previous)) == {name: {0: (1, "set by kiel"), 1: (99, "set by kiel")}}
     assert (yield admin.committed(name)) == {name: {0: 2}}
 
     error = yield failure(admin.reset_offsets(name, {name: [0, 7], "admin-missing": [0]}, to=Admin.END))
