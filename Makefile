@@ -27,13 +27,13 @@ COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/tes
 # Many tests wait for sockets or servers, so there are more workers than cores.
 test: $(VENV)/test.stamp
 	$(VENV)/bin/pytest -n 4 --dist worksteal -m "not slow and not soak and not kafka"
-	$(VENV)/bin/pytest -n 4 --dist loadfile -m "not slow and not soak and kafka"
+	$(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "not slow and not soak and kafka"
 
 test-all: lint docs test-slow test-pythons
 
 test-slow: $(VENV)/test.stamp
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
-	$(VENV)/bin/pytest -n 4 --dist loadfile --no-loadscope-reorder -m "slow and not soak"
+	$(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "slow and not soak"
 
 TOX_OPTIONS := $(if $(CI),--skip-missing-interpreters=false)
 test-pythons: $(TOOLS)/stamp

@@ -8,7 +8,7 @@ import pytest
 import six
 
 from tests.support import kafka as kafka_servers
-from tests.support import kerberos, needs, secrets, virtual_time
+from tests.support import kerberos, needs, relayed, scheduling, secrets, virtual_time
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
@@ -127,7 +127,7 @@ def kafka():
 @pytest.fixture(scope="session")
 def three_brokers():
     needs.kafka()
-    with kafka_servers.KafkaServers(brokers=3, config={"min.insync.replicas": 2}) as servers:
+    with relayed.shared_cluster() as servers:
         yield servers
 
 
@@ -173,6 +173,11 @@ def spans(provided_spans):
     """A tests.support.spans.Spans: what OpenTelemetry records while this test runs (Python 3)."""
     with provided_spans.recorded():
         yield provided_spans
+
+
+def pytest_configure(config):
+    if config.getoption("loadgroup", False):
+        config.pluginmanager.register(scheduling.ServerGroups())
 
 
 def pytest_collection_modifyitems(items):
