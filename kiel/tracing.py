@@ -132,7 +132,7 @@ def fail(span, error, text):
     span.set_status(opentelemetry.trace.StatusCode.ERROR, text)
 
 
-def tell_of(error):
+def log_failure(error):
     # type: (Exception) -> None
     """Log the first OpenTelemetry failure that prevents a span."""
     global _has_failed
@@ -140,3 +140,6 @@ def tell_of(error):
         _has_failed = True
         text = "OpenTelemetry failed, so some records have no span (further errors are not logged): %s: %s"
         log.warning(text, type(error).__name__, exc.text_of(error))
+
+
+tell_of = log_failure

@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 RATE_WINDOW_SECONDS = 0.1
 
 
-class LockTracker(OffsetTracker):
+class ShareOffsetTracker(OffsetTracker):
     """Schedules acquired records, and acknowledges each when it is finished. Its length is their number."""
 
     def __init__(self, options: Options) -> None:
@@ -98,7 +98,7 @@ class LockTracker(OffsetTracker):
 class ShareRunner(BaseRunner):
     """The fetcher's Receiver while ``process()`` runs."""
 
-    _tracker: LockTracker
+    _tracker: ShareOffsetTracker
 
     def __init__(
         self, fetcher: ShareFetcher, member: Any, holds: Holds, handler: Callable[..., Any], options: Options,
@@ -106,7 +106,8 @@ class ShareRunner(BaseRunner):
     ) -> None:  # fmt: skip
         consumer = fetcher.client
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
-        super().__init__(consumer, LockTracker(options), deserializer, holds, handler, options, dead_letters, retries)
+        tracker = ShareOffsetTracker(options)
+        super().__init__(consumer, tracker, deserializer, holds, handler, options, dead_letters, retries)
         self._fetcher, self._member = fetcher, member
         self._finished: asyncio.Future[None] = self._loop.create_future()
         self._drain_until = self._next_probe = -math.inf

@@ -43,7 +43,7 @@ class Spans:
             opentelemetry.context.attach(trace.set_span_in_context(span, context))
             return span
         except Exception as error:  # tracing may run application code
-            tracing.tell_of(error)
+            tracing.log_failure(error)
             return None
 
     def end(self, span: Any, error: Optional[BaseException]) -> None:
@@ -59,7 +59,7 @@ class Spans:
             finally:
                 span.end()
         except Exception as failure:  # tracing may run application code
-            tracing.tell_of(failure)
+            tracing.log_failure(failure)
 
     def unreadable(self, record: Any, error: BaseException) -> None:
         """Emit a failed span for a Record that cannot be deserialized."""
@@ -68,7 +68,7 @@ class Spans:
         try:
             span = self._start(tracing.api(), record, tracing.context_in(record.headers))
         except Exception as failure:  # tracing may run application code
-            tracing.tell_of(failure)
+            tracing.log_failure(failure)
         else:
             self.end(span, error)
 
