@@ -178,7 +178,7 @@ class _LoopClients:
     def _track_lag(self) -> None:
         """Keep end offsets current for a metric reader that runs on the event loop, where it cannot wait for them."""
         for each in metric_definitions.end_offset_lookups(self._named.values()):
-            each.are_wanted()
+            each.keep_refreshing()
         self._loop.call_later(LAG_POLL_SECONDS, self._track_lag)
 
     def add(self, clients: Iterable[Any]) -> Dict[str, Any]:

@@ -193,6 +193,8 @@ def test_gap_is_reported_once_without_other_users_count(transport, options, meth
             await until(lambda: page.has_gap and page.data == buffered)
             assert page.missed == 1
             again = transport(site, page.last)
+            # The next record evicts one, which would be another gap for a browser that is not connected yet.
+            await until(lambda: stream.spectator_count == 2)
             append([200])
             await again.until(1)
             assert (again.data, again.missed, again.has_gap) == (["200"], 0, False)
