@@ -138,7 +138,7 @@ class RecordDeserializer(object):
         if isinstance(self.key_deserializer, Serde):
             requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True)
         if isinstance(self.deserializer, Serde):
-            requests += self.deserializer.prefetch([(each.value, each.headers) for each in records], False) or ()
+            requests += self.deserializer.prefetch([(each.value, each.headers) for each in records], False)
         return requests
 
 

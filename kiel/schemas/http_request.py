@@ -16,8 +16,8 @@ from kiel import clock, futures
 from kiel.connection import reaching
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
-# How long an abandoned step may take to end
-CLEANUP_SECONDS = 1.0
+# An aborted step ends within a few event-loop iterations, or never if asyncio.run() has cancelled its tasks.
+CLEANUP_SECONDS = 0.1
 
 
 async def fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **options: Any) -> HTTPResponse:

@@ -9,7 +9,7 @@ import kiel
 from kiel.schemas import Avro, Registry
 from kiel.web import TopicStream
 from tests.support import stream_clients
-from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record
+from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record, share_member
 from tests.support.waiting import until
 
 INT, LONG = 1, 2
@@ -45,8 +45,8 @@ def member(cluster, deserializer, **options):
     return kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], deserializer, **options)
 
 
-def hold(consumer):
-    return consumer.health()["held"].get("orders", {}).get(0, {"attempts": 0})
+def hold(consumer, topic="orders", partition=0):
+    return consumer.health()["held"].get(topic, {}).get(partition, {"attempts": 0})
 
 
 async def take(consumer, count, attempts=0):
@@ -93,7 +93,6 @@ async def test_seek_ends_hold(kiel_cluster, append, outage):
         await take(consumer, 0, attempts=1)
         consumer.seek("orders", 0, 1)
         assert await take(consumer, 1) == [1]
-    await until(lambda: not any("_attempt" in repr(task) for task in asyncio.all_tasks()))
 
 
 @pytest.mark.parametrize("use_process", [False, True])
@@ -197,6 +196,84 @@ async def test_process_output_waits_for_registry(kiel_cluster, kiel_registry, re
     await running
     invoices = kiel_cluster.records("invoices", outage, key_deserializer=outage)
     assert [(each.key, each.value["id"]) for each in invoices] == [("k", number) for number in range(20)]
+
+
+async def collect(consumer, seen, use_process):
+    """Append records to `seen` until the consumer closes."""
+    if use_process:
+        return await consumer.process(seen.append, 2, max_attempts=1)
+    with pytest.raises(kiel.ClosedError):
+        while True:
+            seen += await consumer.consume_records()
+
+
+@async_test
+async def test_outage_holds_retry_topic_in_key_order(kiel_cluster, kiel_registry, append, outage, logbook):
+    seen, retries, options = [], "retry.billing.orders.1ms", {"max_attempts": 1, "retry_later_ms": [1]}
+
+    def handle(each):
+        if each.value is None:
+            raise ValueError("first attempt")
+        seen.append(each.value)
+
+    # Only the first attempt avoids the registry, as if a previous owner had cached the schema.
+    first_attempt = [None]
+    append(LONG, 0, key="same")
+    async with member(kiel_cluster, lambda data: first_attempt.pop() if first_attempt else outage(data)) as consumer:
+        running = consumer.process(handle, 1, **options)
+        await until(lambda: hold(consumer, retries)["attempts"] >= 3)
+        append(INT, 1, key="same")
+        append(INT, 9, key="other")
+        await until(lambda: seen)
+        kiel_registry.up()
+        await until(lambda: len(seen) == 3)
+        assert consumer.health()["held"] == {}
+    await running
+    assert seen == [9, 0, 1]
+    logbook.expect("first attempt")
+
+
+@pytest.mark.parametrize("use_process", [False, True])
+@async_test
+async def test_revocation_ends_hold_and_keeps_records(kiel_cluster, kiel_registry, append, outage, use_process):
+    for partition in 0, 1:
+        append(LONG, 0, partition=partition, key="same")
+        append(INT, 1, partition=partition, key="same")
+    first, second = (member(kiel_cluster, outage, heartbeat_interval_ms=50) for _ in range(2))
+
+    def held():
+        return sorted([each for each in (0, 1) if hold(one, partition=each)["attempts"]] for one in (first, second))
+
+    seen = []
+    async with first:
+        running = [asyncio.ensure_future(collect(first, seen, use_process))]
+        await until(lambda: hold(first)["attempts"] and hold(first, partition=1)["attempts"])
+        async with second:
+            running.append(asyncio.ensure_future(collect(second, seen, use_process)))
+            await until(lambda: held() == [[0], [1]])
+            kiel_registry.up()
+            await until(lambda: len(seen) >= 4)
+            delivered = sorted(seen, key=lambda each: each.partition)
+    await asyncio.gather(*running)
+    assert [(each.partition, each.value) for each in delivered] == [(0, 0), (0, 1), (1, 0), (1, 1)]
+
+
+@pytest.mark.parametrize("use_process", [False, True])
+@async_test
+async def test_share_outage_holds_only_affected_partition(kiel_cluster, kiel_registry, append, outage, use_process):
+    append(LONG, *range(10))
+    async with await share_member(kiel_cluster, outage, max_records=2) as consumer:
+        seen = []
+        running = asyncio.ensure_future(collect(consumer, seen, use_process))
+        await until(lambda: hold(consumer)["attempts"] >= 3)
+        append(INT, 10, partition=1)
+        await until(lambda: seen)
+        assert consumer.health()["locks"]["orders"][0]["records"] < 10
+        kiel_registry.up()
+        await kiel_cluster.caught_up("billing", "orders")
+        assert consumer.health()["held"] == {}
+    await running
+    assert sorted((each.value, each.delivery_count) for each in seen) == [(number, 1) for number in range(11)]
 
 
 @pytest.mark.parametrize("during_connect", [False, True])

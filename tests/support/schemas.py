@@ -5,6 +5,7 @@ import struct
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 
+import kiel
 from kiel import serde
 
 
@@ -40,6 +41,14 @@ async def encode(form, value, topic="orders", is_key=False):
 
 async def decode(form, data, headers=None):
     return await serde.when_ready(lambda: form.decoder("orders", False)(data, headers), 60000)
+
+
+async def share_member(cluster, deserializer, **options):
+    """Return a ShareConsumer that reads "orders" from the beginning."""
+    async with kiel.Admin(cluster.brokers) as admin:
+        await admin.alter_configs("group", {"billing": {"share.auto.offset.reset": "earliest"}})
+    options.update(deserializer=deserializer, max_wait_time=50)
+    return kiel.ShareConsumer(cluster.brokers, "billing", ["orders"], **options)
 
 
 def message_class(name, *files):
