@@ -17,8 +17,8 @@ TITLE = "Rolling restart with KIP-848"
 DESCRIPTION = (
     "A kiel group and a confluent-kafka group of ten members each consume 500 records/s from 30 partitions, with "
     "default client and broker timings. Every 2.5 s one member of each is replaced. A stall is the time between two "
-    "batches of a partition; a record arrives about every 60 ms. For retained partitions it excludes time in which "
-    "the broker received no records."
+    "batches of a partition; a record arrives about every 60 ms. For retained partitions it starts when the broker "
+    "has the next record, and excludes time in which the producer was stalled."
 )
 
 MEMBERS, PARTITIONS, RESTART_SECONDS = 10, 30, 2.5
@@ -84,6 +84,8 @@ class RestartedGroup:
             before, previous[batch.partition] = previous.get(batch.partition, began), batch.time
             if batch.time > began:
                 has_moved = any(before < tenure.began <= batch.time for tenure in tenures[batch.partition])
+                if not has_moved:
+                    before = max(before, self._flow.appended.get((batch.partition, batch.first), before))
                 stall = group_log.Standstill(batch.partition, before, batch.time, batch.first)
                 (moved if has_moved else retained).append(stall)
         # The correction is slow, so only the longest stalls get it.
