@@ -133,7 +133,7 @@ class BrokerMember(Member):
     @property
     def awaits_application(self):  # type: ignore[override]
         # type: () -> Any
-        return self.machine.state == "rebalance announced"
+        return self.machine.state == self.machine.draining_state
 
     @property
     def group_topics(self):

@@ -29,22 +29,25 @@ Settings = collections.namedtuple(
 )
 Settings.__new__.__defaults__ = (0,)
 
-# The states in which a member has an assignment and may commit
-SETTLED = ("stable", "rebalance announced", "revoking", "parting", "withdrawing")
+# A transition table's names for the triggers that MembershipMachine fires
+Triggers = collections.namedtuple("Triggers", "poll poll_timeout left")
 
 
 class MembershipMachine(object):
-    """Tracks the session, the application's presence, retries and departure. Public attributes are read-only.
+    """Tracks the session, the poll interval, retries and departure. Public attributes are read-only.
 
     ``coordinator`` is a broker id or None. ``generation`` is -1 outside the group. ``owned`` is a set of
     (topic, partition), and ``is_in_doubt`` is true while the session may have expired. ``error`` is the last error
     raised to the application.
 
-    A subclass supplies ``transitions``, {(state, trigger): next state}, and ``joining_states``.
+    A subclass supplies ``transitions``, {(state, trigger): next state}, and the other class attributes.
     """
 
     transitions = {}  # type: Dict[Tuple[str, str], str]
+    triggers = Triggers("", "", "")
     joining_states = ()  # type: Tuple[str, ...]
+    assigned_states = ()  # type: Tuple[str, ...]  # the member has an assignment and may commit
+    draining_state = ""  # a revocation waits for the application's batch
 
     def __init__(self, settings):
         # type: (Settings) -> None
@@ -85,7 +88,7 @@ class MembershipMachine(object):
         # type: () -> Optional[float]
         """When the next Tick is due, or None."""
         times = [self._request_deadline(), self.session_ends]
-        if self._presence_counts():
+        if self._is_poll_timer_running():
             times.append(self._back_by)
         if self.state == "leaving":
             times.append(self._leave_by)
@@ -102,7 +105,7 @@ class MembershipMachine(object):
     def is_settled(self):
         # type: () -> bool
         """Whether the member has an assignment."""
-        return self.state in SETTLED
+        return self.state in self.assigned_states
 
     @property
     def outstanding(self):
@@ -194,8 +197,8 @@ class MembershipMachine(object):
     def _application_back(self, event):
         # type: (Any) -> None
         self._back_by = None
-        if (self.state, "application back") in self.transitions:
-            self._move("application back")
+        if (self.state, self.triggers.poll) in self.transitions:
+            self._move(self.triggers.poll)
             if self.state == "fenced":
                 self._actions.append(Tell(self.error))
 
@@ -207,21 +210,21 @@ class MembershipMachine(object):
         # type: () -> bool
         return self._back_by is None
 
-    def _presence_counts(self):
+    def _is_poll_timer_running(self):
         # type: () -> bool
         # A member in doubt stays, because it could not commit before leaving.
-        may_go = (self.state, "stayed away") in self.transitions and self._departure is None and not self.is_in_doubt
-        return may_go and self._back_by is not None
+        may_leave = (self.state, self.triggers.poll_timeout) in self.transitions and not self.is_in_doubt
+        return may_leave and self._departure is None and self._back_by is not None
 
     def _tick(self, event):
         # type: (Any) -> None
-        if self._back_by is not None and self.now >= self._back_by and self._presence_counts():
+        if self._back_by is not None and self.now >= self._back_by and self._is_poll_timer_running():
             text = (
                 "group %s: left the group because consume() was not called for %g s; consume "
                 "smaller batches or raise max_poll_interval_ms"
             )
             self._actions.append(Warn(text % (self.settings.group, self.settings.max_poll_interval)))
-            self._departure = "stayed away"
+            self._departure = self.triggers.poll_timeout
 
     # -- errors
 
@@ -246,7 +249,7 @@ class MembershipMachine(object):
         self._failures += self._counts_as_failure(error)
         is_joining = self.state in self.joining_states
         if self._tries >= self.settings.max_retries and self.state == "leaving":
-            return self._move("gone")
+            return self._move(self.triggers.left)
         if self._failures >= self.settings.max_retries and is_joining and not self.owned:
             self.error = RebalanceError(self.settings.group, self._failures, error)
             return self._move("exhausted")
@@ -303,7 +306,7 @@ class MembershipMachine(object):
     def _left(self, event):
         # type: (Any) -> None
         self._request = None
-        self._move("gone")
+        self._move(self.triggers.left)
 
     def _enter_away(self, before):
         # type: (str) -> None

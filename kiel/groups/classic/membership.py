@@ -83,7 +83,7 @@ from kiel.groups.actions import (
     SendSync,
 )
 from kiel.groups.classic.transitions import SETTLING, SPEAKS, TRANSITIONS, TRYING
-from kiel.groups.machine import LEAST_PAUSE, MembershipMachine
+from kiel.groups.machine import LEAST_PAUSE, MembershipMachine, Triggers
 from kiel.protocol import errors
 
 FOLLOWED_SECONDS = 1.0  # for so long a cooperative rebalance is likely to be followed by the next
@@ -97,6 +97,9 @@ class Membership(MembershipMachine):
 
     transitions = TRANSITIONS
     joining_states = TRYING
+    assigned_states = ("stable", "rebalance announced", "revoking", "parting", "withdrawing")
+    draining_state = "rebalance announced"
+    triggers = Triggers(poll="application back", poll_timeout="stayed away", left="gone")
 
     def __init__(self, settings):
         super(Membership, self).__init__(settings)

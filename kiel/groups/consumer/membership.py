@@ -22,7 +22,7 @@ from kiel.groups import events, verdict
 from kiel.groups.actions import Adopt, FindCoordinator, Revoke, SendGroupHeartbeat, SendLeave, Warn
 from kiel.groups.consumer.reconciliation import Reconciliation
 from kiel.groups.consumer.transitions import TRANSITIONS
-from kiel.groups.machine import LEAST_PAUSE, MembershipMachine
+from kiel.groups.machine import LEAST_PAUSE, MembershipMachine, Triggers
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
@@ -39,6 +39,9 @@ class HeartbeatMembership(MembershipMachine):
 
     transitions = TRANSITIONS
     joining_states = ("joining", "releasing")
+    assigned_states = ("stable", "reconciling", "revoking", "prepare leaving", "prepare stale")
+    draining_state = "reconciling"
+    triggers = Triggers(poll="poll", poll_timeout="poll timeout", left="leave completed")
 
     def __init__(self, settings, member_id):
         # type: (Settings, str) -> None
@@ -48,8 +51,8 @@ class HeartbeatMembership(MembershipMachine):
         self._partitions = Reconciliation()
         self._revoking = {}  # type: Dict[bytes, FrozenSet[int]]
         self._topic_names = {}  # type: Mapping[bytes, str]
-        self._has_news = False  # a change that the coordinator must learn immediately
-        self._owes_callback = False  # a join or revocation that no Adopt has announced yet
+        self._must_report = False  # a change that the coordinator must learn immediately
+        self._is_callback_due = False  # a join or revocation that no Adopt has announced yet
         self._may_be_member = False
         self._release_by = None  # type: Optional[float]
 
@@ -63,7 +66,7 @@ class HeartbeatMembership(MembershipMachine):
     def is_stale(self):
         # type: () -> bool
         """Whether the member has left the group because max_poll_interval passed."""
-        return self.state == "away"
+        return self.state == "stale"
 
     def _apply(self, event):
         # type: (Any) -> None
@@ -81,10 +84,10 @@ class HeartbeatMembership(MembershipMachine):
     def _settle(self):
         # type: () -> None
         self._depart()
-        self._follow(_WHEN)
+        self._follow(_AUTOMATIC)
         if self.state == "stable":
             self._adopt()
-        elif self.state in ("parting", "withdrawing") and self._task is None:
+        elif self.state in ("prepare leaving", "prepare stale") and self._task is None:
             self._revoke(self._partitions.owned, self.owned)
         due = self._request_deadline()
         if due is not None and self.now >= due:
@@ -102,7 +105,7 @@ class HeartbeatMembership(MembershipMachine):
         # type: () -> Optional[float]
         if self._request is not None or not (self.is_settled or self.state in ("joining", "releasing", "leaving")):
             return None
-        if self._has_news and self.is_settled and not self._tries:
+        if self._must_report and self.is_settled and not self._tries:
             return self.now
         return max(self._send_at, self._sent_at.get(self._next_request(), float("-inf")) + LEAST_PAUSE)
 
@@ -113,13 +116,13 @@ class HeartbeatMembership(MembershipMachine):
             self._ask(kind)
         elif kind is SendLeave:
             self._ask(kind, self.member_id)
-        elif self._has_news or self._tries or self.state == "joining":
-            self._has_news, self._may_be_member = False, True
+        elif self._must_report or self._tries or self.state == "joining":
+            self._must_report, self._may_be_member = False, True
             self._ask(kind, self.member_id, max(0, self.generation), sorted(self._topics), self._partitions.claimed())
         else:
             self._ask(kind, self.member_id, self.generation, None, None)
 
-    def _heartbeat_answered(self, event):
+    def _heartbeat_succeeded(self, event):
         # type: (Any) -> None
         sent, self._request = self._sent_at[SendGroupHeartbeat], None
         is_reassigned = event.assignment is not None and event.assignment != self._partitions.target
@@ -127,18 +130,18 @@ class HeartbeatMembership(MembershipMachine):
             self._partitions.assign(event.assignment)
             self.giving_up = self._partitions.by_name(self._partitions.surplus)
             # A revocation is reported when it is complete.
-            self._has_news = self._has_news or not self.giving_up
+            self._must_report = self._must_report or not self.giving_up
         if is_reassigned or event.epoch != self.generation:
             self._rebalanced_at = self.now
         self.generation, self.has_joined, self.heartbeat_answered_at = event.epoch, True, self.now
         self._tries = self._failures = 0
         self._renewed_until = sent + self.settings.session_timeout
         self._send_at = sent + min(event.interval, self._heartbeat_pause(sent))
-        self._move("heartbeat answered")
+        self._move("heartbeat succeeded")
 
     def _enter_joining(self, before):
         # type: (str) -> None
-        self._owes_callback = True
+        self._is_callback_due = True
         self._send_at = max(self.now, self._restart_at)
         if before != "releasing":
             self._tries = self._failures = 0
@@ -146,19 +149,19 @@ class HeartbeatMembership(MembershipMachine):
 
     def _subscription_changed(self, event):
         # type: (Any) -> None
-        self._topics, self._has_news, self._rebalanced_at = frozenset(event.topics), True, self.now
+        self._topics, self._must_report, self._rebalanced_at = frozenset(event.topics), True, self.now
 
     # -- reconciliation
 
-    def _topics_named(self, event):
+    def _update_topic_names(self, event):
         # type: (Any) -> None
         self._topic_names = event.names
 
     def _adopt(self):
         # type: () -> None
         added = self._partitions.adopt(self._topic_names)
-        if added or self._owes_callback:
-            self._owes_callback = False
+        if added or self._is_callback_due:
+            self._is_callback_due = False
             self._actions.append(Adopt(added, self.owned))
             self.owned |= added
 
@@ -176,7 +179,7 @@ class HeartbeatMembership(MembershipMachine):
         self._partitions.release(self._revoking)
         self.owned -= self._task.partitions
         self.giving_up -= self._task.partitions
-        self._task, self._has_news, self._owes_callback = None, True, True
+        self._task, self._must_report, self._is_callback_due = None, True, True
 
     def _drop(self):
         # type: () -> None
@@ -191,29 +194,29 @@ class HeartbeatMembership(MembershipMachine):
         trigger, name = verdict.word(error), getattr(error, "name", None)
         self._note_failure(request, error)
         if self.state == "releasing" or (self.state == "leaving" and trigger != "retry"):
-            self._move("gone")
+            self._move("leave completed")
         elif trigger == "retry":
             self._try_again(error)
         elif isinstance(request, FindCoordinator):
-            self._end_membership("refused", error)
+            self._end_membership("non-retriable error", error)
         elif self.state != "joining":
             self._end_membership("lost" if name == "GROUP_ID_NOT_FOUND" else trigger, error)
         elif name == "UNRELEASED_INSTANCE_ID":
             self._await_release(error)
         elif trigger == "lost":
             # A coordinator that still has this member's previous epoch may fence epoch 0.
-            self._try_again(error, "id in use")
+            self._try_again(error, "unreleased id")
         else:
             self._end_membership(trigger, error)
 
     def _end_membership(self, trigger, error):
         # type: (str, Exception) -> None
-        if trigger == "lost" or self.state in ("parting", "withdrawing"):
+        if trigger == "lost" or self.state in ("prepare leaving", "prepare stale"):
             self._lose(text_of(error))
             self._move("lost")
         else:
             self.error = error
-            self._move("fenced" if trigger == "fenced" else "refused")
+            self._move("fenced" if trigger == "fenced" else "non-retriable error")
 
     def _await_release(self, error):
         # type: (Exception) -> None
@@ -222,10 +225,10 @@ class HeartbeatMembership(MembershipMachine):
             text = "group %s: group_instance_id is in use; waiting up to %g s for its holder to leave or expire"
             self._actions.append(Warn(text % (self.settings.group, RELEASE_SECONDS)))
         if self.now >= self._release_by:
-            return self._end_membership("refused", error)
+            return self._end_membership("non-retriable error", error)
         self._send_at = self.now + self.settings.retry_backoff(self._tries)
         self._count_try()
-        self._move("id in use")
+        self._move("unreleased id")
 
     def _commit_failed(self, event):
         # type: (Any) -> None
@@ -253,21 +256,21 @@ class HeartbeatMembership(MembershipMachine):
 
 
 # {state: (trigger, condition)}: the transitions that need no event
-_WHEN = {
-    "stable": ("rebalance", lambda self: bool(self.giving_up)),
-    "rebalance announced": ("ready", lambda self: self._is_back() or not self.giving_up),
+_AUTOMATIC = {
+    "stable": ("assignment reduced", lambda self: bool(self.giving_up)),
+    "reconciling": ("batch acknowledged", lambda self: self._is_back() or not self.giving_up),
     "revoking": ("revoked", lambda self: self._task is None),
-    "parting": ("revoked", HeartbeatMembership._has_revoked_all),
-    "withdrawing": ("revoked", HeartbeatMembership._has_revoked_all),
-    "leaving": ("gone", lambda self: not self._may_be_member or self.now >= self._leave_by),
-    "away": ("application back", HeartbeatMembership._is_back),
+    "prepare leaving": ("revoked", HeartbeatMembership._has_revoked_all),
+    "prepare stale": ("revoked", HeartbeatMembership._has_revoked_all),
+    "leaving": ("leave completed", lambda self: not self._may_be_member or self.now >= self._leave_by),
+    "stale": ("poll", HeartbeatMembership._is_back),
 }  # type: Dict[str, Tuple[str, Callable[[Any], bool]]]
 
 _ENTER = {
     "joining": HeartbeatMembership._enter_joining,
     "revoking": HeartbeatMembership._enter_revoking,
     "leaving": HeartbeatMembership._enter_leaving,
-    "away": HeartbeatMembership._enter_away,
+    "stale": HeartbeatMembership._enter_away,
     "failed": HeartbeatMembership._enter_failed,
     "fenced": HeartbeatMembership._enter_fenced,
 }  # type: Dict[str, Callable[[Any, str], None]]
@@ -276,11 +279,11 @@ _HANDLERS = {
     events.Start: HeartbeatMembership._start,
     events.Leave: HeartbeatMembership._leave,
     events.SubscriptionChanged: HeartbeatMembership._subscription_changed,
-    events.TopicsNamed: HeartbeatMembership._topics_named,
+    events.TopicsNamed: HeartbeatMembership._update_topic_names,
     events.ApplicationBack: HeartbeatMembership._application_back,
     events.ApplicationTook: HeartbeatMembership._application_took,
     events.CoordinatorFound: HeartbeatMembership._coordinator_found,
-    events.GroupHeartbeatAnswered: HeartbeatMembership._heartbeat_answered,
+    events.GroupHeartbeatAnswered: HeartbeatMembership._heartbeat_succeeded,
     events.Left: HeartbeatMembership._left,
     events.Failed: HeartbeatMembership._failed,
     events.Revoked: HeartbeatMembership._revoked,
