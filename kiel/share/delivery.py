@@ -175,7 +175,7 @@ class ShareDelivery:
         """Release everything, because the application has exceeded `max_poll_interval_ms`."""
         held = [each for each in self.batch + self.buffer.clear() if not each.acquisition.is_lost]
         for each in held:
-            lost = each.acquisition.ledger.detached(each.acquisition)
+            lost = each.acquisition.locks.detached(each.acquisition)
             each.acknowledge(RELEASE)
             each.acquisition = lost
         if held:

@@ -15,7 +15,7 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import ConfigurationError, ProtocolError
 from kiel.share.leader import LeaderLink
-from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, Ledger, SharePartition
+from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
 
@@ -97,8 +97,8 @@ class ShareFetcher:
         for broker_id in by_leader.keys() - self.links.keys():
             session = ShareSession(self.client.group_name, self.member_id)
             max_idle = self.client.connections_max_idle_ms / 1000.0
-            ledger = Ledger(self.outcomes, self.wake, self._acknowledgement_failed, max_idle)
-            self.links[broker_id] = LeaderLink(self, broker_id, session, ledger)
+            locks = LockTracker(self.outcomes, self.wake, self._acknowledgement_failed, max_idle)
+            self.links[broker_id] = LeaderLink(self, broker_id, session, locks)
         for broker_id, link in self.links.items():
             link.assigned = frozenset(by_leader.get(broker_id, ()))
 
@@ -126,7 +126,7 @@ class ShareFetcher:
         for link in self.links.values():
             if link.is_busy or now < link.not_before:
                 continue
-            acks, is_needed = link.ledger.due(now), bool(link.assigned) and not self._is_closing
+            acks, is_needed = link.locks.due(now), bool(link.assigned) and not self._is_closing
             if link.connection is None:
                 if is_needed:
                     link.connect()
@@ -134,7 +134,7 @@ class ShareFetcher:
                 can_fetch.append((link, acks))
             elif acks:
                 link.acknowledge(acks)
-            elif link.session.is_open and not link.ledger:
+            elif link.session.is_open and not link.locks:
                 link.close_session()
         if can_fetch:
             self._fetch(sorted(can_fetch, key=lambda each: each[0].fetched_at))
@@ -156,7 +156,7 @@ class ShareFetcher:
                 wait = LONG_WAIT_SECONDS
                 if active > link.had_records and (link.had_records or demand < len(leaders)):
                     wait = 0.0
-                elif demand < len(leaders) or link.ledger.has_unacknowledged or (active and len(leaders) > 1):
+                elif demand < len(leaders) or link.locks.has_unacknowledged or (active and len(leaders) > 1):
                     wait = BRIEF_WAIT_SECONDS
                 link.fetch(acks, count, min(wait, self.client.max_wait_time / 2000.0))
                 self.has_fetched = True
@@ -167,7 +167,7 @@ class ShareFetcher:
         due = self._route_at
         for link in self.links.values():
             if not link.is_busy:
-                due = min(due, link.not_before if link.not_before > now else link.ledger.renew_at())
+                due = min(due, link.not_before if link.not_before > now else link.locks.renew_at())
             elif link.requested and link.fetched_at + STALLED_SECONDS > now:
                 due = min(due, link.fetched_at + STALLED_SECONDS)
         if due < self._timer_due:
@@ -239,7 +239,7 @@ class ShareFetcher:
     def locks(self) -> Dict[str, Dict[int, Dict[str, Any]]]:
         """Return {topic: {partition: {"records", "oldest_offset", "oldest_ms"}}} for unacknowledged records."""
         found: Dict[str, Dict[int, Dict[str, Any]]] = {}
-        held = [each for link in self.links.values() for each in link.ledger.acquisitions() if HELD in each.states]
+        held = [each for link in self.links.values() for each in link.locks.acquisitions() if HELD in each.states]
         for each in sorted(held, key=lambda each: (each.since, each.first)):
             offset, age = each.first + each.states.index(HELD), clock.now() - each.since
             oldest = {"records": 0, "oldest_offset": offset, "oldest_ms": age * 1000}
@@ -249,14 +249,14 @@ class ShareFetcher:
 
     def release_all(self) -> None:
         for link in self.links.values():
-            link.ledger.release_all()
+            link.locks.release_all()
 
     async def flush(self, deadline: float) -> Optional[Dict[TP, str]]:
         """Wait for the acknowledgements made so far. Return {partition: reason} of failures, or None on a timeout."""
-        pending, key = [each for link in self.links.values() for each in link.ledger.pending], object()
+        pending, key = [each for link in self.links.values() for each in link.locks.pending], object()
         failed = self._flushes[key] = dict(self._unreported)
         try:
-            if not await self._until(lambda: not any(each in each.ledger.pending for each in pending), deadline):
+            if not await self._until(lambda: not any(each in each.locks.pending for each in pending), deadline):
                 return None
         finally:
             del self._flushes[key]
@@ -270,7 +270,7 @@ class ShareFetcher:
         self.wake()
 
         def is_closed(link: LeaderLink) -> bool:
-            return link.connection is None or not (link.is_busy or link.ledger or link.session.is_open)
+            return link.connection is None or not (link.is_busy or link.locks or link.session.is_open)
 
         await self._until(lambda: all(map(is_closed, self.links.values())), deadline)
 

@@ -9,7 +9,7 @@ from tornado import gen
 from kiel import clock, futures
 from kiel.exc import BrokerConnectionError, KielError, ProtocolError
 from kiel.protocol import errors
-from kiel.share.lock_tracker import AckRange, Acks, Ledger, SharePartition
+from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder
 from kiel.share.session import ShareSession
 
@@ -25,9 +25,9 @@ class LeaderLink:
     ``requested`` is the record limit of the fetch in flight. ``had_records`` describes the previous fetch.
     """
 
-    def __init__(self, fetcher: Any, broker_id: int, session: ShareSession, ledger: Ledger) -> None:
+    def __init__(self, fetcher: Any, broker_id: int, session: ShareSession, locks: LockTracker) -> None:
         self._fetcher, self._client, self._broker_id = fetcher, fetcher.client, broker_id
-        self.session, self.ledger = session, ledger
+        self.session, self.locks = session, locks
         self.assigned: FrozenSet[SharePartition] = frozenset()
         self.is_busy = self.had_records = False
         self.requested = self._failures = 0
@@ -54,7 +54,7 @@ class LeaderLink:
         """The session ends with its connection, and the broker releases its records."""
         self.connection = None
         self.session.reset()
-        self.ledger.lose(self.ledger.acquisitions(), str(connection.cause))
+        self.locks.lose(self.locks.acquisitions(), str(connection.cause))
         self._fetcher.wake()
 
     # -- requests
@@ -114,7 +114,7 @@ class LeaderLink:
         if response.error_code:
             return self._error(response.error_code, response.error_message)
         if response.acquisition_lock_timeout_ms > 0:
-            self.ledger.lock_seconds = response.acquisition_lock_timeout_ms / 1000.0
+            self.locks.lock_seconds = response.acquisition_lock_timeout_ms / 1000.0
         names = {tp.topic_id: tp.topic for tp in self._acks}
         results: Dict[SharePartition, Any] = {}
         for topic in response.responses:
@@ -137,20 +137,20 @@ class LeaderLink:
         self, tp: SharePartition, ranges: List[AckRange], result: Any, is_fetch: bool, response: Any
     ) -> None:
         if result is None:
-            return self.ledger.lose({each.acquisition for each in ranges}, "the response omitted the partition")
+            return self.locks.lose({each.acquisition for each in ranges}, "the response omitted the partition")
         code = result.acknowledge_error_code if is_fetch else result.error_code
         if not code:
-            return self.ledger.confirm(ranges, self._sent_at)
+            return self.locks.confirm(ranges, self._sent_at)
         error = self._error(code, result.acknowledge_error_message if is_fetch else result.error_message, tp)
         if error.name == "INVALID_RECORD_STATE":
-            if self.ledger.refuse(ranges, clock.now()):
+            if self.locks.refuse(ranges, clock.now()):
                 self._fetcher.renewal_refused(error)
         elif _is_leader_error(error):
             self._partition_failed(tp, error, result, response)
         elif error.retriable:
             self._back_off()
         else:
-            self.ledger.lose({each.acquisition for each in ranges}, str(error))
+            self.locks.lose({each.acquisition for each in ranges}, str(error))
 
     def _acquired(self, tp: SharePartition, result: Any, wait: float) -> None:
         ranges = sorted((each.first_offset, each.last_offset, each.delivery_count) for each in result.acquired_records)
@@ -158,7 +158,7 @@ class LeaderLink:
         if bounds != sorted(bounds) or sum(bounds[1::2]) - sum(bounds[::2]) > MAX_ACQUIRED_OFFSETS:
             raise ProtocolError("invalid acquired offsets for %s[%d]" % tp[:2], "share_fetch")
         # After a blocked event loop, the locks are older than the response seems.
-        acquisitions = self.ledger.acquire(tp, ranges, min(clock.now(), self._sent_at + wait))
+        acquisitions = self.locks.acquire(tp, ranges, min(clock.now(), self._sent_at + wait))
         self._decoders.append(AcquiredDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
         self._fetcher.fetched(tp, len(result.records))
 
@@ -166,7 +166,7 @@ class LeaderLink:
         cluster = self._client.cluster
         if _is_leader_error(error):
             # Locks do not move with the leadership.
-            self.ledger.lose(self.ledger.acquisitions(tp), str(error))
+            self.locks.lose(self.locks.acquisitions(tp), str(error))
             cluster.follow({tp[:2]: result.current_leader}, response.node_endpoints)
             if cluster.leader(*tp[:2]) not in (self._broker_id, None):
                 return
@@ -180,14 +180,14 @@ class LeaderLink:
         else:
             is_retriable = getattr(error, "retriable", False)
         if not is_retriable or getattr(error, "name", None) == "SHARE_SESSION_NOT_FOUND":
-            self.ledger.lose(self.ledger.acquisitions(), str(error))
+            self.locks.lose(self.locks.acquisitions(), str(error))
         if not is_retriable:
             self._client.cluster.disconnect(self._broker_id, LANE)
         self._fetcher.request_failed(error, is_retriable, self._failures)
         self._back_off()
 
     def _back_off(self) -> None:
-        self.ledger.expire(clock.now())
+        self.locks.expire(clock.now())
         self.not_before = clock.now() + self._fetcher.tasks.backoff(self._failures)
         self._failures += 1
 

@@ -36,10 +36,10 @@ class SharePartition(NamedTuple):
 class Acquisition:
     """Consecutive offsets that were locked together. ``is_lost`` means that the lock is gone."""
 
-    __slots__ = "ledger", "tp", "first", "last", "delivery_count", "states", "since", "locked_at", "is_lost", "renews"
+    __slots__ = "locks", "tp", "first", "last", "delivery_count", "states", "since", "locked_at", "is_lost", "renews"
 
-    def __init__(self, ledger: Ledger, tp: SharePartition, first: int, last: int, count: int, now: float) -> None:
-        self.ledger, self.tp, self.first, self.last, self.delivery_count = ledger, tp, first, last, count
+    def __init__(self, locks: LockTracker, tp: SharePartition, first: int, last: int, count: int, now: float) -> None:
+        self.locks, self.tp, self.first, self.last, self.delivery_count = locks, tp, first, last, count
         self.states = bytearray(_BYTE[HELD] * (last - first + 1))
         self.since = self.locked_at = now
         self.is_lost, self.renews = False, True
@@ -49,7 +49,7 @@ class Acquisition:
         span = slice(first - self.first, last - self.first + 1)
         if HELD in self.states[span]:
             self.states[span] = self.states[span].replace(_BYTE[HELD], _BYTE[kind])
-            self.ledger.acknowledged(self)
+            self.locks.acknowledged(self)
 
 
 class AckRange(NamedTuple):
@@ -62,7 +62,7 @@ class AckRange(NamedTuple):
 Acks = Dict[SharePartition, List[AckRange]]
 
 
-class Ledger:
+class LockTracker:
     """An acknowledgement stays ``pending`` until the broker confirms it or its lock is lost.
 
     :param counts: receives the number of records for each outcome

@@ -1,10 +1,10 @@
-"""The acknowledgement ranges that a ledger produces."""
+"""The acknowledgement ranges that a LockTracker produces."""
 import collections
 
 import pytest
 
 from kiel.protocol.primitives import Span
-from kiel.share.lock_tracker import ACCEPT, GAP, REJECT, RENEW, Ledger, SharePartition
+from kiel.share.lock_tracker import ACCEPT, GAP, REJECT, RENEW, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder
 from kiel.testing.state.batches import at_offset
 from tests.support.batches import batch
@@ -18,44 +18,44 @@ def failures():
 
 
 @pytest.fixture
-def ledger(failures):
-    return Ledger(collections.Counter(), lambda: None, lambda tp, count, reason: failures.append(count))
+def locks(failures):
+    return LockTracker(collections.Counter(), lambda: None, lambda tp, count, reason: failures.append(count))
 
 
-def due(ledger, now):
-    return [each[:3] for each in ledger.due(now).get(TP, [])]
+def due(locks, now):
+    return [each[:3] for each in locks.due(now).get(TP, [])]
 
 
-def test_held_offsets_are_renewed_after_half_of_the_lock_time(ledger):
-    (held,) = ledger.acquire(TP, [(0, 4, 1)], 0)
+def test_held_offsets_are_renewed_after_half_of_the_lock_time(locks):
+    (held,) = locks.acquire(TP, [(0, 4, 1)], 0)
     held.acknowledge(REJECT, 1, 1)
     held.acknowledge(ACCEPT, 0, 2)
-    assert due(ledger, 14) == [(0, 0, ACCEPT), (1, 1, REJECT), (2, 2, ACCEPT)]
-    assert due(ledger, 15) == due(ledger, 14) + [(3, 4, RENEW)]
-    ledger.confirm(ledger.due(15)[TP], 15)
-    assert due(ledger, 29) == [] and ledger.renew_at() == 30
+    assert due(locks, 14) == [(0, 0, ACCEPT), (1, 1, REJECT), (2, 2, ACCEPT)]
+    assert due(locks, 15) == due(locks, 14) + [(3, 4, RENEW)]
+    locks.confirm(locks.due(15)[TP], 15)
+    assert due(locks, 29) == [] and locks.renew_at() == 30
 
 
-def test_expired_lock_does_not_fail_the_partitions_other_ranges(ledger, failures):
-    (old,), (new,) = ledger.acquire(TP, [(0, 1, 1)], 0), ledger.acquire(TP, [(2, 3, 1)], 10)
+def test_expired_lock_does_not_fail_the_partitions_other_ranges(locks, failures):
+    (old,), (new,) = locks.acquire(TP, [(0, 1, 1)], 0), locks.acquire(TP, [(2, 3, 1)], 10)
     old.acknowledge(ACCEPT, 0, 1)
     new.acknowledge(ACCEPT, 2, 2)
-    assert not ledger.refuse(ledger.due(31)[TP], 31)
-    assert due(ledger, 31) == [(2, 2, ACCEPT), (3, 3, RENEW)] and failures == [2]
+    assert not locks.refuse(locks.due(31)[TP], 31)
+    assert due(locks, 31) == [(2, 2, ACCEPT), (3, 3, RENEW)] and failures == [2]
 
 
-def test_earlier_delivery_cannot_acknowledge_a_reacquired_offset(ledger, failures):
-    (old,) = ledger.acquire(TP, [(0, 1, 1)], 0)
-    ledger.acquire(TP, [(1, 1, 2)], 31)
+def test_earlier_delivery_cannot_acknowledge_a_reacquired_offset(locks, failures):
+    (old,) = locks.acquire(TP, [(0, 1, 1)], 0)
+    locks.acquire(TP, [(1, 1, 2)], 31)
     old.acknowledge(ACCEPT, 1, 1)
-    assert due(ledger, 31) == [] and failures == [1]
+    assert due(locks, 31) == [] and failures == [1]
 
 
-def test_only_acquired_records_are_decoded_and_missing_offsets_are_gaps(ledger):
+def test_only_acquired_records_are_decoded_and_missing_offsets_are_gaps(locks):
     data = b"".join(at_offset(batch([b"%d" % (base + n) for n in range(3)]), base) for base in (0, 5, 10))
-    acquired = ledger.acquire(TP, [(1, 5, 2), (7, 8, 1), (9, 10, 1), (12, 14, 1)], 0)
+    acquired = locks.acquire(TP, [(1, 5, 2), (7, 8, 1), (9, 10, 1), (12, 14, 1)], 0)
     decoder = AcquiredDecoder(Span(data, 0, len(data)), acquired, 2**20)
     list(decoder.steps())
     records = [(int(record.value), record.delivery_count) for each in decoder.slices for record in each.records()]
     assert records == [(1, 2), (2, 2), (5, 2), (7, 1), (10, 1), (12, 1)]
-    assert due(ledger, 0) == [(3, 4, GAP), (8, 8, GAP), (9, 9, GAP), (13, 14, GAP)]
+    assert due(locks, 0) == [(3, 4, GAP), (8, 8, GAP), (9, 9, GAP), (13, 14, GAP)]
