@@ -104,11 +104,12 @@ class CircuitBreaker:
         """Return the suspended and untried records to start now, given the number of free concurrency slots."""
         if self.is_open and now >= self.opened_at + self._max_open:
             self.is_open, self.is_sampling, self.is_expired = False, False, True
-        released = []
         if not self.is_open:
-            # A few at a time, so that new records do not queue behind all of them
-            released = _pop_oldest(self.suspended, slots)
-        elif slots > 0 and now >= self._probe_due():
+            # A few at a time, and suspended ones last, so that good records do not queue behind retries of bad ones
+            untried = _pop_oldest(self.untried, slots)
+            return untried + _pop_oldest(self.suspended, slots - len(untried))
+        released = []
+        if slots > 0 and now >= self._probe_due():
             self._probes += 1
             self._back_off(now)
             self._probe = _pop_probe(self.suspended, self._probes, preferred=0)

@@ -125,7 +125,16 @@ def test_outage_with_a_backlog_is_only_sampled(seed):
 
 @pytest.mark.parametrize("good", [range(3999, 4000), range(2500, 2600)], ids=["newest", "middle"])
 def test_samples_find_good_records_behind_a_long_poison_run(good):
-    assert Simulation(2, range(4000), lambda offset, _: offset not in good).run(5).succeeded == set(good)
+    world = Simulation(2, range(4000), lambda offset, _: offset not in good).run(5)
+    assert world.succeeded == set(good)
+
+
+def test_untried_records_precede_retries_after_a_success():
+    world = Simulation(2, range(2000), lambda *_: True).run(3)
+    world.fails = lambda *_: False
+    while world.breaker.is_open:
+        world.run(0.001)
+    assert [task.has_failed for task in world.breaker.release(world.now, 100)] == [False] * 100
 
 
 def test_untried_records_start_when_the_breaker_expires():
