@@ -63,12 +63,12 @@ def test_missing_batch_fails_although_its_successors_are_acknowledged(logbook):
         yield producer.close()
 
 
-@pytest.mark.parametrize("response, cause", [(Error(TOPIC_REFUSED), UncertainError), (Never(), DeadlineError)])
+@pytest.mark.parametrize("code, cause", [(TOPIC_REFUSED, UncertainError), (NOT_LEADER, DeadlineError)])
 @on_loop()
-def test_unreadable_log_fails_batches_without_duplicating_them(response, cause, logbook):
+def test_unreadable_log_fails_batches_without_duplicating_them(code, cause, logbook):
     with one_topic() as cluster:
         producer = yield connected(cluster, batch_size=1, delivery_timeout_ms=5000)
-        cluster.brokers[0].on("fetch", response)
+        cluster.brokers[0].on("fetch", Error(code))
         futures = yield lose_responses(cluster, producer)
         for future in futures[:2]:
             assert isinstance((yield failure(future)).cause, cause)
