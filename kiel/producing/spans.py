@@ -30,7 +30,7 @@ class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time
         try:
             return self._begin(client_id, topic, key, value, headers or [])
         except Exception as error:  # OpenTelemetry may call application code
-            tracing.tell_of(error)
+            tracing.log_failure(error)
             return headers
 
     def _begin(self, client_id, topic, key, value, given):
