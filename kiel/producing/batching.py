@@ -38,7 +38,7 @@ class Accumulator(object):
 
     ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` says whether batches
     wait for one. ``generation`` counts flushes. No batch lingers while ``is_buffer_full``. ``windows`` is
-    {broker id: its latest PipelineWindow estimate}.
+    {broker id: its PipelineWindow}.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class Accumulator(object):
     ):  # fmt: skip
         self._new_builder, self._batch_size, self._batch_bytes = new_builder, batch_size, batch_bytes
         self._linger, self._max_request_bytes, self._max_in_flight = linger, max_request_bytes, max_in_flight
-        self.numbering, self.windows = numbering, {}
+        self.numbering, self.windows = numbering, collections.defaultdict(lambda: pipelining.PipelineWindow(0))
         self._completion = completion.BatchCompletion(numbering, backoff, self._release)
         self.used_bytes = 0
         self.generation = 0
@@ -170,7 +170,7 @@ class Accumulator(object):
 
     def _may_pipeline(self, queue, requests):
         """Whether the next batch may follow those in flight, if their broker has that many `requests` in flight."""
-        is_useful = queue.waiting[0].is_full or requests < self.windows.get(queue.in_flight[-1].broker_id, 1)
+        is_useful = queue.waiting[0].is_full or requests < self.windows[queue.in_flight[-1].broker_id].size
         return is_useful and self.numbering.continues(queue) and pipelining.is_safe(queue)
 
     def _is_filled(self, batch):
@@ -199,7 +199,7 @@ class Accumulator(object):
         self.numbering.begin_round()
         for tp, queue in list(self._sendable.items()):
             batch = queue.waiting[0]
-            due = self._due(queue, batch) if self._linger or batch.attempts else 0
+            due = self._due(queue, batch) if self._linger or batch.attempts or queue.in_flight else 0
             if due > now and not batch.attempts:
                 self._next_due = min(self._next_due, due)
                 continue
@@ -230,12 +230,14 @@ class Accumulator(object):
         return requests
 
     def _due(self, queue, batch):
-        """When a batch may be sent: at once, after its linger, or for a new try after its back-off."""
+        """Return when a batch may be sent: immediately, after its linger and pacing, or after its retry backoff."""
         if batch.attempts:
             return batch.retry_at
         if batch.is_full or batch.generation < self.generation or len(queue.waiting) > 1 or self.is_buffer_full:
             return 0
-        return batch.created + self._linger
+        in_flight = queue.in_flight
+        paced = self.windows[in_flight[-1].broker_id].next_send_at(in_flight) if in_flight else 0
+        return max(batch.created + self._linger, paced)
 
     def _note_no_leader(self, batch):
         self.lacks_leader = True

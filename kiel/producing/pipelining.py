@@ -6,6 +6,8 @@ leader has acknowledged one under the current producer id and epoch, and again a
 """
 
 if False:  # type checking only: Python 2.7 has no typing module
+    from typing import Any, List  # noqa: F401
+
     from kiel.producing.batch import Queue  # noqa: F401
 
 # Brokers recognize duplicates of a producer's last five batches in each partition.
@@ -16,6 +18,12 @@ CONFIRMED_SECONDS = 10.0
 
 # Each additional request for partial batches must hide at least this much network latency.
 _MIN_SERVICE_SECONDS = 0.004
+
+# Partial batches are paced once this many are in flight, so that sparse traffic never waits.
+_PACED_FROM = 2
+
+# Pacing spreads a window over this fraction of the round trip. Timers fire late, so 1 would leave part of it unused.
+_PACING = 0.75
 
 # The weight of a new sample in the smoothed round-trip time.
 _SMOOTHING = 0.125
@@ -40,20 +48,33 @@ class PipelineWindow(object):
     """Estimates how many in-flight requests one connection needs to hide its network latency.
 
     A broker handles a connection's requests one at a time. Further requests would only queue there, so a partial batch
-    does better to keep collecting records. A nearby or busy broker gets a window of 1.
+    does better to keep collecting records. A nearby or busy broker gets a ``size`` of 1.
 
     :param round_trip: seconds that a request without replication took, such as the handshake
+    :param max_in_flight: the maximum number of in-flight requests per broker
     """
 
-    def __init__(self, round_trip):
-        # type: (float) -> None
+    def __init__(self, round_trip, max_in_flight=MAX_IN_FLIGHT):
+        # type: (float, int) -> None
         self._network = self._smoothed = round_trip
+        self.size, self._max_batches = 1, min(max_in_flight, MAX_IN_FLIGHT)
 
     def update(self, round_trip):
-        # type: (float) -> int
-        """Record the seconds that a produce request took, and return the new window."""
+        # type: (float) -> None
+        """Record the seconds that a produce request took."""
         if self._network < _MIN_SERVICE_SECONDS:
-            return 1
+            return
         self._network = min(self._network, round_trip)
         self._smoothed += (round_trip - self._smoothed) * _SMOOTHING
-        return 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))
+        self.size = 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))
+
+    def next_send_at(self, in_flight):
+        # type: (List[Any]) -> float
+        """Return when a partial batch may follow its partition's `in_flight` batches.
+
+        This spreads them over the round trip. A burst would fill the window, and later records would wait for a
+        response. The responses would then arrive as a burst, and repeat the pattern.
+        """
+        if len(in_flight) < _PACED_FROM:
+            return 0
+        return in_flight[-1].sent_at + _PACING * self._network / min(self.size, self._max_batches)

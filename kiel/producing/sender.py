@@ -57,8 +57,8 @@ class Sender(object):
         self.is_over, self.transactions, self.dropping = False, None, None
         # {id of the request: (broker_id, [Batch], when it was sent or None)}
         self._requests = {}
-        # {broker_id: (connection, its PipelineWindow)}
-        self._windows = {}
+        # {broker_id: the connection that its PipelineWindow measures}
+        self._measured = {}
         self._checks, self._limits = LeaderChecks(), RequestLimits(client, tasks)
         self._loading, self._slice_started = locks.Lock(), 0
         self._is_scheduled = self._is_refreshing = self._is_asking = False
@@ -357,11 +357,11 @@ class Sender(object):
         connection = self._client.cluster.connected(broker_id)
         if connection is None:
             return
-        measured, window = self._windows.get(broker_id, (None, None))
-        if measured is not connection:
-            window = PipelineWindow(connection.since["authenticating"] - connection.since["handshaking"])
-            self._windows[broker_id] = connection, window
-        self._accumulator.windows[broker_id] = window.update(round_trip)
+        windows = self._accumulator.windows
+        if self._measured.get(broker_id) is not connection:
+            self._measured[broker_id] = connection
+            windows[broker_id] = PipelineWindow(connection.round_trip, self._client.max_in_flight_requests)
+        windows[broker_id].update(round_trip)
 
     def _note_check(self, broker_id, batch, answer):
         """Record a successful leader check. Hide its offset, because acks=0 reports none."""

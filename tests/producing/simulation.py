@@ -72,7 +72,9 @@ class Simulation(object):
         self.chance, self.now = random.Random(seed), 0.0
         settings.setdefault("numbering", self.sequences())
         self.accumulator = accumulator(batch_size=3, backoff=lambda attempt: 0.002, **settings)
-        self.accumulator.windows = {broker: self.chance.choice([1, 5]) for broker in BROKERS}
+        for broker in BROKERS:
+            window = self.accumulator.windows[broker] = pipelining.PipelineWindow(0.01)
+            window.size = self.chance.choice([1, 5])
         self.logs = [LeaderLog(is_strict=seed % 3 == 0) for _ in PARTITIONS]
         self.metadata = [log.leader for log in self.logs]
         self.produced, self.failed, self.acknowledged = [], {}, [[] for _ in PARTITIONS]

@@ -1,5 +1,6 @@
 """Several batches of a partition in flight. test_simulation.py combines this with random faults."""
 import os
+import random
 
 import pytest
 from tornado.concurrent import Future
@@ -41,7 +42,7 @@ def test_pipelining_requires_recent_acknowledgement_from_leader(now, leader, exp
 @pytest.mark.parametrize("window", [1, 3])
 def test_partial_batch_keeps_filling_beyond_window(window):
     box, batches = confirmed(batch_size=100), []
-    box.windows[1] = window
+    box.windows[1].size = window
     for value in VALUES:
         put(box, value)
         batches += send_all(box)
@@ -54,7 +55,39 @@ def test_partial_batch_keeps_filling_beyond_window(window):
 )
 def test_window_covers_network_latency_but_not_broker_time(handshake_ms, produce_ms, expected):
     window = PipelineWindow(handshake_ms / 1000.0)
-    assert [window.update(produce_ms / 1000.0) for _ in range(50)][-1] == expected
+    for _ in range(50):
+        window.update(produce_ms / 1000.0)
+    assert window.size == expected
+
+
+def queue_times(arrivals, round_trip=23):
+    """Simulate a link with jitter in steps of 1 ms. Return how long the records that arrive at these steps wait."""
+    box, chance, link, waits = confirmed(batch_size=1000), random.Random(1), [], []
+    window = box.windows[1] = PipelineWindow(round_trip / 1000.0)
+    window.update(round_trip / 1000.0)
+    for step in range(max(arrivals) + 2 * round_trip):
+        now = step / 1000.0
+        has_work = step in arrivals or box.wake_at() <= now
+        if step in arrivals:
+            put(box, b"%d" % step, now=now)
+        while link and link[0][0] <= step:
+            batch, has_work = link.pop(0)[1], True
+            window.update(now - batch.sent_at)
+            answered(box, batch, "NONE")
+        for batch in send_all(box, now) if has_work else ():
+            link.append((step + round_trip + chance.randint(-1, 1), batch))
+            waits += [step - int(value) for value in batch.waiters]
+    assert len(waits) == len(arrivals)
+    return sorted(waits)
+
+
+def test_partial_batches_are_spread_over_the_round_trip():
+    waits = queue_times(set(range(0, 2000, 2)))
+    assert waits[len(waits) // 2] <= 2 and waits[-10] <= 6
+
+
+def test_sparse_records_are_not_paced():
+    assert queue_times({0, 1, 10, 50, 51}) == [0] * 5
 
 
 @pytest.mark.parametrize("value", [0, 1.5, "5", None])
