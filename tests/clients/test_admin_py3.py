@@ -286,6 +286,11 @@ def test_a_broker_that_there_is_not():
         (lambda admin: admin.create_topics("a", 1, assignment={0: [1]}), "cannot combine assignment"),
         (lambda admin: admin.describe_configs("topics", "a"), "kind"),
         (lambda admin: admin.reset_offsets("g", "a"), "to= and by="),
+        (lambda admin: admin.delete_acls([kiel.Acl("User:ann", "read", "cluster")]), "pass *acl"),
+        (lambda admin: admin.list_acls(name=5), "name must be a string"),
+        (lambda admin: admin.create_partitions("a"), "{topic: partition count}"),
+        (lambda admin: admin.create_topics("a", configs=["x=1"]), "{config name: value}"),
+        (lambda admin: admin.alter_quotas("ann"), "QuotaEntity"),
         (lambda admin: admin.delete_acls(), "would delete all ACLs"),
         (lambda admin: admin.create_acls(kiel.Acl("ann", "read", "topic", "a")), 'as in "User:ann"'),
         (lambda admin: admin.create_acls(kiel.Acl("User:ann", "eat", "topic", "a")), "operation"),
@@ -305,3 +310,16 @@ def test_the_command_line_needs_no_admin_that_is_connected():
     admin = kiel.Admin("localhost")
     with pytest.raises(kiel.UsageError):
         admin.check_usable()
+
+
+@pytest.mark.parametrize("answer", [Never(), Error(code("TOPIC_AUTHORIZATION_FAILED"))])
+@on_loop()
+def test_undescribable_share_group_is_not_reported_as_empty(answer):
+    with ScriptedCluster() as cluster:
+        (broker,) = cluster.brokers
+        broker.versions = dict(broker.versions, share_group_describe=(1, 1), describe_share_group_offsets=(0, 0))
+        broker.on("share_group_describe", answer)
+        broker.on("describe_share_group_offsets", Never())
+        admin = yield admin_of(cluster, api_timeout_ms=500)
+        assert isinstance((yield failure(admin.committed("workers"))), kiel.DeadlineError)
+        yield admin.close()

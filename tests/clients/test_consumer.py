@@ -508,7 +508,7 @@ def test_close_before_connect_and_while_connecting(cluster):
     consumer = SingleConsumer(cluster.brokers, **QUICK)
     connecting = consumer.connect()
     yield consumer.close()
-    yield failure(connecting)
+    assert isinstance((yield failure(connecting)), ClosedError)
     with pytest.raises(ClosedError):
         consumer.consume("events")
 
