@@ -151,6 +151,9 @@ def test_consumers_close_concurrently(brokers):
     async def handle(record):
         begun.append(record)
         await until(lambda: len(closing) == 2)
+        # close() needs a few event-loop iterations to stop dispatching records.
+        for _ in range(20):
+            await asyncio.sleep(0)
         done.append(record)
 
     async def scene():
