@@ -140,6 +140,3 @@ def log_failure(error):
         _has_failed = True
         text = "OpenTelemetry failed, so some records have no span (further errors are not logged): %s: %s"
         log.warning(text, type(error).__name__, exc.text_of(error))
-
-
-tell_of = log_failure
