@@ -13,14 +13,14 @@ PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_c
     os.path.join("producing", name + ".py")
     for name in (
         "broker_availability", "batch", "batching", "leader_checks", "sequences", "partitioner", "size_limits",
-        "sticky_partitioner", "transaction_requests", "transaction_state", "completion", "pipelining",
+        "sticky_partitioner", "transaction_protocol", "transaction_state", "completion", "pipelining",
     )  # fmt: skip
 )
 if six.PY3:
     names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata", "schedule"
-    names += "overflow", "record_buffer"
+    names += "key_backlog", "record_buffer"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
-    PURE += os.path.join("share", "ledger.py"), os.path.join("share", "session.py")
+    PURE += os.path.join("share", "lock_tracker.py"), os.path.join("share", "session.py")
 # From top to bottom: what is imported stands further down, or in the same room.
 FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share"]
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
