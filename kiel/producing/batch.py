@@ -157,12 +157,13 @@ class Queue(object):
     """A partition's batches, oldest first: ``unresolved`` (see completion.py), ``in_flight`` and ``waiting``.
 
     ``sequence`` is the next sequence number for ``identity``. The last acknowledged batch ended before ``end_offset``.
-    ``confirmed`` is its (identity, broker id), or None after a failure.
+    ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
+    reach the broker before ``delayed_until``.
     """
 
     __slots__ = (
         "topic", "partition", "waiting", "in_flight", "unresolved", "identity", "sequence", "was_sent_to",
-        "supports_sequences", "confirmed", "confirmed_at", "end_offset",
+        "supports_sequences", "confirmed", "confirmed_at", "end_offset", "delayed_until",
     )  # fmt: skip
 
     def __init__(self, topic, partition):
@@ -173,7 +174,7 @@ class Queue(object):
         self.identity, self.sequence = None, 0  # type: Optional[Identity], int
         self.was_sent_to, self.supports_sequences = False, True
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
-        self.confirmed_at, self.end_offset = 0.0, 0
+        self.confirmed_at, self.end_offset, self.delayed_until = 0.0, 0, 0.0
 
     def batches(self):
         # type: () -> Iterator[Batch]

@@ -216,7 +216,7 @@ class BatchCompletion(object):
             return self._split(queue, batch, *detail)
         if kind == BAD_RECORDS:
             return self._fail_records(queue, batch, detail)
-        if kind == BAD_SEQUENCE and self._sequences.restart(queue, batch, error.name):
+        if kind == BAD_SEQUENCE and self._sequences.restart(queue, batch, error.name, now):
             return self._retry(queue, batch, now)
         if kind == OLD_FORMAT and batch.sequence != NO_SEQUENCE and not self._sequences.is_needed:
             text = "%s: producing without idempotence, so retries may create duplicates: %s"
@@ -323,6 +323,8 @@ def _requeue(queue):
         kind = batch.result.kind
         batch.in_doubt = batch.in_doubt or kind in _MAY_HAVE_APPENDED
         batch.is_pinned = batch.is_pinned or is_overtaken
+        if kind == UNCONFIRMED:
+            queue.delayed_until = max(queue.delayed_until, batch.deadline)
         if kind == ACKNOWLEDGED:
             is_overtaken = True
         elif kind == UNCONFIRMED or not is_overtaken:

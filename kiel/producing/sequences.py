@@ -95,8 +95,8 @@ class Sequences(object):
         is_in_sequence = name == _OUT_OF_ORDER and batch.identity == queue.identity
         return is_in_sequence and any(each.in_doubt for each in queue.successors(batch))
 
-    def restart(self, queue, batch, name):
-        # type: (Queue, Batch, str) -> bool
+    def restart(self, queue, batch, name, now):
+        # type: (Queue, Batch, str, float) -> bool
         """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
         self.renew(queue, batch)
         batch.clear_sequence()
@@ -175,7 +175,9 @@ class TransactionalSequences(Sequences):
         if not is_rejected or queue.unresolved or not self._rewind(queue, batch, batch.sequence):
             super(TransactionalSequences, self).abandon(queue, batch, is_rejected)
 
-    def restart(self, queue, batch, name):
-        # type: (Queue, Batch, str) -> bool
-        # Before Kafka 2.5, brokers lose a producer's state when its records are deleted.
-        return name == _FORGOTTEN and self._rewind(queue, batch, 0)
+    def restart(self, queue, batch, name, now):
+        # type: (Queue, Batch, str, float) -> bool
+        # Before Kafka 2.5, brokers lose a producer's state when its records are deleted. Restarting at 0 reuses
+        # sequence numbers: if a delayed request took them first, the broker would acknowledge this batch as its
+        # duplicate.
+        return name == _FORGOTTEN and now >= queue.delayed_until and self._rewind(queue, batch, 0)

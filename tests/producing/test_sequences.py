@@ -2,7 +2,7 @@ import pytest
 
 from kiel.producing.batch import Identity
 from kiel.producing.sequences import TransactionalSequences
-from tests.producing.test_batching import accumulator, answered, content, hung_up, only_batch, put
+from tests.producing.test_batching import accumulator, answer, answered, content, hung_up, only_batch, put
 
 FIRST, NEXT = Identity(7, 0), Identity(7, 1)
 
@@ -95,6 +95,17 @@ def test_a_broker_that_has_forgotten_the_producer_is_sent_the_batch_from_0_on():
     assert content(batch) == ((7, 0, 0), [b"c"]) and box.numbering.identity == FIRST
     answered(box, batch, "NONE")
     assert sent(box, b"d") == ((7, 0, 1), [b"d"])
+
+
+@pytest.mark.parametrize("now, failed", [(9, [[b"b"]]), (10, [])])
+def test_sequence_is_not_reused_while_a_delayed_request_may_arrive(now, failed):
+    box = transactional()
+    put(box, b"a", deadline=10)
+    hung_up(box, only_batch(box))
+    answered(box, only_batch(box, now=1), "NONE")
+    put(box, b"b")
+    outcomes = box.answered(only_batch(box), answer("UNKNOWN_PRODUCER_ID"), now)
+    assert [each.waiters for each in outcomes] == failed
 
 
 def test_a_batch_that_may_be_in_a_log_that_has_forgotten_its_producer_fails():
