@@ -67,10 +67,9 @@ def waiting_for(cluster, api, late, written=(1,), seconds=0.3, **options):
     yield consumer.consume("other")
     first = cluster.brokers[0]
     first.on(api, [Late(seconds, late)])
-    asked = len(first.seen(api))
     if api == "offset":
         consumer.under_way = consumer.consume("t", start=BEGINNING)
-    yield until(lambda: len(first.seen(api)) > asked)
+    yield until(lambda: not first.scripted_left(api))
     raise gen.Return(consumer)
 
 
