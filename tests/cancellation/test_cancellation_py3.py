@@ -2,6 +2,7 @@
 
 No record is lost, nothing unexpected is logged, and no group member, socket, task, timer or thread remains.
 To save time, the cancellation methods take turns, and most scenarios skip iterations (see their stride).
+The quick tests run a sample of each slow sweep.
 Set KIEL_EXHAUSTIVE=1 to run every method at every iteration.
 """
 import ast
@@ -30,6 +31,8 @@ EXHAUSTIVE = bool(os.environ.get("KIEL_EXHAUSTIVE"))
 # iteration 0, and in the LAST iterations of the calls whose result must not be dropped.
 RETURNABLE = {"consume", "consume_records", "records", "begin"}
 LAST = 3
+# A sample tries one in this many strides, and the last iterations of consume() only.
+SAMPLE_STRIDES = 5
 
 
 @pytest.fixture(scope="module")
@@ -73,15 +76,17 @@ def stepped_loop():
         yield loop
 
 
+def sweeps():
+    for each in SCENARIOS:
+        name = "%s.%s" % (each.kind, each.name)
+        yield pytest.param(each, False, id=name, marks=pytest.mark.kafka if each.servers else pytest.mark.slow)
+        if not each.servers and not EXHAUSTIVE:
+            yield pytest.param(each._replace(stride=each.stride * SAMPLE_STRIDES), True, id=name + "-sample")
+
+
 @pytest.mark.parametrize("interruption", ["cancel", CLOSE])
-@pytest.mark.parametrize(
-    "scenario",
-    [
-        pytest.param(each, id="%s.%s" % (each.kind, each.name), marks=[pytest.mark.kafka] if each.servers else [])
-        for each in SCENARIOS
-    ],
-)
-def test_interrupted_call_loses_and_leaks_nothing(scenario, interruption, servers, logbook):
+@pytest.mark.parametrize("scenario, is_sample", list(sweeps()))
+def test_interrupted_call_loses_and_leaks_nothing(scenario, is_sample, interruption, servers, logbook):
     methods, too_late = [CLOSE] if interruption == CLOSE else list(CANCELLATIONS), {}
 
     def run(method, iterations):
@@ -100,7 +105,8 @@ def test_interrupted_call_loses_and_leaks_nothing(scenario, interruption, server
         end = next(count for count, method in zip(counts, itertools.cycle(methods)) if run(method, count))
         assert end > 0, "the scenario interrupts nothing"
         edges = [0]
-        if interruption != CLOSE and scenario.name in RETURNABLE and not scenario.servers:
+        returnable = {"consume"} if is_sample else RETURNABLE
+        if interruption != CLOSE and scenario.name in returnable and not scenario.servers:
             while run(methods[0], end - 1):
                 end -= 1
             edges += range(max(0, end - LAST), end + 1)

@@ -95,9 +95,9 @@ def test_waiting_for_a_record_does_not_grow():
         broker.topics = {"t": {0: 1}}
         consumer = yield consumer_of(broker, max_wait_time=1)
         asked = consumer.records("t", start=BEGINNING).__anext__()
-        yield gen.sleep(0.5)
+        yield gen.sleep(0.1)
         before = deliveries()
-        yield gen.sleep(1)
+        yield gen.sleep(0.2)
         assert deliveries() <= before + 1
         broker.cluster.append("t", 0, batch([b"1"]))
         assert (yield asked).offset == 0

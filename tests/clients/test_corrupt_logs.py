@@ -2,6 +2,7 @@
 import time
 
 import pytest
+from tornado import gen
 
 from kiel.exc import CorruptRecordError
 from tests.support.batches import batch
@@ -43,6 +44,7 @@ def test_a_log_that_the_broker_cannot_read():
                 assert set(values) <= {7}
             except CorruptRecordError as error:
                 told.append(error)
+            yield gen.sleep(0.02)
         assert 2 <= len(told) <= 4
         for error in told:
             assert (error.topic, error.partition, error.offset) == ("t", 0, 1)

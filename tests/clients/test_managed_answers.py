@@ -211,6 +211,7 @@ def heard_after(silent_seconds, session_seconds):
     raise gen.Return(waited)
 
 
+@pytest.mark.slow
 @on_loop(timeout=30)
 def test_a_new_coordinator_hears_of_its_member_before_its_session_is_over(logbook, monkeypatch):
     """It counts from when it took over. That may be at any time of what the member tries with the one before."""

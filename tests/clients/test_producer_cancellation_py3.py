@@ -73,7 +73,7 @@ async def test_cancelled_call_sends_accepted_records(name, way):
         assert values_in(cluster.log("t")) == accepted
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", WAYS[:2] + [pytest.param(each, marks=pytest.mark.slow) for each in WAYS[2:]])
 @pytest.mark.parametrize("style", ["block", "explicit"])
 @on_asyncio
 async def test_cancelled_transactions_process_each_record_once(style, way):

@@ -135,6 +135,7 @@ def test_sessions_that_end_all_the_time_cost_no_record_and_no_error():
         while clock.now() - began < 5:
             yield [producer.produce("t", sent + number) for number in range(20)]
             sent += 20
+            yield gen.sleep(0.03)
             found += yield consumer.consume("t")
         while len(found) < sent:
             found += yield consumer.consume("t")

@@ -244,7 +244,7 @@ def test_sessions_shorter_than_a_broker_takes_clients_again():
     with guarded(session=0.8) as broker:
         opened = yield connect(broker)
         while len(broker.accounts.logins) < 3:
-            yield opened.send(ask())
+            yield [opened.send(ask()), gen.sleep(0.005)]
         assert len(broker.connections) == 1 and broker.accounts.expired == 0
         opened.close()
 

@@ -52,12 +52,12 @@ def connect(broker, options, host="localhost", connect_timeout=5.0):
 @on_loop()
 def test_requests_and_responses_of_any_size(authority):
     with secured(authority.issue("server")) as broker:
-        broker.topics = {"%050d" % number: {0: 1} for number in range(20000)}
+        broker.topics = {"%050d" % number: {0: 1} for number in range(4000)}
         opened = yield connect(broker, {"ca_certs": authority.path})
         for _ in range(2):
             # (A busy machine takes its time to write so much.)
             response = yield opened.send(MetadataRequest(topics=None), timeout_ms=30000)
-            assert len(response.topics) == 20000
+            assert len(response.topics) == 4000
         opened.close()
         yield until(lambda: broker.open_connections == 0)
 

@@ -55,11 +55,11 @@ def mutations(data):
     return st.lists(step, min_size=1, max_size=4).map(change)
 
 
-@given(data=st.data())
+@given(data=st.data(), drawn=any_message())
 @settings(max_examples=150, deadline=None)
-def test_any_mutation_of_a_valid_message(data):
+def test_any_mutation_of_a_valid_message(data, drawn):
     """Invariant: as above, for bytes that are nearly a message, which get deeper into the readers."""
-    message, version = data.draw(any_message())
+    message, version = drawn
     value_or_error(type(message), data.draw(mutations(message.encode(version))), version)
 
 

@@ -41,11 +41,11 @@ def test_any_message_is_the_same_in_steps(drawn):
     assert read == type(message).decode(data, version) and read.decoded_version == version
 
 
-@given(data=st.data())
+@given(data=st.data(), drawn=any_message())
 @settings(max_examples=150, deadline=None)
-def test_any_mutation_has_the_same_outcome_in_steps(data):
+def test_any_mutation_has_the_same_outcome_in_steps(data, drawn):
     """Invariant: bytes that are nearly a message give the same value, or the same error at the same place."""
-    message, version = data.draw(any_message())
+    message, version = drawn
     changed = data.draw(mutations(message.encode(version)))
     cls = type(message)
     assert outcome(lambda: finish(cls.decode_in_steps(changed, version))) == outcome(

@@ -35,7 +35,7 @@ from kiel.protocol.offset_fetch import (
 )
 from kiel.protocol.primitives import NO_UUID, Span
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tests.support.messages import by_name, instances, messages, messages_at_versions, versions
+from tests.support.messages import by_name, instances, messages, versions
 
 MESSAGES = messages()
 REQUESTS = [cls for cls in MESSAGES if issubclass(cls, schema.Request)]
@@ -51,9 +51,10 @@ def test_no_field_hides_what_a_message_is(cls):
     assert [field.name for field in cls.parts if hasattr(cls, field.name)] == []
 
 
-@pytest.mark.parametrize("cls, version", messages_at_versions(), ids=by_name)
-def test_the_defaults_come_back_at_every_version(cls, version):
-    assert cls.decode(cls().encode(version), version) == cls()
+@pytest.mark.parametrize("cls", MESSAGES, ids=by_name)
+def test_the_defaults_come_back_at_every_version(cls):
+    for version in versions(cls):
+        assert cls.decode(cls().encode(version), version) == cls(), version
 
 
 @pytest.mark.parametrize("cls", MESSAGES, ids=by_name)

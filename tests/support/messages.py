@@ -27,6 +27,8 @@ VALUES = {
     primitives.Bytes: st.binary(max_size=150),
     primitives.Records: st.binary(max_size=150),
 }
+# Building and validating a strategy costs more than drawing from it.
+_instances = {}
 
 
 def messages():
@@ -63,12 +65,14 @@ def values_of(kind, version):
 
 def instances(cls, version):
     """A strategy for instances of a struct or message, with a value in every field that the version has."""
+    if (cls, version) in _instances:
+        return _instances[cls, version]
     fields = {}
     for field in cls.parts:
         if field.exists_at(version):
             values = values_of(field.kind, version)
             fields[field.name] = st.none() | values if field.nullable_at(version) else values
-    return st.builds(cls, **fields)
+    return _instances.setdefault((cls, version), st.builds(cls, **fields))
 
 
 def any_message():
