@@ -1,6 +1,8 @@
 import collections
+import contextlib
 import gc
 import logging
+import socket
 import ssl
 
 import hypothesis
@@ -16,10 +18,11 @@ from tests.support.zookeeper import ZooKeeperServer
 collect_ignore_glob = ["*_py3.py"] if six.PY2 else []
 
 WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
-# These directories test against the scripted broker, on the virtual clock.
+# These directories and modules run on the virtual clock.
 VIRTUAL_TIME = (
     "cancellation clients cluster connection consuming coordination processing producing sasl share web"
 ).split()
+VIRTUAL_TIME += ["test_callbacks", "test_clock", "test_futures"]
 
 # Property tests generate the same examples on every run, however busy the machine is.
 hypothesis.settings.register_profile(
@@ -75,7 +78,7 @@ class LogBook(logging.Handler):
 def virtual_clock(request):
     """The test's virtual_time.VirtualClock, or None if it runs in real time."""
     markers = {marker.name for marker in request.node.iter_markers()}
-    if request.module.__name__.split(".")[1] in VIRTUAL_TIME and not markers & {"kafka", "embedded", "real_time"}:
+    if request.module.__name__.split(".")[1] in VIRTUAL_TIME and not markers & {"kafka", "real_time"}:
         with virtual_time.installed() as virtual:
             yield virtual
     else:
@@ -114,6 +117,25 @@ def logbook(request):
 def both_group_protocols(request, monkeypatch):
     """Run the test once per group protocol. It applies to consumers that tests.support creates."""
     monkeypatch.setitem(GROUP_OPTIONS, "group_protocol", request.param)
+
+
+@pytest.fixture
+def refusing_address():
+    """A "host:port" that refuses connections. The port stays bound, so that no other test can listen on it."""
+    with contextlib.closing(socket.socket()) as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield "%s:%d" % bound.getsockname()
+
+
+@pytest.fixture
+def no_dns(monkeypatch):
+    """Fail every hostname lookup without waiting for a DNS server."""
+    getaddrinfo = socket.getaddrinfo
+
+    def numeric_only(host, port, family=0, type=0, proto=0, flags=0):
+        return getaddrinfo(host, port, family, type, proto, flags | socket.AI_NUMERICHOST)
+
+    monkeypatch.setattr(socket, "getaddrinfo", numeric_only)
 
 
 @pytest.fixture(scope="session")
@@ -189,7 +211,13 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.embedded)
 
 
+def pytest_collection():
+    # Collection creates many objects and almost no garbage.
+    gc.disable()
+
+
 def pytest_collection_finish():
+    gc.enable()
     # Otherwise every full garbage collection scans thousands of collected tests, and stalls the running one.
     if six.PY3:
         gc.collect()

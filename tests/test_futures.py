@@ -10,9 +10,7 @@ from tests.support.loop import on_loop
 
 def steps(number, seconds):
     for _ in range(number):
-        end = time.time() + seconds
-        while time.time() < end:
-            pass
+        time.sleep(seconds)
         yield None
     yield "done"
 
@@ -32,7 +30,8 @@ def test_the_loop_goes_on_between_slices():
 
 
 @on_loop()
-def test_what_is_short_ends_in_the_same_turn():
+def test_what_is_short_ends_in_the_same_turn(monkeypatch):
+    monkeypatch.setattr("kiel.clock.now", lambda: 0)
     assert futures.in_slices(iter([None, 5])).result() == 5
     yield gen.moment
 

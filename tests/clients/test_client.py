@@ -160,19 +160,17 @@ def test_an_ipv6_address_in_brackets():
 
 
 @on_loop()
-def test_nothing_to_connect_to(logbook):
-    with ScriptedBroker() as closed:
-        pass
+def test_nothing_to_connect_to(logbook, refusing_address):
     with ScriptedBroker() as silent:
         with ScriptedBroker() as secure:
             silent.on("connect", Never())
             secure.on("api_versions", Frame(scripted.TLS_ALERT, hang_up=True))
-            client = Probe([closed.address, silent.address, secure.address])
+            client = Probe([refusing_address, silent.address, secure.address])
             began = time.time()
             error = yield failure(client.connect())
             assert time.time() - began < 5
             assert isinstance(error, NoBrokersError)
-            for part in (closed.address, "refused", silent.address, "timed out", secure.address, "TLS"):
+            for part in (refusing_address, "refused", silent.address, "timed out", secure.address, "TLS"):
                 assert part in str(error)
             yield client.close()
             yield until(lambda: silent.open_connections == 0)
@@ -595,7 +593,7 @@ def test_closing_while_a_name_is_being_resolved(monkeypatch):
     release, released = threading.Event(), threading.Event()
 
     def getaddrinfo(*args, **kwargs):
-        release.wait(5)
+        release.wait(60)
         released.set()
         return []
 

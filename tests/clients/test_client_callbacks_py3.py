@@ -1,6 +1,6 @@
 """Awaitable results of response handlers, rebalance callbacks, assignors and allocators are awaited or refused."""
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
+import concurrent.futures
 
 import pytest
 from tornado import gen
@@ -38,8 +38,17 @@ def tornado_coroutine(function):
 
 def in_executor(function):
     def callback(*arguments):
-        with ThreadPoolExecutor(1) as executor:
-            return executor.submit(function, *arguments)
+        future = concurrent.futures.Future()
+
+        def run():
+            try:
+                future.set_result(function(*arguments))
+            except Exception as error:
+                future.set_exception(error)
+
+        # Unlike a new pool, the default executor keeps the clock virtual.
+        asyncio.get_running_loop().run_in_executor(None, run)
+        return future
 
     return callback
 

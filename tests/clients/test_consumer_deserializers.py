@@ -21,7 +21,7 @@ from tests.support.waiting import failure, until
 REFUSED = socket.error(errno.ECONNREFUSED, "registry is down")
 
 
-@pytest.fixture(params=["single", "managed", "grouped"])
+@pytest.fixture(params=["single", "managed", pytest.param("grouped", marks=pytest.mark.kafka)])
 def connect(request):
     group = u"deserializers-" + uuid.uuid4().hex
     if request.param == "grouped":

@@ -217,7 +217,7 @@ def test_a_call_after_one_that_was_cancelled_does_not_wait_for_its_end(cluster):
             await asyncio.wait_for(consumer.consume("events"), 0.05)
         began = time.time()
         assert await consumer.consume("events") == []
-        assert 0.99 <= time.time() - began
+        assert 0.99 <= time.time() - began < 1.5
         await consumer.close()
 
     run(main())

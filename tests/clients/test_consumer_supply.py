@@ -149,6 +149,7 @@ def test_a_partition_that_is_full_does_not_starve_another(cluster, writer):
     began, values = time.time(), []
     while 1000 not in values:
         values += yield consumer.consume("parts", max_records=1)
+        assert time.time() - began < 1, values
         yield gen.sleep(0.003)
     assert len(values) < 290
     # At most ten a second are asked for nothing; the last one brought something.
@@ -162,9 +163,7 @@ def test_the_loop_is_free_while_much_is_consumed(cluster, writer):
 
     def slowish(value):
         per_iteration[-1] += 1
-        end = time.time() + 0.0002
-        while time.time() < end:
-            pass
+        time.sleep(0.0002)
         return int(value)
 
     for base in range(0, 4000, 1000):
@@ -240,7 +239,7 @@ def test_a_broker_that_can_not_be_reached_leaves_the_others_partitions(three, wr
     writer.write("parts", [2], partition=1)
     three.broker_down(2)
     consumer = yield consumer_of(three)
-    assert (yield gathered(consumer, "parts", 1)) == [1]
+    assert (yield gathered(consumer, "parts", 1, seconds=2)) == [1]
     assert consumer.offsets == {"parts": {0: 1}}
     assert consumer.lag("parts")[1] is None
     three.broker_up(2)
@@ -258,7 +257,7 @@ def test_a_slow_broker_holds_up_its_own_partitions_alone(three, writer, logbook)
     yield consumer.consume("parts")
     three.delete_records("parts", 0, 5)
     consumer.seek("parts", 0, 0)
-    assert (yield gathered(consumer, "parts", 5)) == list(range(5, 10))
+    assert (yield gathered(consumer, "parts", 5, seconds=2)) == list(range(5, 10))
     logbook.expect("out of range")
     three.set_rtt(2, 0)
     yield consumer.close()
@@ -355,7 +354,7 @@ def test_errors_that_the_application_hears_of(cluster, writer, error, kind, code
     yield gathered(consumer, "parts", 2)
     # One fetch for both partitions: the error stands for each of them, and is told once.
     cluster.push_errors("fetch", [error])
-    found = yield failure(gathered(consumer, "parts", 1))
+    found = yield failure(gathered(consumer, "parts", 1, seconds=2))
     assert isinstance(found, kind)
     assert found.code == code and "parts[" in str(found)
     assert (yield consumer.consume("parts")) == []
@@ -370,7 +369,9 @@ def test_a_refused_topic_is_told_of_soon_and_leaves_others_alone(cluster, writer
     consumer = yield consumer_of(cluster)
     cluster.topic_error("events", "TOPIC_AUTHORIZATION_FAILED")
     cluster.track_requests()
+    began = time.time()
     error = yield failure(consumer.consume("events"))
+    assert time.time() - began < 1
     assert isinstance(error, AuthorizationError) and "events" in str(error)
     assert len(cluster.requests("metadata")) <= 3
     assert (yield gathered(consumer, "parts", 1)) == [1]
@@ -389,7 +390,7 @@ def test_whoever_goes_on_with_a_refused_topic_is_told_once_a_second(cluster):
     with pytest.raises(AuthorizationError):
         while True:
             batches.append((yield consumer.consume("events")))
-    assert time.time() - told > 0.9 and not any(batches)
+    assert time.time() - told > 0.9 and batches and not any(batches)
     yield consumer.close()
 
 
@@ -409,7 +410,9 @@ def test_a_refused_topic_at_looking_its_offsets_up(cluster, writer):
 def test_offsets_that_are_not_found_in_time(cluster):
     consumer = yield consumer_of(cluster, api_timeout_ms=300)
     cluster.push_errors("offset", ["OFFSET_NOT_AVAILABLE"] * 100)
+    began = time.time()
     error = yield failure(consumer.consume("events"))
+    assert time.time() - began < 1
     assert isinstance(error, DeadlineError)
     assert error.cause.name == "OFFSET_NOT_AVAILABLE"
     yield consumer.close()
@@ -474,7 +477,7 @@ def test_a_topic_is_deleted_while_another_is_consumed(cluster, writer):
         assert (yield gathered(consumer, topic, 1)) == [0]
     cluster.delete_topic("events")
     others, errors = [], []
-    end = time.time() + 30
+    end = time.time() + 3
     while not errors:
         assert time.time() < end
         writer.write("parts", [len(others) + 1])

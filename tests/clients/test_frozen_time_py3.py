@@ -5,6 +5,9 @@ import time
 import pytest
 
 from kiel import ManagedConsumer, Producer, SingleConsumer
+from tests.support.consuming import gathered
+
+pytestmark = pytest.mark.real_time
 
 
 async def frozen(monkeypatch, work):
@@ -25,7 +28,8 @@ def test_a_call_without_records_ends(cluster, monkeypatch, is_member):
             consumer = SingleConsumer(cluster.brokers, max_wait_time=200)
         async with consumer:
             # (A member has to have joined.)
-            await consumer.consume("events")
+            while not consumer.offsets.get("events"):
+                await consumer.consume("events")
 
             async def work():
                 assert await consumer.consume("events") == []
@@ -43,7 +47,7 @@ def test_what_is_produced_arrives_and_is_read(cluster, monkeypatch):
         async with Producer(cluster.brokers) as producer, SingleConsumer(cluster.brokers) as consumer:
             async def work():
                 await producer.produce("events", 1)
-                return await consumer.consume("events", start=consumer.BEGINNING)
+                return await gathered(consumer, "events", 1)
 
             assert await frozen(monkeypatch, work) == [1]
 

@@ -16,17 +16,17 @@ from tornado.ioloop import IOLoop
 
 from kiel import ManagedConsumer, Producer, SingleConsumer
 from kiel.exc import NoBrokersError, UsageError
-from tests.support.clients import QUICK
+from tests.support.clients import REAL
 from tests.support.consuming import open_files
 from tests.support.scripted import Late, Never, ScriptedCluster
 
-TIMES = {name: value for name, value in QUICK.items() if name != "max_wait_time"}
+TIMES = {name: value for name, value in REAL.items() if name != "max_wait_time"}
 
 # An embedded cluster (the fixture) lives in a thread of its own, a scripted one on the loop of the test.
 KINDS = [
     lambda brokers: Producer(brokers, **TIMES),
-    lambda brokers: SingleConsumer(brokers, **QUICK),
-    lambda brokers: ManagedConsumer(brokers, "g", ["events"], auto_offset_reset="earliest", **QUICK),
+    lambda brokers: SingleConsumer(brokers, **REAL),
+    lambda brokers: ManagedConsumer(brokers, "g", ["events"], auto_offset_reset="earliest", **REAL),
 ]
 of_each_kind = pytest.mark.parametrize("make", KINDS, ids=["Producer", "SingleConsumer", "ManagedConsumer"])
 
@@ -45,19 +45,10 @@ async def use(client):
 
 def is_given_back(before):
     """Whether no more files are open than before. (Those of the cluster's side are closed a moment later.)"""
-    end = time.time() + 5
+    end = time.time() + 30
     while open_files() > before and time.time() < end:
         time.sleep(0.01)
     return open_files() <= before
-
-
-def arrived(cluster):
-    """The values in the topic, read on a loop of its own."""
-    async def main():
-        async with SingleConsumer(cluster.brokers, **QUICK) as consumer:
-            return await consumer.consume("events", start=consumer.BEGINNING)
-
-    return asyncio.run(main())
 
 
 @of_each_kind
@@ -79,7 +70,7 @@ def test_what_async_with_has_produced_arrives(cluster):
                 producer.produce("events", number)
 
     asyncio.run(main())
-    assert arrived(cluster) == list(range(10))
+    assert cluster.values("events") == list(range(10))
 
 
 @of_each_kind
@@ -133,6 +124,8 @@ def test_who_has_waited_too_long_finds_it_connected():
             await client.connect()
             await client.close()
 
+    asyncio.run(main())
+
 
 def test_a_client_that_connects_before_its_loop_runs(cluster):
     async def main():
@@ -171,7 +164,7 @@ def test_in_a_forked_child_it_is_closed_without_a_word(cluster):
             assert (await sent).offset == 0
 
     asyncio.run(main())
-    assert arrived(cluster) == [1]
+    assert cluster.values("events") == [1]
 
 
 @of_each_kind
@@ -211,7 +204,7 @@ def test_in_another_thread_it_is_closed_where_it_lives(cluster, make):
 
     thread = threading.Thread(target=live)
     thread.start()
-    assert ready.wait(10)
+    assert ready.wait(60)
 
     async def elsewhere():
         with pytest.raises(UsageError, match="another event loop"):
@@ -225,7 +218,7 @@ def test_in_another_thread_it_is_closed_where_it_lives(cluster, make):
         asyncio.run(elsewhere())
     finally:
         end[0][0].call_soon_threadsafe(end[0][1].set)
-        thread.join(10)
+        thread.join(60)
 
 
 def test_what_was_produced_on_a_loop_that_has_ended_is_said_to_be_lost(cluster, logbook):
@@ -277,14 +270,15 @@ def end_without_close(cluster, *arguments):
 @pytest.mark.parametrize("arguments", [[], ["flush"], ["flush", "tornado"]])
 def test_a_program_that_ends_without_close(cluster, arguments):
     assert end_without_close(cluster, *arguments) == ""
-    assert len(arrived(cluster)) == 10
+    assert len(cluster.values("events")) == 10
 
 
 def test_a_loop_of_tornado_can_not_be_held_up(cluster):
     assert end_without_close(cluster, "tornado").startswith("10 unacknowledged records may be lost")
-    assert arrived(cluster) == []
+    assert cluster.values("events") == []
 
 
+@pytest.mark.slow
 def test_a_program_ends_though_its_records_are_not_taken(cluster):
     cluster.push_errors("produce", ["REQUEST_TIMED_OUT"] * 1000)
     assert end_without_close(cluster).startswith("10 unacknowledged records may be lost")

@@ -29,7 +29,7 @@ def test_a_member_that_kafka_does_not_know_of(zookeeper, autocommit):
         app = Bearing((yield grouped_member_of(
             cluster, zookeeper, "refreshed-%s" % autocommit, offset_refresh_ms=1000, autocommit=autocommit
         )))
-        yield until(lambda: len(kept.commits) >= 4, 6)
+        yield until(lambda: len(kept.commits) >= 4)
         assert all({T0: 3, T1: 2}[place] == offset for each in kept.commits for place, offset in each.items())
         assert kept.offsets == OTHERS and kept.epochs == {T0: 0, T1: 0}
         yield app.stop()

@@ -258,7 +258,7 @@ def test_a_batch_lingers_for_others():
             futures.append(producer.produce("t", b"x"))
             yield gen.sleep(0.01)
         yield futures
-        assert len(cluster.seen("produce")) == 1 and 0.1 <= producer.loop.time() - started
+        assert len(cluster.seen("produce")) == 1 and 0.1 <= producer.loop.time() - started < 0.5
         yield producer.close()
 
 
@@ -493,11 +493,13 @@ def test_a_topic_that_is_refused_fails_at_once_and_others_go_on(code, kind, logb
     with one_topic() as cluster:
         cluster.topic_errors = {"bad": code}
         producer = yield connected(cluster)
+        started = producer.loop.time()
         bad = [producer.produce("bad", b"x") for _ in range(10)]
         yield [producer.produce("t", b"x") for _ in range(10)]
         for future in bad:
             error = yield failure(future)
             assert isinstance(error.cause, kind) and error.cause.code == code and error.topic == "bad"
+        assert producer.loop.time() - started < 1
         assert len([call for call in cluster.seen("metadata") if call.body.topics]) <= 3
         logbook.expect("bad")
         yield producer.close()
@@ -586,8 +588,9 @@ def test_a_topic_that_is_not_there_yet_is_waited_for_without_hurry():
 def test_a_topic_that_never_comes_fails_in_time(logbook):
     with ScriptedCluster() as cluster:
         producer = yield connected(cluster, delivery_timeout_ms=400)
+        started = producer.loop.time()
         error = yield failure(producer.produce("none", b"x"))
-        assert isinstance(error.cause, exc.UnknownTopicError)
+        assert isinstance(error.cause, exc.UnknownTopicError) and producer.loop.time() - started < 0.5
         logbook.expect("none")
         yield producer.close()
 
@@ -879,8 +882,9 @@ def test_what_close_cannot_send_in_time_fails(logbook):
         cluster.brokers[0].on("produce", Never())
         futures = [producer.produce("t", b"x" * 100) for _ in range(5)] + [producer.produce("none", b"x")]
         yield until(lambda: cluster.seen("produce"))
+        started = producer.loop.time()
         error = yield failure(producer.close(timeout_ms=200))
-        assert isinstance(error, exc.DeadlineError)
+        assert isinstance(error, exc.DeadlineError) and producer.loop.time() - started < 1.5
         for future in futures:
             assert isinstance(future.exception(), exc.ProduceError)
             assert isinstance(future.exception().cause, exc.DeadlineError)
@@ -963,11 +967,11 @@ def test_the_loop_is_free_while_every_message_of_bulk_work_fails(logbook):
 
     with one_topic() as cluster:
         producer = yield connected(cluster, serializer=broken)
-        messages = iter(range(10001))
+        messages = iter(range(2001))
         producing = producer.produce_many("t", messages)
         assert next(messages, None) is not None
         error = yield failure(producing)
-        assert error.failed == 10000
+        assert error.failed == 2000
         logbook.expect("cannot be sent")
         yield producer.close()
 

@@ -87,12 +87,12 @@ def test_another_topic_of_the_same_name_is_told_by_its_offsets(logbook, reset, v
 def goes_on(cluster, consumer, group):
     """A member that has handled some records, and committed some, when the topic is out of sight."""
     app = Bearing(consumer, "t")
-    yield until(lambda: app.values == [1, 2, 3] and committed(cluster, group) == {0: 3}, 5)
+    yield until(lambda: app.values == [1, 2, 3] and committed(cluster, group) == {0: 3})
     put(cluster, 0, 4)
     yield until(lambda: 4 in app.values)
     yield hidden(cluster)
     put(cluster, 0, 5)
-    yield until(lambda: 5 in app.values, 8)
+    yield until(lambda: 5 in app.values)
     assert app.values == [1, 2, 3, 4, 5]
     assert {type(error) for error in app.told} <= {UnknownTopicError} and len(app.told) <= 1
     yield app.stop()
@@ -151,7 +151,7 @@ def test_latest_takes_in_nothing_old_of_a_topic_that_is_seen_late(logbook, times
         app = Bearing(consumer, "t")
         # Written before the member knows of the topic
         put(cluster, 0, 4)
-        yield until(lambda: 4 in app.values, 8)
+        yield until(lambda: 4 in app.values)
         assert consumer.offsets == {"t": {0: 3, 1: 1}}
         put(cluster, 1, 5)
         yield until(lambda: 5 in app.values)
@@ -168,7 +168,7 @@ def test_latest_takes_in_nothing_old_in_zookeepers_groups(zookeeper, logbook):
         cluster.brokers[0].on("metadata", [Error(UNKNOWN_TOPIC_OR_PARTITION)])
         app = Bearing((yield grouped_member_of(cluster, zookeeper, group, auto_offset_reset="latest")), "t")
         put(cluster, 0, 4)
-        yield until(lambda: app.values, 8)
+        yield until(lambda: app.values)
         assert app.values == [4]
         logbook.allow("topic t does not exist")
         yield app.stop()

@@ -32,8 +32,6 @@ INVALID_TOPIC_EXCEPTION = 17
 TOPIC_AUTHORIZATION_FAILED = 29
 REBOOTSTRAP_REQUIRED = 129
 
-NOBODY = "127.0.0.1:1"
-
 
 def cluster_of(addresses, max_age=300, request_timeout=1.0, connect_timeout=1.0, reconnect=lambda attempt: 0.05):
     return Cluster(
@@ -91,9 +89,9 @@ def test_the_bootstrap_connection_is_kept_as_that_brokers():
 
 
 @on_loop()
-def test_a_bootstrap_address_that_refuses_is_passed_over():
+def test_a_bootstrap_address_that_refuses_is_passed_over(refusing_address):
     with ScriptedBroker() as broker:
-        cluster = yield started([NOBODY, broker.address])
+        cluster = yield started([refusing_address, broker.address])
         assert set(cluster.brokers) == {1}
         yield cluster.stop()
 
@@ -112,17 +110,15 @@ def test_a_bootstrap_address_that_never_answers_doesnt_hold_up_the_others():
 
 
 @on_loop()
-def test_nothing_to_connect_to(logbook):
-    with ScriptedBroker() as closed:
-        pass
+def test_nothing_to_connect_to(logbook, refusing_address, no_dns):
     with ScriptedBroker() as silent:
         silent.on("connect", Never())
-        cluster = cluster_of([closed.address, silent.address, "no-such-host.invalid"], connect_timeout=0.3)
+        cluster = cluster_of([refusing_address, silent.address, "no-such-host.invalid"], connect_timeout=0.3)
         began = time.time()
         error = yield failure(cluster.start())
         assert time.time() - began < 3
         assert isinstance(error, NoBrokersError)
-        for part in (closed.address, "refused", silent.address, "time", "no-such-host.invalid:9092", "resolve"):
+        for part in (refusing_address, "refused", silent.address, "time", "no-such-host.invalid:9092", "resolve"):
             assert part in str(error)
         yield cluster.stop()
         yield until(lambda: silent.open_connections == 0)
@@ -187,13 +183,13 @@ def test_a_broker_whose_metadata_makes_no_sense(logbook):
 
 
 @on_loop()
-def test_an_advertised_listener_that_cant_be_reached_is_named_as_such():
+def test_an_advertised_listener_that_cant_be_reached_is_named_as_such(refusing_address):
     with ScriptedBroker() as broker:
-        broker.advertised = ("127.0.0.1", 1)
+        broker.advertised = ("127.0.0.1", int(refusing_address.split(":")[1]))
         cluster = yield started(broker.address)
         error = yield failure(cluster.connection(1))
         assert isinstance(error, BrokerConnectionError)
-        assert NOBODY in str(error) and "advertised" in str(error)
+        assert refusing_address in str(error) and "advertised" in str(error)
         yield cluster.stop()
 
 

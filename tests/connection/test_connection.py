@@ -782,7 +782,7 @@ def test_a_resolver_that_takes_too_long(monkeypatch):
     release, released = threading.Event(), threading.Event()
 
     def answer():
-        release.wait(5)
+        release.wait(60)
         released.set()
         return []
 
@@ -802,7 +802,7 @@ def test_a_resolver_that_takes_too_long(monkeypatch):
 
 @pytest.mark.parametrize("host", [u"no-such-host.invalid", u"a" * 70, u"a..b", u"caf\u00e9\u2603." + u"x" * 300])
 @on_loop()
-def test_a_name_that_cant_be_resolved(host):
+def test_a_name_that_cant_be_resolved(host, no_dns):
     error = yield failure(attempts.connect(host, 9092, PATIENT, set()))
     assert isinstance(error, BrokerConnectionError)
     assert error.stage == "resolve"

@@ -17,6 +17,7 @@ import collections
 import datetime
 import importlib
 import pkgutil
+import socket
 
 from tornado import gen, iostream
 from tornado.ioloop import IOLoop
@@ -165,7 +166,7 @@ class ScriptedCluster(ClusterState):
 
     def __exit__(self, kind, error, trace):
         for broker in self.brokers:
-            broker.down()
+            broker.close()
         if error is None:
             assert [fault for broker in self.brokers for fault in broker.faults] == []
 
@@ -232,7 +233,7 @@ class ScriptedBroker(BrokerServer):
             cluster = ScriptedCluster(brokers=0)
             cluster.brokers.append(self)
         super(ScriptedBroker, self).__init__(cluster, node_id, versions, host)
-        self.throttle_ms, self.accounts = 0, None
+        self.throttle_ms, self.accounts, self._reservation = 0, None, None
         self.connections, self.faults, self._seen = [], [], []
         self.most_waiting = collections.Counter()
         self._next, self._always = collections.defaultdict(collections.deque), {}
@@ -255,6 +256,25 @@ class ScriptedBroker(BrokerServer):
     @property
     def open_connections(self):
         return len(self.clients)
+
+    def up(self):
+        self._release_port()
+        super(ScriptedBroker, self).up()
+
+    def down(self):
+        """Refuse connections, but keep the port bound so that no parallel test listens on it."""
+        self.close()
+        self._reservation = socket.socket(socket.AF_INET6 if ":" in self.host else socket.AF_INET)
+        self._reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self._reservation.bind((self.host, self.port))
+
+    def close(self):
+        self._release_port()
+        super(ScriptedBroker, self).down()
+
+    def _release_port(self):
+        if self._reservation is not None:
+            self._reservation.close()
 
     def serve(self, stream):
         self.connections.append(IOLoop.current().time())

@@ -1,10 +1,12 @@
-"""A virtual clock for tests in which the clients and the broker share one event loop.
+"""A virtual clock for tests against the scripted broker or the embedded cluster.
 
 Time passes while the test computes, and jumps ahead while the event loop is idle. Timeouts and backoff therefore take
 little real time, and a busy machine cannot make a timer fire before a response arrives.
 
-Other threads and processes run in real time, so the clock switches to real time when a test starts one.
+The test's event loop waits for the embedded cluster's before each iteration, and the clock slows down while the default
+executor has a job. Other threads and processes run in real time, so the clock switches to it when a test starts one.
 """
+import collections
 import contextlib
 import functools
 import os
@@ -17,25 +19,75 @@ from _pytest.monkeypatch import MonkeyPatch  # pytest 4.6 does not export it.
 from tornado import ioloop
 
 from kiel import clock
+from kiel.clients.consumer import BaseConsumer
 
 # At most this much CPU time counts between two readings, which hides imports and garbage collections.
 MAX_STEP_SECONDS = 0.003
 # After skipping this much time, the loop really waits for a moment, because the kernel may still be moving data.
 SKIP_SECONDS = 0.02
 SETTLE_SECONDS = 0.001
+# While the default executor has a job, the clock advances one step per real wait.
+JOB_STEP_SECONDS, JOB_WAIT_SECONDS = 0.001, 0.005
+# A background loop checks this often whether the clock has switched to real time.
+BACKGROUND_WAIT_SECONDS = 0.05
+# A shorter timeout would be lost to rounding when it is added to time.time().
+RESOLUTION_SECONDS = 1e-6
+FOREVER = float("inf")
 # This thread only observes the event loop.
 WATCHDOG = "kiel-watchdog"
+CLUSTER_THREAD = "kiel-testing"
 
 _real_time, _real_sleep = clock.now, time.sleep
 _cpu_time = getattr(time, "process_time", None) or time.clock
+
+Poll = collections.namedtuple("Poll", "loop function deadline")
+
+
+class BackgroundLoops(object):
+    """The event loops of embedded clusters, each in one of ``threads``."""
+
+    def __init__(self):
+        self.threads, self._polls, self._changed = [], {}, threading.Condition(threading.Lock())
+
+    def poll(self, real_poll, deadline):
+        """Wait for I/O events in a background thread whose next timer is due at `deadline`."""
+        thread = threading.current_thread()
+        with self._changed:
+            self._polls[thread] = Poll(ioloop.IOLoop.current(), real_poll, deadline)
+            self._changed.notify()
+        try:
+            return real_poll(BACKGROUND_WAIT_SECONDS)
+        finally:
+            with self._changed:
+                del self._polls[thread]
+
+    def run_until_idle(self, now):
+        """Wait until no loop has an I/O event or a due timer, and return the seconds until the next timer."""
+        if not self.threads:
+            return FOREVER
+        with self._changed:
+            while any(self._has_work(thread, now) for thread in self.threads):
+                self._changed.wait()
+            return min([FOREVER] + [each.deadline - now for each in self._polls.values()])
+
+    def _has_work(self, thread, now):
+        poll = self._polls.get(thread)
+        if poll is None:
+            return thread.is_alive()
+        if poll.deadline <= now:
+            poll.loop.add_callback(lambda: None)  # wakes the loop
+            return True
+        # Polling is level-triggered, so this takes no event from the loop.
+        return bool(poll.function(0))
 
 
 class VirtualClock(object):
     def __init__(self):
         self._thread = threading.current_thread()
-        self._elapsed = self._skipped = 0.0
+        self._elapsed = self._ticks = self._skipped = 0.0
         self._cpu_time = _cpu_time()
         self._real_origin = None
+        self._background, self._jobs, self._is_submitting = BackgroundLoops(), set(), False
 
     def read(self, origin=0.0):
         """Return `origin` plus the seconds since the clock was created."""
@@ -44,21 +96,57 @@ class VirtualClock(object):
         if self._is_virtual():
             before, self._cpu_time = self._cpu_time, _cpu_time()
             self._elapsed += min(self._cpu_time - before, MAX_STEP_SECONDS)
-        return origin + self._elapsed
+        else:
+            # Another thread may spin until a deadline that is less than a microsecond away.
+            self._ticks += RESOLUTION_SECONDS
+        return origin + self._elapsed + self._ticks
 
     def use_real_time(self):
         self._real_origin = _real_time() - self.read()
 
+    def start_thread(self, real_start, thread):
+        if thread.name == CLUSTER_THREAD:
+            self._background.threads.append(thread)
+        elif thread.name != WATCHDOG and not self._is_submitting:
+            self.use_real_time()
+        return real_start(thread)
+
+    def run_in_executor(self, real_run, loop, executor, *args):
+        if executor is not None or not self._is_virtual():
+            return real_run(loop, executor, *args)
+        self._is_submitting = True
+        try:
+            job = real_run(loop, None, *args)
+        finally:
+            self._is_submitting = False
+        self._jobs.add(job)
+        job.add_done_callback(self._jobs.discard)
+        return job
+
     def sleep(self, seconds):
-        if self._is_virtual():
-            self._elapsed += seconds
-        else:
-            _real_sleep(seconds)
+        if not self._is_virtual():
+            return _real_sleep(seconds)
+        while seconds > 0:
+            step = min(seconds, self._background.run_until_idle(self._elapsed))
+            self._elapsed += step
+            seconds -= step
 
     def poll(self, real_poll, timeout):
         """Return the I/O events of `real_poll`, advancing by up to `timeout` seconds while there are none."""
-        if not timeout or not self._is_virtual():
-            return real_poll(timeout)
+        seconds = FOREVER if timeout is None else timeout
+        if self._is_virtual():
+            return self._skip(real_poll, min(seconds, self._background.run_until_idle(self._elapsed)))
+        if seconds and self._real_origin is None and threading.current_thread() in self._background.threads:
+            return self._background.poll(real_poll, self._elapsed + max(seconds, RESOLUTION_SECONDS))
+        return real_poll(timeout)
+
+    def _skip(self, real_poll, timeout):
+        if timeout <= 0:
+            return real_poll(0)
+        if self._jobs:
+            events = real_poll(JOB_WAIT_SECONDS)
+            self._elapsed += 0 if events else min(timeout, JOB_STEP_SECONDS)
+            return events
         must_settle = self._skipped >= SKIP_SECONDS
         events = real_poll(SETTLE_SECONDS if must_settle else 0)
         if not events:
@@ -95,11 +183,6 @@ def installed():
         virtual.use_real_time()
         return start(*args, **kwargs)
 
-    def start_thread(start, thread):
-        if thread.name != WATCHDOG:
-            virtual.use_real_time()
-        return start(thread)
-
     def initialize_loop(initialize, loop, impl, **kwargs):
         initialize(loop, VirtualPoller(virtual, impl), **kwargs)
 
@@ -108,17 +191,21 @@ def installed():
 
     patches.setattr(clock, "now", functools.partial(virtual.read, clock.now()))
     patches.setattr(time, "time", functools.partial(virtual.read, time.time()))
+    patches.setattr(BaseConsumer, "_slice_clock", staticmethod(virtual.read))
     patches.setattr(time, "sleep", virtual.sleep)
-    wrap(threading.Thread, "start", start_thread)
+    wrap(threading.Thread, "start", virtual.start_thread)
     wrap(subprocess.Popen, "__init__", start_process)
     wrap(os, "fork", start_process)
     if six.PY2:
         wrap(ioloop.PollIOLoop, "initialize", initialize_loop)
+        wrap(ioloop.IOLoop, "run_in_executor", virtual.run_in_executor)
     else:
+        import asyncio
         import selectors
 
         patches.setattr(time, "monotonic", functools.partial(virtual.read, time.monotonic()))
         wrap(selectors.DefaultSelector, "select", select)
+        wrap(asyncio.BaseEventLoop, "run_in_executor", virtual.run_in_executor)
     try:
         yield virtual
     finally:

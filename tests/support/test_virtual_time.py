@@ -1,0 +1,44 @@
+"""The virtual clock hides the real delays of the threads that it knows."""
+import threading
+from time import sleep as real_sleep
+
+import pytest
+from tornado import gen
+from tornado.ioloop import IOLoop
+
+from kiel import clock
+from kiel.testing.cluster_loop import LoopThread
+from tests.support import virtual_time
+from tests.support.loop import on_loop
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def background():
+    with virtual_time.installed():
+        thread = LoopThread()
+        yield thread
+        thread.stop()
+
+
+@on_loop()
+def test_stalled_background_loop_takes_no_time(background):
+    started = clock.now()
+    yield until(background.submit(real_sleep, 0.2).done)
+    assert clock.now() - started < 0.1
+
+
+@on_loop()
+def test_timers_of_both_loops_fire_in_order(background):
+    timer = background.submit(gen.sleep, 1)
+    yield gen.sleep(0.9)
+    assert not timer.done()
+    yield gen.sleep(0.2)
+    assert timer.done()
+
+
+@on_loop()
+def test_timers_fire_while_an_executor_job_blocks(background):
+    release = threading.Event()
+    IOLoop.current().call_later(0.01, release.set)
+    assert (yield IOLoop.current().run_in_executor(None, release.wait, 60))
