@@ -235,12 +235,13 @@ def test_rebalances_redeliver_no_finished_record(kafka):
 def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
     async def scene():
         await sent(brokers, 20, keys=None)
-        begun, done, cancelled, seconds = [], [], [], 60
+        begun, done, cancelled = [], [], []
 
         async def handle(record):
             begun.append(record.value)
             try:
-                await asyncio.sleep(seconds)
+                await until(lambda: consumer.closing)
+                await asyncio.sleep(0.3)
                 done.append(record.value)
             except asyncio.CancelledError:
                 cancelled.append(record.value)
@@ -253,7 +254,6 @@ def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
         with pytest.raises(asyncio.CancelledError):
             await processing
         assert len(cancelled) == 5 and not done
-        seconds = 0.5
         processing = consumer.process(handle, concurrency=5)
         await until(lambda: len(begun) == 10)
         await consumer.close()
@@ -424,7 +424,7 @@ def test_stuck_handlers_keep_their_slots(brokers):
         @gen.coroutine
         def handle(record):
             begun.append(record.value)
-            yield gen.sleep(5)
+            yield gen.sleep(600)
 
         async with member(brokers) as consumer:
             with pytest.raises(kiel.KielError, match="all 2 handlers exceeded timeout_ms"):
