@@ -127,7 +127,7 @@ class BaseRunner:
                 self._handlers.start(tasks)
                 slots -= 1
             full_at = self._batches.next_due() if slots else None
-            due = min((each for each in (self._tracker.next_due(), full_at) if each is not None), default=None)
+            due = min((each for each in (due, full_at) if each is not None), default=None)
         self._start_when(due, now)
 
     def _start_when(self, due: Optional[float], now: float) -> None:

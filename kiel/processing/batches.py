@@ -44,9 +44,6 @@ class Batches:
             tasks = [self._alone.popleft()] if self._alone else self._gather(now)
             if not tasks:
                 break
-            # The circuit breaker may have opened while the records of failed batches were queued here.
-            if len(tasks) == 1 and self._tracker.postpone(tasks[0]):
-                continue
             # No handler starts for a partition that is being revoked.
             tasks = [task for task in tasks if not (task.partition.is_closing or task.partition.is_over)]
             if tasks:

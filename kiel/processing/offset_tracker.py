@@ -16,7 +16,6 @@ from typing import Any, Callable, Dict, Hashable, Iterable, List, Optional
 from kiel.processing import commit_metadata
 from kiel.processing.key_queues import KeyQueues
 from kiel.processing.partition import (
-    BACKOFF,
     DONE,
     EXHAUSTED,
     NONE,
@@ -235,20 +234,8 @@ class OffsetTracker(TrackedPartitions):
             return None
         partition.ready.popleft()
         partition.announced = None
-        if self.breaker.is_sampling and self.postpone(task):
-            return None
         self._run(task)
         return task
-
-    def postpone(self, task: Task) -> bool:
-        """Park a record that is about to start if the circuit breaker delays it. Return whether it does."""
-        if task.partition.is_over or not self.breaker.postpone(task):
-            return False
-        self._free(task)
-        task.state = BACKOFF
-        self.buffer.park_key(task)
-        self._give_turn(task.partition)
-        return True
 
     def _yield_to_older(self, partition: Partition) -> None:
         """Release keys to older records from retry topics, because no ready record has the budget to start.

@@ -68,8 +68,8 @@ class Task:
 
     @property
     def is_failing(self) -> bool:
-        """Whether it has failed on this member, or waits for the circuit breaker or another member's backoff."""
-        return self.has_failed or self.state == BACKOFF or bool(self.not_before)
+        """Whether it has failed on this member, or is in a backoff that another member began."""
+        return self.has_failed or bool(self.not_before)
 
     @property
     def tp(self) -> TP:

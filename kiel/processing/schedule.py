@@ -4,6 +4,7 @@ Like the OffsetTracker, it has no clock of its own: callers pass `now` in second
 """
 from __future__ import annotations
 
+import collections
 import heapq
 import itertools
 import math
@@ -35,7 +36,7 @@ class Schedule:
         self._numbers = itertools.count()
 
     def __len__(self) -> int:
-        return len(self._heap) + len(self.breaker.suspended) + len(self.breaker.untried)
+        return len(self._heap) + len(self.breaker.suspended)
 
     def add(self, task: Task, due: float, is_committed: bool = False) -> None:
         """Retry the record at `due`. With `is_committed`, the partition's next owner waits until then too."""
@@ -64,7 +65,7 @@ class Schedule:
             # A whole partition waits for the record of a deserializer outage.
             if (hold is not None and hold.task is task) or not breaker.suspend(task):
                 due.append(task)
-        if (breaker.is_open or breaker.suspended or breaker.untried) and now >= self.next_start:
+        if (breaker.is_open or breaker.suspended) and now >= self.next_start:
             due += breaker.release(now, slots if self.rate is None else min(1, slots))
         return due
 
@@ -78,7 +79,7 @@ class Schedule:
         due = self._heap[0][0] if self._heap else math.inf
         if has_slot and has_ready and self.rate is not None:
             due = min(due, self.next_start)
-        elif has_slot and (self.breaker.is_open or self.breaker.suspended or self.breaker.untried):
+        elif has_slot and (self.breaker.is_open or self.breaker.suspended):
             due = min(due, max(self.next_start, self.breaker.next_due()))
         return None if due == math.inf else due
 
@@ -86,4 +87,5 @@ class Schedule:
         """Forget the records of dropped partitions."""
         self._heap = [entry for entry in self._heap if not entry[2].partition.is_over]
         heapq.heapify(self._heap)
-        self.breaker.prune()
+        breaker = self.breaker
+        breaker.suspended = collections.deque(task for task in breaker.suspended if not task.partition.is_over)

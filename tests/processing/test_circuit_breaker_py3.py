@@ -1,7 +1,7 @@
 """Seeded simulations of the circuit breaker and the rate limit, with the default backoff and a bounded buffer.
 
-Invariants: good records behind failing records of other keys succeed within seconds. While nothing succeeds, no
-record's retries are exhausted, and the handler is called at a limited rate.
+Invariants: a record that can succeed does so within seconds, whatever fails before it under other keys. While nothing
+succeeds, no record's retries are exhausted.
 """
 import collections
 import heapq
@@ -11,8 +11,7 @@ import random
 import pytest
 
 from kiel import backoff
-from kiel.processing.batches import Batches
-from kiel.processing.circuit_breaker import MAX_SAMPLES, CircuitBreaker
+from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import RUNNING
 from kiel.processing.record_buffer import RecordBuffer
@@ -116,55 +115,8 @@ def test_rate_limit_paces_probes_during_an_outage():
     assert world.run(0.2).succeeded and not world.breaker.is_open
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_outage_with_a_backlog_is_only_sampled(seed):
-    world = Simulation(seed, [n // 2 for n in range(5000)], lambda _, now: now < 5).run(4.9)
-    assert len(world.starts) < 1400 and world.tracker.position(TP) == 5000
-    assert len(world.run(11).succeeded) == 5000 and not world.exhausted
-
-
-@pytest.mark.parametrize("good", [range(3999, 4000), range(2500, 2600)], ids=["newest", "middle"])
-def test_samples_find_good_records_behind_a_long_poison_run(good):
-    world = Simulation(2, range(4000), lambda offset, _: offset not in good).run(5)
-    assert world.succeeded == set(good)
-
-
-def test_untried_records_precede_retries_after_a_success():
-    world = Simulation(2, range(2000), lambda *_: True).run(3)
-    world.fails = lambda *_: False
-    while world.breaker.is_open:
-        world.run(0.001)
-    assert [task.has_failed for task in world.breaker.release(world.now, 100)] == [False] * 100
-
-
-def test_untried_records_start_when_the_breaker_expires():
-    assert len(Simulation(2, range(1500), lambda *_: True, max_open=1).run(60).exhausted) == 1500
-
-
-def test_slow_samples_are_limited_and_dropped_with_their_partition():
-    tracker = Simulation(2, range(1500), lambda *_: True).run(0.1).tracker
-    for now in range(10, 30):
-        tracker.take(now)
-    assert tracker.running == MAX_SAMPLES + 1 and tracker.next_due() is None
-    tracker.drop([TP])
-    assert not any(tracker.counts().values()) and tracker.take(30) == []
-
-
-def test_records_of_failed_batches_are_sampled():
-    tracker, calls = OffsetTracker(3000, 5, Schedule(float)), 0
-    tracker.begin(TP, 0, "", 0)
-    tracker.confirm(TP, tracker.commits()[TP])
-    for offset in range(3000):
-        tracker.add(TP, offset, None, "record")
-    tracker.split(tracker.take(0), 0)
-    batches = Batches(tracker, 300, 0, False)
-    for task in tracker.take(0):
-        batches.add(task, 0)
-    while batches:
-        for (task,) in batches.take(0, 10):
-            calls += 1
-            tracker.failed(task, 0)
-    assert calls < 1100 and tracker.counts() == {"running": 0, "waiting": 0, "retrying": 3000}
+def test_single_good_record_amid_poison_records_succeeds_within_seconds():
+    assert Simulation(2, range(4000), lambda offset, _: offset != 2500).run(5).succeeded == {2500}
 
 
 def test_buffer_is_bounded_during_an_outage():

@@ -1,4 +1,4 @@
-"""HealthHandler: what Kubernetes is report of clients."""
+"""HealthHandler: liveness and readiness probes."""
 import asyncio
 import json
 
