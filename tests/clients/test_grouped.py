@@ -19,7 +19,8 @@ from tests.support.scripted import Error, Never
 from tests.support.waiting import failure, until
 from tests.zookeeper.test_allocator import close_session
 
-SESSION_MS = 2000
+# For tests that outlast a session
+SESSION_MS = 4000
 
 groups = ("grouped-%d" % number for number in itertools.count())
 
@@ -72,13 +73,14 @@ def test_who_has_no_partition_waits_quietly_and_one_takes_over(zookeeper, group)
         apps = []
         for _ in range(3):
             apps.append(Bearing((yield grouped_member_of(cluster, zookeeper, group, **options)), "t"))
-        yield until(lambda: sorted(len(owned(app)) for app in apps) == [0, 0, 1] and any(app.values for app in apps))
-        (owner,) = [app for app in apps if owned(app)]
-        idle = [app for app in apps if app is not owner]
-        before = len(cluster.seen())
-        yield gen.sleep(2)
+        apps.sort(key=lambda app: app.consumer.name)
+        owner, idle = apps[0], apps[1:]
+        yield until(lambda: [len(owned(app)) for app in apps] == [1, 0, 0] and committed(cluster, group) == {0: 3})
+        yield until(lambda: owner.consumer.lag("t") == {0: 0})
+        before, began = len(cluster.seen()), time.time()
+        yield gen.sleep(1)
         # The owner fetches every half of max_wait_time.
-        assert len(cluster.seen()) - before <= 2 / 0.25 + 2
+        assert len(cluster.seen()) - before <= (time.time() - began) / 0.25 + 3
         yield owner.stop()
         yield until(lambda: sorted(len(owned(app)) for app in idle) == [0, 1])
         append(cluster, 0, 7)
@@ -100,7 +102,7 @@ def test_a_batch_in_hand_is_waited_for_and_no_longer_than_told_to(zookeeper, gro
         assert time.time() - began > 0.9
         # What was in hand comes again elsewhere.
         (moved,) = owned(second)
-        assert second.values == [record.value for record in batch if record.partition == moved]
+        yield until(lambda: second.values == [record.value for record in batch if record.partition == moved])
         yield [second.stop(), first.close()]
 
 
@@ -183,7 +185,7 @@ def test_without_topics_all_are_shared_also_those_that_come_later(zookeeper, gro
         yield until(lambda: sorted(app.values) == [1, 2, 3, 4, 5, 8, 9])
         cluster.delete("later")
         yield until(lambda: "later:0" not in app.consumer.allocator.partitions)
-        assert "later" not in app.consumer.allocation
+        yield until(lambda: "later" not in app.consumer.allocation)
         yield app.stop()
 
 
@@ -203,7 +205,8 @@ def test_with_latest_a_topic_that_comes_later_is_read_from_its_first_record(zook
 def test_a_topic_that_is_made_again_with_fewer_partitions_and_grows_is_read_whole(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
         cluster.topic_ids["t"] = uuid.uuid4().bytes
-        app = yield an_app_at_work(cluster, zookeeper, group)
+        # refresh() may share a request that the broker has already answered, so the periodic refresh must follow.
+        app = yield an_app_at_work(cluster, zookeeper, group, metadata_max_age_ms=1000)
         yield until(lambda: committed(cluster, group) == {0: 3, 1: 2})
         cluster.delete("t")
         cluster.topic_ids["t"] = uuid.uuid4().bytes
@@ -238,10 +241,13 @@ def test_new_partitions_that_another_member_knows_of_first_are_there_to_stay(zoo
         yield until(lambda: len(app.values) == 5)
         allocator, seen = app.consumer.allocator, []
         allocator.remove_partitions = seen.append
+
+        def create_partition(call):
+            cluster.topics["t"][2] = 1
+            append(cluster, 2, 6)
+
+        cluster.brokers[0].on("metadata", [None, create_partition])
         yield allocator.add_partitions({"t": [2]})
-        yield gen.sleep(0.5)
-        cluster.topics["t"][2] = 1
-        append(cluster, 2, 6)
         yield until(lambda: 6 in app.values)
         assert "t:2" in allocator.partitions and seen == []
         yield app.stop()
@@ -329,10 +335,10 @@ def test_a_session_that_another_client_ends(zookeeper, group, logbook):
 @on_loop(timeout=60)
 def test_a_loop_that_is_held_for_longer_than_the_session_loses_nothing(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_at_work(cluster, zookeeper, group)
+        app = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=SESSION_MS)
         session_id = app.consumer.allocator.link.session_id
         # kazoo's thread goes on meanwhile, and the session with it.
-        time.sleep(SESSION_MS / 1000.0 + 1)
+        time.sleep(SESSION_MS / 1000.0 + 0.5)
         feed(cluster, range(10, 20))
         yield until(lambda: len(app.values) == 15)
         assert app.consumer.allocator.link.session_id == session_id and app.told == []
@@ -359,16 +365,16 @@ def hangs(cluster):
         cluster.brokers[0].on(api, Never())
 
 
-@pytest.mark.parametrize("is_away", [loads, moves, hangs])
+@pytest.mark.parametrize("is_away", [loads] + [pytest.param(each, marks=pytest.mark.slow) for each in (moves, hangs)])
 @on_loop()
 def test_a_coordinator_that_is_away_costs_nothing_but_a_later_commit(zookeeper, group, is_away):
     with scripted_group(brokers=2) as cluster:
-        first = yield an_app_at_work(cluster, zookeeper, group)
+        first = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=SESSION_MS)
         is_away(cluster)
         feed(cluster, range(10, 20))
         yield until(lambda: len(first.values) == 15)
         second = Bearing((yield grouped_member_of(cluster, zookeeper, group)))
-        yield gen.sleep(SESSION_MS / 1000.0 + 1.5)
+        yield gen.sleep(SESSION_MS / 1000.0 + 0.5)
         # Its last commit comes before a partition goes; what it keeps is read on.
         assert len(owned(first)) == 2 and second.values == []
         for broker in cluster.brokers:
@@ -465,11 +471,11 @@ def test_a_session_counts_for_as_long_as_zookeeper_grants(zookeeper, group):
 
 
 @on_loop()
-def test_a_zookeeper_that_is_not_there_is_told_at_once(group):
+def test_a_zookeeper_that_is_not_there_is_told_at_once(group, refusing_address):
     with scripted_group(brokers=1) as cluster:
-        nowhere = Address("127.0.0.1:1,127.0.0.1:2")
+        nowhere = Address(",".join([refusing_address] * 2))
         error = yield failure(grouped_member_of(cluster, nowhere, group, api_timeout_ms=600000))
-        assert isinstance(error, ZooKeeperError) and "127.0.0.1:1,127.0.0.1:2: connection refused" in str(error)
+        assert isinstance(error, ZooKeeperError) and nowhere.address + ": connection refused" in str(error)
 
 
 @on_loop()

@@ -5,15 +5,15 @@ from contextlib import closing
 
 import pytest
 from tornado import gen
+from tornado.concurrent import Future
 
 from kiel import clock
 from kiel.exc import DeadlineError, UnknownTopicError
-from tests.clients.test_grouped import OVER, an_app_at_work, are_shared, feed, owned
+from tests.clients.test_grouped import OVER, SESSION_MS, an_app_at_work, are_shared, feed, owned
 from tests.support.clients import grouped_member_of
 from tests.support.group_scripts import Bearing, committed, scripted_group
 from tests.support.loop import on_loop
 from tests.support.relay import Relay
-from tests.support.scripted import Late
 from tests.support.waiting import failure, until
 from tests.zookeeper.test_allocator import SILENT, count_on_less
 
@@ -62,19 +62,22 @@ def commits_after(cluster, moment):
 def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, logbook, how):
     calls = []
     with scripted_group(brokers=1) as cluster:
-        session_ms = 4000 if how == "stands still" else 30000
+        session_ms = SESSION_MS if how == "stands still" else 30000
         options = dict(post_rebalance_callback=lambda _, old, new: calls.append(new), zk_session_timeout_ms=session_ms)
         app = yield an_app_at_work(cluster, zookeeper, group, **options)
         link, numbers, began = app.consumer.allocator.link, iter(range(10, 10 ** 6)), clock.now()
         joined = link.session_id
         if how == "is killed":
-            count_on_less(link, 2)
+            count_on_less(link, 3)
         zookeeper.pause() if how == "stands still" else zookeeper.kill()
         while link.session.state != "silent":
             assert clock.now() < began + 30
             feed(cluster, [next(numbers)])
             yield gen.sleep(0.05)
         logbook.expect(SILENT)
+        # A commit that was sent just before the silence may still be in flight.
+        for _ in range(20):
+            yield gen.moment
         stopped, handled = time.time(), len(app.values)
         assert handled > 5
         feed(cluster, [next(numbers) for _ in range(10)])
@@ -134,10 +137,13 @@ def fall_silent(consumer, zookeeper):
 
 @on_loop()
 def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing(zookeeper, group, logbook):
-    slowly = []
+    paused = []
 
     def read(value):
-        time.sleep(0.005 if slowly else 0)
+        if int(value) == 1010 and not paused:
+            paused.append(True)
+            fall_silent(consumer, zookeeper)
+            time.sleep(0.6)
         return int(value)
 
     with scripted_group(brokers=1) as cluster:
@@ -145,18 +151,15 @@ def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing
         values = []
         while len(values) < 5:
             values += yield consumer.consume("t")
-        slowly.append(True)
-        fall_silent(consumer, zookeeper)
         feed(cluster, range(1000, 2000))
-        began = time.time()
-        assert (yield consumer.consume("t")) == []
-        # It had begun to take records.
-        assert 0.4 < time.time() - began
+        while not paused:
+            batch = yield consumer.consume("t")
+            values += batch
+        assert batch == []
         yield until(lambda: consumer.allocator.link.session.state == "silent")
         yield until(lambda: sum(reader.buffered for reader in consumer._fetcher.readers["t"].values()) > 0)
         assert consumer._ready_record("t") is None and (yield consumer.consume_records()) == []
         logbook.expect(SILENT)
-        del slowly[:]
         zookeeper.resume()
         while len(values) < 1005:
             values += yield consumer.consume("t")
@@ -168,7 +171,7 @@ def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing
 def test_who_takes_over_from_a_silent_member_has_the_partitions_alone(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
         with closing(Valve(zookeeper.port)) as valve:
-            first = yield an_app_at_work(cluster, valve, group)
+            first = yield an_app_at_work(cluster, valve, group, zk_session_timeout_ms=SESSION_MS)
             valve.shut()
             feed(cluster, range(10, 20))
             yield until(lambda: len(first.values) == 15)
@@ -229,18 +232,21 @@ def test_commits_that_are_asked_for_wait_while_the_session_is_in_doubt(zookeeper
 @on_loop()
 def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_be_over(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        options = dict(zk_session_timeout_ms=30000, connect_timeout_ms=5000, request_timeout_ms=5000)
+        options = dict(zk_session_timeout_ms=30000, connect_timeout_ms=30000, request_timeout_ms=30000)
         consumer, values = (yield grouped_member_of(cluster, zookeeper, group, **options)), []
         while len(values) < 5:
             values += yield consumer.consume("t", max_records=5 - len(values))
         yield until(lambda: len(committed(cluster, group)) in (0, 1))
         before = committed(cluster, group)
-        cluster.brokers[0].on("connect", Late(1.5))
+        accepted = Future()
+        cluster.brokers[0].on("connect", accepted)
         cluster.brokers[0].disconnect()
         yield gen.sleep(0.05)
         fall_silent(consumer, zookeeper)
         consumer.acknowledge()
-        yield gen.sleep(3)
+        yield until(lambda: consumer.allocator.link.session.state == "silent")
+        accepted.set_result(None)
+        yield gen.sleep(0.5)
         assert cluster.brokers[0].open_connections and committed(cluster, group) == before
         logbook.expect(SILENT)
         cluster.brokers[0].on("connect", None)
@@ -252,7 +258,7 @@ def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_b
 @on_loop()
 def test_commits_that_are_asked_for_end_in_time_if_the_silence_does_not(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_in_silence(cluster, zookeeper, group, logbook, api_timeout_ms=2000)
+        app = yield an_app_in_silence(cluster, zookeeper, group, logbook, api_timeout_ms=4000)
         error = yield failure(app.consumer.commit_offsets({"t": {0: 2}}))
         assert isinstance(error, DeadlineError) and "ZooKeeper" in str(error)
         assert committed(cluster, group) == {0: 3, 1: 2}

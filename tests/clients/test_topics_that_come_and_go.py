@@ -58,7 +58,9 @@ def come_and_go(cluster, readers, names):
     for name in names:
         cluster.topics[name] = {0: 1}
         cluster.append(name, 0, batch([b"1"]))
-    yield [reader.consumer.cluster.refresh() for reader in readers]
+    # The first refresh may share a request that the broker has already answered.
+    for _ in range(2):
+        yield [reader.consumer.cluster.refresh() for reader in readers]
     yield until(lambda: sum(len(reader.values) for reader in readers) >= before + len(names), 20)
     yield gen.sleep(0.3)
     for name in names:

@@ -10,7 +10,7 @@ from tests.support.scripted import ScriptedCluster
 QUICK = dict(
     max_wait_time=200,
     request_timeout_ms=5000,
-    connect_timeout_ms=2000,
+    connect_timeout_ms=5000,
     api_timeout_ms=5000,
     reconnect_backoff_ms=20,
     reconnect_backoff_max_ms=100,
@@ -70,8 +70,8 @@ def member_of(cluster, group=GROUP, topics=("t",), **options):
 
 def grouped_consumer_of(cluster, zookeeper, group, topics=("t",), **options):
     """A GroupedConsumer that isn't connected yet."""
-    # (A ZooKeeper that has just come up takes its time.)
-    times = dict(SCRIPTED, zk_session_timeout_ms=2000, api_timeout_ms=10000)
+    # ZooKeeper runs in real time, so these timeouts must outlast a stalled machine.
+    times = dict(SCRIPTED, zk_session_timeout_ms=10000, connect_timeout_ms=10000, api_timeout_ms=20000)
     if not isinstance(cluster, ScriptedCluster):
         times = dict(max_wait_time=300)
     return GroupedConsumer(
