@@ -24,11 +24,12 @@ DESCRIPTION = (
     "confluent-kafka exceeds its limit to finish a batch. Figures are medians of alternating runs after a warm-up. "
     "A share session allows one request at a time, and the broker writes accepted offsets to ``__share_group_state`` "
     "before it responds. The broker's ceiling is the throughput of a client that takes no time: it counts only the "
-    "waits for responses on a bare socket. The goal is 1.5 times confluent-kafka's throughput, unless the ceiling "
-    "is below that."
+    "waits for responses on a bare socket."
 )
 BATCH_SIZE, DEFAULT_LIMIT, MAX_LIMIT = 500, 500, 2000
-GOAL = 1.5
+
+# The broker keeps getting faster for about 30,000 requests, while its JIT compiler also competes for the CPU.
+WARM_UP_RUNS = 30
 
 Row = Dict[str, Any]
 
@@ -185,13 +186,12 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
     runs = []
     for _ in range(rounds):
         runs.append([await client(limit) for client in clients])
-    ours, theirs, ceiling = (sorted(each)[len(each) // 2] for each in zip(*runs[-3:]))
-    speed, bound = ({}, {"at_most": GOAL}) if ceiling.rate < GOAL * theirs.rate else ({"at_least": GOAL}, {})
+    ours, theirs, ceiling = (sorted(each)[len(each) // 2] for each in zip(*runs))
     rows: List[Row] = [
         {"label": "kiel", "value": ours.rate, "unit": "records/s"},
         {"label": "confluent-kafka", "value": theirs.rate, "unit": "records/s"},
-        {"label": "kiel / confluent-kafka", "value": ours.rate / theirs.rate, "unit": "times", **speed},
-        {"label": "broker's ceiling / confluent-kafka", "value": ceiling.rate / theirs.rate, "unit": "times", **bound},
+        {"label": "kiel / confluent-kafka", "value": ours.rate / theirs.rate, "unit": "times", "at_least": 1.5},
+        {"label": "broker's ceiling / confluent-kafka", "value": ceiling.rate / theirs.rate, "unit": "times"},
         {"label": "kiel's CPU", "value": ours.busy, "unit": "% of a core"},
         {"label": "confluent-kafka's CPU", "value": theirs.busy, "unit": "% of a core"},
     ]
@@ -199,12 +199,14 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
 
 
 async def _measure(port: int, smoke: bool) -> List[Row]:
-    bench = ShareBenchmark(port, 4000 if smoke else 250000)
+    bench = ShareBenchmark(port, 4000 if smoke else 500000)
     async with kiel.Admin("127.0.0.1:%d" % port) as admin:
         await bench.fill(admin)
+        for _ in range(0 if smoke else WARM_UP_RUNS):
+            await bench.ceiling(DEFAULT_LIMIT)
         growth = await bench.growth_mib()
         rows = await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 5)
-        rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 3)
+        rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 5)
         response, lag = await bench.response_ms(), await bench.lag_ms()
     return rows + [
         {"label": "broker's time to fetch 500 records", "value": response["fetch"], "unit": "ms"},
