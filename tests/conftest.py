@@ -33,6 +33,7 @@ hypothesis.settings.register_profile(
     max_examples=50,
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
+hypothesis.settings.register_profile("soak", hypothesis.settings.get_profile("seeded"), max_examples=500)
 hypothesis.settings.load_profile("seeded")
 
 
@@ -48,7 +49,9 @@ class LogBook(logging.Handler):
 
     def emit(self, record):
         self.secrets += secrets.found_in(self.format(record))
-        if record.levelno >= logging.WARNING:
+        # Python 3.8 logs an error when an earlier test's hostname lookup ends after its event loop has closed.
+        is_late_job = record.name == "concurrent.futures" and "Event loop is closed" in self.format(record)
+        if record.levelno >= logging.WARNING and not is_late_job:
             self.records.append(record)
 
     def expect(self, text):

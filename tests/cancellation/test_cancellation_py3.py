@@ -35,6 +35,12 @@ LAST = 3
 SAMPLE_STRIDES = 5
 
 
+@pytest.fixture(scope="module", autouse=True)
+def fast_garbage_collection():
+    """Keep each test's collection from scanning what earlier modules left behind."""
+    gc.freeze()
+
+
 @pytest.fixture(scope="module")
 def kazoo(running_zookeeper):
     running_zookeeper.heal()

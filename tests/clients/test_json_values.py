@@ -4,7 +4,7 @@ import sys
 
 import pytest
 import six
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.clients import json_values
@@ -191,7 +191,6 @@ def dumped(message):
 
 
 @given(message=structures)
-@settings(max_examples=100, deadline=None)
 def test_any_message_is_written_as_the_standard_library_does(message):
     """Invariant: the bytes are those of json.dumps with sorted keys; so equal messages have equal bytes, everywhere."""
     assert json_values.to_json(message) == dumped(message)
@@ -199,7 +198,6 @@ def test_any_message_is_written_as_the_standard_library_does(message):
 
 @both
 @given(value=texts())
-@settings(max_examples=200, deadline=None)
 def test_any_text_gives_what_the_standard_library_gives(read, value):
     """Invariant: for all bytes, the value or the error is that of json.loads, whatever reads them."""
     assert outcome(read, value) == outcome(json.loads, value)

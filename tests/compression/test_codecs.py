@@ -70,7 +70,6 @@ def test_nothing_is_not_a_stream(codec):
 
 
 @every_codec
-@settings(deadline=None, max_examples=200)
 @given(data=st.binary(max_size=200))
 def test_any_bytes(codec, data):
     """Invariant: any bytes are plain bytes within the limit or a ProtocolError, also behind a right beginning."""
@@ -80,7 +79,6 @@ def test_any_bytes(codec, data):
 
 
 @every_codec
-@settings(deadline=None, max_examples=200)
 @given(data=st.data())
 def test_any_change_of_a_valid_stream(codec, data):
     """Invariant: as above, for bytes that are nearly right, which get deeper into the libraries."""

@@ -1,7 +1,7 @@
 import struct
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.exc import ProtocolError
@@ -142,7 +142,6 @@ def test_a_frame_given_whole_is_not_copied():
 
 
 @given(st.lists(st.sampled_from([0, 1, 8, 9, 12, 13]), min_size=1, max_size=5), st.data())
-@settings(max_examples=100, deadline=None)
 def test_any_division_of_the_bytes_gives_the_same(versions, data):
     """Invariant: however the stream is cut into pieces, the same responses come out, in order."""
     conversation = asking(*versions)

@@ -1,7 +1,7 @@
 import struct
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.exc import ProtocolError
@@ -30,7 +30,6 @@ def value_or_error(cls, data, version):
 
 
 @given(chosen=st.sampled_from(MESSAGES_AT_VERSIONS), data=st.binary(max_size=300))
-@settings(max_examples=500, deadline=None)
 def test_any_bytes(chosen, data):
     """Invariant: any bytes, read as any message at any version, end in a value or a ProtocolError that tells
     the API, the version and a position inside the data; and a value can be encoded again."""
@@ -56,7 +55,6 @@ def mutations(data):
 
 
 @given(data=st.data(), drawn=any_message())
-@settings(max_examples=150, deadline=None)
 def test_any_mutation_of_a_valid_message(data, drawn):
     """Invariant: as above, for bytes that are nearly a message, which get deeper into the readers."""
     message, version = drawn
@@ -85,7 +83,6 @@ def test_memory_is_bounded_by_the_data(fill):
     chosen=st.lists(st.sampled_from(REQUESTS_AT_VERSIONS), max_size=3),
     pieces=st.lists(st.binary(max_size=60), max_size=6),
 )
-@settings(max_examples=300, deadline=None)
 def test_any_stream(chosen, pieces):
     """Invariant: whatever a broker sends and however it is cut, a conversation gives responses or a
     ProtocolError; until then it wants at least one byte more."""
@@ -104,7 +101,6 @@ def test_any_stream(chosen, pieces):
 
 
 @given(data=st.data(), message=any_message())
-@settings(max_examples=300, deadline=None)
 def test_any_mutation_of_an_answer(data, message):
     """Invariant: as above, for frames that are nearly right."""
     answer, version = message

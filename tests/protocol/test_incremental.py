@@ -2,7 +2,7 @@
 import struct
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.exc import ProtocolError
@@ -31,7 +31,6 @@ def outcome(what):
 
 
 @given(any_message())
-@settings(max_examples=200, deadline=None)
 def test_any_message_is_the_same_in_steps(drawn):
     """Invariant: the bytes and the message are those that come of it at once."""
     message, version = drawn
@@ -42,7 +41,6 @@ def test_any_message_is_the_same_in_steps(drawn):
 
 
 @given(data=st.data(), drawn=any_message())
-@settings(max_examples=150, deadline=None)
 def test_any_mutation_has_the_same_outcome_in_steps(data, drawn):
     """Invariant: bytes that are nearly a message give the same value, or the same error at the same place."""
     message, version = drawn

@@ -1,5 +1,5 @@
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.exc import ProtocolError
@@ -78,7 +78,6 @@ def test_null_is_a_length_of_minus_one_and_only_where_it_may_be(kind, fixed):
 @pytest.mark.parametrize("compact", [False, True])
 @pytest.mark.parametrize("kind", sorted(VALUES, key=repr), ids=repr)
 @given(data=st.data())
-@settings(max_examples=50, deadline=None)
 def test_what_is_written_is_read_again(kind, compact, data):
     """Invariant: for every type, reading what was written gives an equal value and ends where that ended; it
     takes no fewer bytes than the type says is the least."""

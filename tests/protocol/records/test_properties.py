@@ -3,7 +3,7 @@ import struct
 import zlib
 
 import six
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kiel import exc
@@ -98,7 +98,6 @@ def test_any_payload(payload, count, attributes):
 
 
 # Invariant: a batch with bytes changed or cut out, its checksum made right again, is records or an error.
-@settings(deadline=None, max_examples=150, suppress_health_check=[HealthCheck.too_slow])
 @given(codecs, appended, changes, st.data())
 def test_any_mutation(codec, records_in, changed, draw):
     data = bytearray(built(codec, records_in))
@@ -129,7 +128,6 @@ def mended(data):
 
 # Invariant: a message set with bytes changed or cut out, inside of a wrapper or not, is records or an error, however
 # right its checksums are.
-@settings(deadline=None, max_examples=150, suppress_health_check=[HealthCheck.too_slow])
 @given(st.sampled_from([0, 1]), plain, changes, st.integers(0, 3), st.data())
 def test_any_mutation_of_message_sets(magic, records_in, changed, wrappers, draw):
     data = bytearray(built(0, records_in, magic))
@@ -178,7 +176,7 @@ def read_by(implementation, data, step):
 
 
 # Invariant: both implementations read the same of any bytes.
-@settings(deadline=None, max_examples=300)
+@settings(max_examples=300)
 @given(appended, changes, steps, st.integers(-(2**63), 2**63 - 1), st.booleans())
 def test_both_read_the_same(records_in, changed, step, base_timestamp, by_broker):
     payload = bytearray(built(0, records_in)[61:])
