@@ -42,7 +42,7 @@ test-pythons: $(TOOLS)/stamp
 
 # The full fault trials. Run those of the subject that you changed: make soak TESTS=tests/kafka/test_group_trial.py
 soak: $(VENV)/test.stamp
-	$(VENV)/bin/pytest -m soak $(TESTS)
+	$(VENV)/bin/pytest -m "soak or hypothesis" --hypothesis-profile=soak $(TESTS)
 
 lint: $(TOOLS)/stamp
 	$(TOOLS)/bin/ruff check .
