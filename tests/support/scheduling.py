@@ -34,3 +34,12 @@ class ServerGroups(object):
         # pytest has ordered the tests by fixture parameter. A stable sort keeps that order within each group.
         ranks = {group: rank for rank, group in enumerate(LONGEST)}
         items.sort(key=lambda item: ranks.get(group_of(item), len(ranks)))
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_teardown(self, item, nextitem):
+        cluster = item.funcargs.get("three_brokers")
+        yield
+        if cluster and nextitem and group_of(nextitem) != "three_brokers":
+            # Idle brokers keep polling each other. The kafka_cluster fixture restarts them if needed.
+            for broker_id in 1, 2, 3:
+                cluster.kill(broker_id)
