@@ -650,15 +650,17 @@ def test_a_zookeeper_that_is_killed_and_comes_back_in_time_takes_nothing_from_an
     yield stop(member)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("long_doubt")
-@on_loop()
+@on_loop(60)
 def test_a_loop_that_was_held_for_longer_than_the_session_loses_nothing(zookeeper, group):
     """Kazoo's thread has kept the session meanwhile."""
-    member = yield joined(zookeeper.address, group, session_timeout_ms=6000)
+    # kazoo disconnects if a ping takes a third of this.
+    member = yield joined(zookeeper.address, group, session_timeout_ms=12000)
     assert (yield taken_by(member, T0)) == {T0}
     before = member.allocator.link.session_id
     del member.calls[:]
-    time.sleep(6.5)
+    time.sleep(12.5)
     yield until(lambda: member.state == "connected" and member.allocator.link.doubts() is None, SOON)
     assert member.allocator.link.session_id == before
     assert all(member.calls)
