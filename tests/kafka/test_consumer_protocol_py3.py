@@ -17,7 +17,7 @@ from tests.kafka.test_managed_topics import (  # noqa: F401
     test_partitions_are_added_while_two_members_consume,
 )
 from tests.kafka.test_processing_transactions_py3 import (  # noqa: F401
-    test_messages_retries_and_dead_letters_come_once_though_one_cannot_be_sent,
+    test_exactly_once_despite_oversized_output,
 )
 from tests.support import clients, needs
 from tests.support.kafka import KafkaServers
