@@ -33,6 +33,19 @@ def compile_plan(cls, version, compact):
     )
 
 
+def short_reader(cls, version, compact):
+    # type: (Type[Struct], int, bool) -> Any
+    """Return the compiled ``read_short`` function for a struct, or None if there is none."""
+    return _reader(cls, version, compact).read_short if compiled is not None and _counts_items(cls) else None
+
+
+def _counts_items(cls):
+    # type: (Any) -> bool
+    """Whether the compiled codec reads all arrays itself. It delegates arrays of strings."""
+    items = [field.kind.of for field in cls.parts if isinstance(field.kind, Array)]
+    return all(_counts_items(item) if hasattr(item, "parts") else isinstance(item, Fixed) for item in items)
+
+
 def _reader(cls, version, compact, slow=None):
     # type: (Type[Struct], int, bool, Any) -> Any
     shared, fresh = codec.absent(cls, version)
@@ -73,4 +86,7 @@ def _part(field, version, compact, of_struct, of_field):
     if hasattr(item, "parts"):
         inner = of_struct(item, version, compact)
         return compiled.Part(kinds.STRUCTS, field.name, nullable=nullable, inner=inner, item=item)
-    return compiled.Part(kinds.OTHER, field.name, other=of_field(field, version, compact))
+    other = of_field(field, version, compact)
+    if hasattr(kind, "parts") and not (nullable or field.lenient):
+        return compiled.Part(kinds.STRUCT, field.name, inner=of_struct(kind, version, compact), other=other)
+    return compiled.Part(kinds.OTHER, field.name, other=other)

@@ -9,6 +9,7 @@ codec's functions, from the beginning of the struct: they can do it, or say what
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.long cimport PyLong_AsLongLongAndOverflow
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
@@ -27,7 +28,7 @@ cdef enum:
 
 # What parts a struct may have. OTHER is for one of codec's functions.
 cpdef enum Kind:
-    FIXED, TEXT, BYTES, SPAN, STRUCTS, NUMBERS, TAGS, OTHER
+    FIXED, TEXT, BYTES, SPAN, STRUCT, STRUCTS, NUMBERS, TAGS, OTHER
 
 
 @cython.final
@@ -102,15 +103,19 @@ cdef class Reader:
         self._is_compact, self._slow = is_compact, slow
 
     def read(self, data, at, end):
+        return self.read_short(data, at, end, PY_SSIZE_T_MAX) or self._slow(data, at, end)
+
+    cpdef read_short(self, data, at, end, Py_ssize_t max_items):
+        """Like ``read``, but return None if the data is unusual, or its arrays hold more than `max_items` items."""
         cdef Py_ssize_t position = at
         made = None
         if type(data) is bytes and 0 <= at and end <= len(data):
             try:
-                made = self._read(data, &position, end)
+                made = self._read(data, &position, end, &max_items)
             except ProtocolError:
                 # There may be another fault before that one.
                 pass
-        return self._slow(data, at, end) if made is None else (made, position)
+        return None if made is None else (made, position)
 
     cdef Py_ssize_t _length(self, const uint8_t *start, Py_ssize_t *at, Py_ssize_t end, bint is_short) noexcept:
         """The length before what lies there; NULL_LENGTH, or UNUSUAL."""
@@ -132,7 +137,7 @@ cdef class Reader:
         at[0] += size
         return length if NULL_LENGTH <= length <= end - at[0] else UNUSUAL
 
-    cdef object _read(self, bytes data, Py_ssize_t *at, Py_ssize_t end):
+    cdef object _read(self, bytes data, Py_ssize_t *at, Py_ssize_t end, Py_ssize_t *items_left):
         """The struct at `at`, which moves behind it; None if anything is unusual."""
         cdef const uint8_t *start = <const uint8_t *>PyBytes_AS_STRING(data)
         cdef dict values = self._shared.copy()
@@ -156,12 +161,21 @@ cdef class Reader:
                 else:
                     at[0] = part.other(values, data, at[0], end)
                 continue
+            if part.kind == STRUCT:
+                item = values[part.name] = (<Reader>part.inner)._read(data, at, end, items_left)
+                if item is None:
+                    return None
+                continue
             if part.kind == OTHER:
                 values[part.name], at[0] = part.other(data, at[0], end)
                 continue
             length = self._length(start, at, end, part.kind == TEXT)
             if length == UNUSUAL or (length == NULL_LENGTH and not part.nullable):
                 return None
+            if length > 0 and (part.kind == NUMBERS or part.kind == STRUCTS):
+                items_left[0] -= length
+                if items_left[0] < 0:
+                    return None
             if length == NULL_LENGTH:
                 values[part.name] = None
             elif part.kind == TEXT:
@@ -188,7 +202,7 @@ cdef class Reader:
             else:
                 items = []
                 for _ in range(length):
-                    item = (<Reader>part.inner)._read(data, at, end)
+                    item = (<Reader>part.inner)._read(data, at, end, items_left)
                     if item is None:
                         return None
                     items.append(item)
@@ -325,7 +339,7 @@ cdef class Writer:
             if part.kind == FIXED:
                 if not _put_number(sink, value, part.code):
                     return False
-            elif part.kind == OTHER:
+            elif part.kind == OTHER or part.kind == STRUCT:
                 sink.flush()
                 part.other(sink.out, value)
             elif value is None:

@@ -6,9 +6,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.exc import ProtocolError
+from kiel.protocol import codec_selection
 from kiel.protocol import conversation as conversations
 from kiel.protocol.api_versions import ApiVersionsResponse
 from kiel.protocol.conversation import Conversation
+from kiel.protocol.fetch import FetchableTopicResponse, FetchResponse, PartitionData
 from kiel.protocol.incremental import ITEMS_A_STEP, finish
 from kiel.protocol.metadata import (
     MetadataRequest,
@@ -190,3 +192,10 @@ def test_a_long_request_that_cannot_be_encoded_changes_nothing():
 def test_a_version_of_api_versions_refused_is_read_in_steps_too():
     refusal = ApiVersionsResponse(error_code=35)
     assert finish(ApiVersionsResponse.decode_in_steps(refusal.encode(0), 4)) == refusal
+
+
+@pytest.mark.skipif(codec_selection.compiled is None, reason="requires the compiled codec")
+def test_large_fetch_response_with_few_partitions_takes_one_step():
+    topic = FetchableTopicResponse(topic=u"t", partitions=[PartitionData(records=b"x" * 100000)])
+    data = FetchResponse(responses=[topic]).encode(12)
+    assert list(FetchResponse.decode_in_steps(data, 12)) == [FetchResponse.decode(data, 12)]
