@@ -35,6 +35,7 @@ class ShareDelivery:
         self.is_paused, self.returned_at = False, math.inf
         self._index: Optional[Dict[Tuple[Any, ...], RecordSlice]] = None
         self._timer: Optional[asyncio.Handle] = None
+        self._poll_end: Optional[asyncio.Handle] = None
         self._limit, self._as_records, self._return_by = 0, False, math.inf
 
     def start(self, limit: int, as_records: bool) -> Any:
@@ -43,12 +44,13 @@ class ShareDelivery:
         self.call = call = Handover()
         self.call.on_cancel = self._end
         self._limit, self._as_records, self._return_by = limit, as_records, math.inf
+        # The request goes first, so that the remaining work overlaps with the broker's.
+        self._fetcher.dispatch()
         self._wait = WaitPolicy(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
         # Always yielding to the event loop keeps acknowledgements and renewals flowing.
         self._timer = self._client.loop.asyncio_loop.call_soon(self._poll)
-        # The request goes first, so that the remaining work overlaps with the broker's.
-        self._fetcher.dispatch()
-        self.member.application_came()
+        if not self._continue_poll():
+            self.member.application_came()
         return call
 
     @property
@@ -82,6 +84,7 @@ class ShareDelivery:
         """Release the batch, and return the undelivered records for ``process()``."""
         self.settle(RELEASE)
         self._limit = 0
+        self._continue_poll()
         return self.buffer.clear()
 
     def _poll(self) -> None:
@@ -122,8 +125,8 @@ class ShareDelivery:
                 self.batch = []
 
         call.give_back, self._index = give_back, None
-        self._end()
         call.set_result(result)
+        self._end(has_records=bool(batch))
 
     def _count(self, sign: int) -> None:
         for each in self.batch:
@@ -135,10 +138,25 @@ class ShareDelivery:
             self.call.set_exception(error)
             self._end()
 
-    def _end(self) -> None:
+    def _end(self, has_records: bool = False) -> None:
         self._cancel_timer()
         self.call, self.returned_at = None, clock.now()
+        if has_records:
+            # The caller resumes first. If it requests more immediately, the member sees one uninterrupted poll.
+            self._poll_end = self._client.loop.asyncio_loop.call_soon(self._end_poll)
+        else:
+            self._end_poll()
+
+    def _end_poll(self) -> None:
+        self._poll_end = None
         self.member.application_went()
+
+    def _continue_poll(self) -> bool:
+        """Cancel the scheduled end of the previous poll, and return whether there was one."""
+        scheduled, self._poll_end = self._poll_end, None
+        if scheduled is not None:
+            scheduled.cancel()
+        return scheduled is not None
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:

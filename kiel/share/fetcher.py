@@ -66,7 +66,8 @@ class ShareFetcher:
         self._fatal: Optional[Exception] = None
         self._timer: Any = None
         self._timer_due = self._route_at = math.inf
-        self._is_scheduled = self._is_closing = self._was_renewal_refused = False
+        self._scheduled: Any = None
+        self._is_closing = self._was_renewal_refused = False
 
     # -- routing
 
@@ -110,13 +111,14 @@ class ShareFetcher:
 
     def wake(self) -> None:
         """Dispatch in the next event-loop iteration, so that this one's acknowledgements share a request."""
-        if not (self._is_scheduled or self.client.cluster.stopped):
-            self._is_scheduled = True
-            self.client.loop.asyncio_loop.call_soon(self.dispatch)
+        if self._scheduled is None and not self.client.cluster.stopped:
+            self._scheduled = self.client.loop.asyncio_loop.call_soon(self.dispatch)
 
     def dispatch(self) -> None:
         """Send each idle leader its next request."""
-        self._is_scheduled, now = False, clock.now()
+        if self._scheduled is not None:
+            self._scheduled.cancel()
+        self._scheduled, now = None, clock.now()
         if self.client.cluster.stopped:
             return
         held, self._held = self._held, self.receiver.held()

@@ -25,6 +25,7 @@ FAILED = "failed"
 _PENDING_RUNS = re.compile(rb"\x00+|\x01+|\x02+|\x03+")
 _UNSETTLED_RUNS = re.compile(_PENDING_RUNS.pattern + rb"|\x04+")
 _BYTE = [bytes([state]) for state in range(SETTLED + 1)]
+_HELD_TO = [bytes.maketrans(_BYTE[HELD], state) for state in _BYTE]
 
 
 class SharePartition(NamedTuple):
@@ -48,7 +49,7 @@ class Acquisition:
         """Acknowledge the offsets from `first` to `last` that are still held."""
         span = slice(first - self.first, last - self.first + 1)
         if HELD in self.states[span]:
-            self.states[span] = self.states[span].replace(_BYTE[HELD], _BYTE[kind])
+            self.states[span] = self.states[span].translate(_HELD_TO[kind])
             self.locks.acknowledged(self)
 
 
@@ -138,7 +139,7 @@ class LockTracker:
     def due(self, now: float) -> Acks:
         """Return the ascending ranges to send now. Locks that are nearly due join a renewal."""
         chosen = dict.fromkeys(self.pending, _PENDING_RUNS)
-        if now >= self.renew_at():
+        if self.has_unacknowledged and now >= self.renew_at():
             before = now - self._renew_interval / 2
             chosen.update((each, _UNSETTLED_RUNS) for each in self._renewable() if each.locked_at <= before)
         acks: Acks = collections.defaultdict(list)
@@ -159,7 +160,7 @@ class LockTracker:
             else:
                 each.states[first - each.first : last - each.first + 1] = _BYTE[SETTLED] * (last - first + 1)
         for each in {each.acquisition for each in ranges}:
-            if not _PENDING_RUNS.search(each.states):
+            if not each.states.translate(None, _BYTE[HELD] + _BYTE[SETTLED]):
                 self.pending.discard(each)
                 if HELD not in each.states:
                     self._remove(each)
