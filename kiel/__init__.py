@@ -52,7 +52,7 @@ def __getattr__(name):
     elif name == "ProcessingEvent":
         import kiel.processing.events as module
     elif name == "run_until_stopped":
-        import kiel.web.stopping as module
+        import kiel.web.shutdown as module
     else:
         raise AttributeError("module %r has no attribute %r" % (__name__, name))
     found = globals()[name] = module if name == "zookeeper" else getattr(module, name)

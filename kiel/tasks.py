@@ -50,9 +50,9 @@ class Tasks(object):
         # type: (Any) -> None
         self._running.discard(task)
         if not task.cancelled() and task.exception() is not None:
-            self.tell_of(task.exception())
+            self.log_error(task.exception())
 
-    def tell_of(self, error):
+    def log_error(self, error):
         # type: (Exception) -> None
         """Log an unexpected error."""
         name = type(self._client).__name__

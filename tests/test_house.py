@@ -12,13 +12,14 @@ ROOT = os.path.dirname(os.path.abspath(kiel.__file__))
 PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_counts.py")) + tuple(
     os.path.join("producing", name + ".py")
     for name in (
-        "broker_availability", "batch", "batching", "leader_checks", "sequences", "partitioner", "size_limits",
+        "broker_availability", "batch", "batching", "leader_checks", "sequences", "partitioner",
         "sticky_partitioner", "transaction_protocol", "transaction_state", "completion", "pipelining",
+        "batch_size_estimator",
     )  # fmt: skip
 )
 if six.PY3:
-    names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata", "schedule"
-    names += "key_backlog", "record_buffer"
+    names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata"
+    names += "deferred_records", "record_scheduler", "record_buffer"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
     PURE += os.path.join("share", "lock_tracker.py"), os.path.join("share", "session.py")
 # From top to bottom: what is imported stands further down, or in the same room.

@@ -9,14 +9,14 @@ from tornado.concurrent import Future
 
 from kiel import __version__, backoff, futures, loops, process, settings
 from kiel.clients import unclosed
-from kiel.clients.dispatch import Dispatch, PendingResponse, send_when_open
+from kiel.clients.pending_responses import Dispatch, PendingResponse, send_when_open
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
 from kiel.connection.address_map import parse as parse_address_map
 from kiel.consuming.handover import Handover
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
 from kiel.metrics import loop_delay
-from kiel.metrics.durations import REQUEST, Durations
+from kiel.metrics.latency_histograms import REQUEST, Durations
 from kiel.protocol.records import chosen
 from kiel.sasl import Mechanism
 from kiel.tasks import Tasks
@@ -378,11 +378,11 @@ class Client(object):
         Call it on the client's event loop. After the loop has ended, lag and ``loop_delay`` are omitted.
         """
         requests = {}
-        for (broker_id, api), times in self._durations.told(REQUEST).items():
+        for (broker_id, api), times in self._durations.snapshot(REQUEST).items():
             requests.setdefault(broker_id, {})[api] = times
         found = {"client_id": self.client_id, "brokers": dict(self._addresses), "requests": requests}
         if self._is_on_loop():
-            found["loop_delay"] = loop_delay.of(self.loop).told()
+            found["loop_delay"] = loop_delay.of(self.loop).snapshot()
         return found
 
     def _handler(self, request):

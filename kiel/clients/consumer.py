@@ -90,7 +90,7 @@ class BaseConsumer(SeekableConsumer):
         self._assignment = Assignment(self, self._tasks)
         self._fetcher = self._assignment.fetcher
         self.synced_offsets, self.acknowledged = self._assignment.topics, self._assignment.acknowledged
-        self._calls, self._in_hand = self._assignment.calls, self._assignment.in_hand
+        self._calls, self._in_hand = self._assignment.calls, self._assignment.unacked
         self._call_hooks = CallHooks(
             self._is_prepared, self._prepare, self._awaited, self._tell_errors, self._news_to_come, self._handed_out
         )
@@ -213,8 +213,8 @@ class BaseConsumer(SeekableConsumer):
             if delivery.values:
                 self.acknowledge(topic)
                 in_hand, ready = delivery.handed_out(), Returnable()
-                self._assignment.hand_out(topic, in_hand, delivery.runs)
-                ready.give_back = functools.partial(self._assignment.undo_hand_out, topic, delivery, in_hand)
+                self._assignment.mark_delivered(topic, in_hand, delivery.runs)
+                ready.give_back = functools.partial(self._assignment.undo_delivery, topic, delivery, in_hand)
                 ready.set_result(delivery.values[0])
                 return ready
             if reader.buffered:
@@ -269,7 +269,7 @@ class BaseConsumer(SeekableConsumer):
     def _tell_errors(self, topic):
         if self.closing:
             raise closed_error(self)
-        error = self._assignment.take_news(topic) or self._fetcher.take_error(topic)
+        error = self._assignment.pop_deletion_error(topic) or self._fetcher.take_error(topic)
         if error is not None:
             raise error
 
@@ -281,7 +281,7 @@ class BaseConsumer(SeekableConsumer):
         This advances ``acknowledged``, which is {topic: {partition: offset of the next record}}.
         """
         for name in [topic] if topic is not None else list(self._in_hand):
-            self._count_as_handled(name, self._assignment.take_from_hand(name))
+            self._count_as_handled(name, self._assignment.pop_unacked(name))
 
     def give_back(self, topic=None, handled=0):
         """Redeliver the topic's last batch on the next call. Without a topic, do so for every topic.

@@ -17,7 +17,7 @@ from kiel.coordination.any_topic import AnyTopic
 from kiel.coordination.group_context import GroupContext
 from kiel.coordination.subscription import MISSING_SECONDS, Subscription
 from kiel.exc import ConfigurationError, DeadlineError, NoOffsetsError, UsageError
-from kiel.metrics.durations import COMMIT, HANDLER
+from kiel.metrics.latency_histograms import COMMIT, HANDLER
 
 log = logging.getLogger(__name__)
 
@@ -84,7 +84,7 @@ class GroupConsumer(CommittingConsumer):
         self._assignment.uncommitted = Uncommitted()
         self._any = AnyTopic(self._group, self._consume_one, Awaited(self._readers, self._has_share))
         self._assignment.on_start.append(self._started)
-        self._assignment.on_topic_made_again.append(self._forget_offsets)
+        self._assignment.on_topic_recreated.append(self._forget_offsets)
 
     @property
     def subscribed(self):
@@ -154,7 +154,7 @@ class GroupConsumer(CommittingConsumer):
         """Set the partition's position and acknowledged offset to `offset`."""
         super(GroupConsumer, self).seek(topic, partition, offset)
         self._in_hand.get(topic, {}).pop(partition, None)
-        self._assignment.uncommitted.come_again((topic, partition), offset)
+        self._assignment.uncommitted.mark_for_redelivery((topic, partition), offset)
         self.acknowledged.setdefault(topic, {})[partition] = offset
         if self._processing is None:
             # (Else that commits by itself.)
@@ -276,7 +276,7 @@ class GroupConsumer(CommittingConsumer):
 
         if self._processing is not None:
             raise UsageError("process() is already running on this consumer")
-        if self._assignment.are_calls():
+        if self._assignment.has_calls():
             raise UsageError("cannot start process() while a consume() is in progress; await or cancel it first")
         chosen = options.validate(
             self, concurrency, ordering, timeout_ms, max_attempts, backoff_ms, backoff_max_ms, dont_retry, on_failure,
@@ -318,16 +318,16 @@ class GroupConsumer(CommittingConsumer):
         found, group = super(GroupConsumer, self).metrics(), self._group
         found["group"] = {
             "name": self.group_name,
-            "is_member": group.member is not None and bool(group.member.has_share),
+            "is_member": group.member is not None and bool(group.member.is_assigned),
             "rebalances": group.ownership.rebalances if group.ownership is not None else 0,
-            "commits": self._durations.told(COMMIT).get(self.group_name, {}),
+            "commits": self._durations.snapshot(COMMIT).get(self.group_name, {}),
         }
         health = {"running": 0, "events": {}} if self._processing is None else self._processing.health()
         events = collections.Counter(self._events)
         events.update(health["events"])
         if events:
             found["processing"] = {
-                "running": health["running"], "events": dict(events), "handlers": self._durations.told(HANDLER),
+                "running": health["running"], "events": dict(events), "handlers": self._durations.snapshot(HANDLER),
             }  # fmt: skip
         return found
 
@@ -353,7 +353,7 @@ class GroupConsumer(CommittingConsumer):
             self.check_usable()
         now = clock.now()
         found.update({"state": "connecting"} if member is None else member.health())
-        found["is_member"] = member is not None and member.has_share
+        found["is_member"] = member is not None and member.is_assigned
         found["partitions"] = {
             topic: {
                 partition: {
@@ -400,7 +400,7 @@ class GroupConsumer(CommittingConsumer):
 
     def _has_share(self):
         """Whether it is known which partitions this consumer has."""
-        return self._group.member.has_share
+        return self._group.member.is_assigned
 
     def _tell_errors(self, topic):
         """Whenever a call looks for records: raise what is to be told, else say that the application is here."""
@@ -419,7 +419,7 @@ class GroupConsumer(CommittingConsumer):
         return self._group.member.news_to_come()
 
     def _ready_record(self, topic):
-        if self._group.has_to_tell() or self._processing is not None:
+        if self._group.has_pending_error() or self._processing is not None:
             return None
         ready = super(GroupConsumer, self)._ready_record(topic)
         if ready is not None:

@@ -108,8 +108,8 @@ class GroupedConsumer(GroupConsumer):
             zk_options=zk_options,
             on_error=self._group.tell,
         )
-        self._assignment.on_topic_gone.append(self._share_out_no_more)
-        self._assignment.on_topic_made_again.append(self._share_out_anew)
+        self._assignment.on_topic_deleted.append(self._share_out_no_more)
+        self._assignment.on_topic_recreated.append(self._share_out_anew)
         self._absences = DeletionTracker()  # of (topic, partition) that are shared out, but aren't in the metadata
         self._compared = None  # what was shared out when this was looked at last
         self._is_making_sure = False

@@ -20,7 +20,7 @@ from kiel.clients.record import RecordMetadata
 from kiel.clients.serializing import serialized
 from kiel.clients.times import milliseconds
 from kiel.clients.transaction import Transaction
-from kiel.clients.transaction.slot import TransactionSlot
+from kiel.clients.transaction.transaction_lock import TransactionSlot
 from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
@@ -205,7 +205,7 @@ class Producer(Client):
         """Return the client metrics plus per-partition record counts and buffer usage."""
         return dict(
             super(Producer, self).metrics(),
-            produced=self._sent_counts.told(),
+            produced=self._sent_counts.snapshot(),
             refused=dict(self._sent_counts.refused),
             unsent_records=self.unsent_count,
             buffered_bytes=self._accumulator.used_bytes + self._intake.waiting_bytes,

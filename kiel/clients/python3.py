@@ -20,7 +20,7 @@ class Message(_Python3):
 
 
 class run_until_stopped(_Python3):  # noqa: N801
-    """See kiel.web.stopping."""
+    """See kiel.web.shutdown."""
 
 
 class ProcessingEvent(_Python3):

@@ -97,7 +97,8 @@ class SeekableConsumer(OffsetLookup):
         # type: () -> Dict[str, Any]
         """Return the client's metrics, with per-partition counts under ``consumed``."""
         fetcher, lag = self._fetcher, self._fetcher.lag if self._is_on_loop() else None
-        return dict(super(SeekableConsumer, self).metrics(), consumed=fetcher.read_counts.told(fetcher.readers, lag))
+        consumed = fetcher.read_counts.snapshot(fetcher.readers, lag)
+        return dict(super(SeekableConsumer, self).metrics(), consumed=consumed)
 
     def handle_fetch_response(self, response):
         # type: (Any) -> None

@@ -7,7 +7,7 @@ from tornado import gen
 from kiel import clock, futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.times import ago, milliseconds
-from kiel.consuming import new_partitions
+from kiel.consuming import new_partition_offsets
 from kiel.coordination.error_pacing import AGAIN_SECONDS
 from kiel.exc import (
     BrokerError,
@@ -50,7 +50,7 @@ class SingleConsumer(BaseConsumer):
     def __init__(self, brokers, auto_offset_reset="earliest", partitions=None, **options):
         super(SingleConsumer, self).__init__(brokers, auto_offset_reset=auto_offset_reset, **options)
         self.partitions = None if partitions is None else _check_partitions(partitions)
-        self._assignment.on_topic_made_again.append(self._begin_anew)
+        self._assignment.on_topic_recreated.append(self._begin_anew)
         # {topic that the brokers refuse: when it may be told again}
         self._refused = {}
         self._starts, self._starts_mentioned = {}, set()
@@ -136,7 +136,7 @@ class SingleConsumer(BaseConsumer):
         self.check_usable()
         _check_start(start)
         timestamp = _timestamp(start)
-        since = new_partitions.moment() if timestamp == LATEST else timestamp
+        since = new_partition_offsets.moment() if timestamp == LATEST else timestamp
         partitions = yield self._partitions(topic, since)
         tps = [(topic, partition) for partition in partitions]
         # Where nothing is as late as `start`, it begins at the end. What comes while that is found out lies behind it.
@@ -192,11 +192,11 @@ class SingleConsumer(BaseConsumer):
     def _begin_with(self, tps, since):
         """Begin with new partitions at their first records since then."""
         def unbegun():
-            return {tp for tp in tps if self._assignment.lacks_start(tp)}
+            return {tp for tp in tps if self._assignment.needs_position(tp)}
 
         attempt = 0
         while unbegun() and not self.closing:
-            is_refused = yield new_partitions.begin(self, self._assignment, unbegun(), since, unbegun)
+            is_refused = yield new_partition_offsets.begin(self, self._assignment, unbegun(), since, unbegun)
             if unbegun():
                 pause = AGAIN_SECONDS if is_refused else self._tasks.backoff(attempt)
                 yield self._tasks.sleep_unless_closing(pause)

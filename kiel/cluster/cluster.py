@@ -7,7 +7,7 @@ from tornado import gen, ioloop
 
 from kiel import clock, futures
 from kiel.cluster.broker_rotation import BrokerRotation
-from kiel.cluster.reachability import Reachability, no_brokers
+from kiel.cluster.reconnect_backoff import Reachability, no_brokers
 from kiel.cluster.topic_metadata import API, TopicMetadataCache, read_partitions
 from kiel.connection.attempts import Attempts
 from kiel.exc import (

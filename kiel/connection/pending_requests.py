@@ -7,7 +7,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Deque, Dict, List  # noqa: F401
 
 # Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
-LONGEST_THROTTLE = 300.0
+MAX_THROTTLE_SECONDS = 300.0
 
 PendingRequest = collections.namedtuple("PendingRequest", ("future", "deadline", "request", "version"))
 
@@ -51,7 +51,7 @@ class PendingRequests(object):
     def throttle(self, seconds):
         # type: (float) -> None
         """Hold new requests and extend in-flight deadlines while the broker mutes the connection (KIP-219)."""
-        seconds = min(seconds, LONGEST_THROTTLE)
+        seconds = min(seconds, MAX_THROTTLE_SECONDS)
         now = clock.now()
         self.held_until = max(self.held_until, now + seconds)
         self.unread_until = max(self.unread_until, now) + seconds

@@ -22,8 +22,8 @@ class Assignment(object):
     - ``topics`` are being consumed; ``begun`` are those whose first call has finished its initial wait
     - ``calls`` is {topic: ConsumeCall in progress}; ``calls_for_any`` counts the calls without a topic
     - ``topic_for_any`` is the topic that a call without a topic is reading, or None
-    - ``in_hand`` is {topic: {partition: (next offset, record count)}} of the unacknowledged batches
-    - ``gone_from_hand`` has the tps that were revoked but still have records in their topic's last batch
+    - ``unacked`` is {topic: {partition: (next offset, record count)}} of the unacknowledged batches
+    - ``revoked_unacked`` has the tps that were revoked but still have records in their topic's last batch
     - ``runs`` is {topic: ``Delivery.runs`` of its last batch}
     - ``acknowledged`` is {topic: {partition: next offset}}
     - ``taken`` is the DeliveredOffsets of the consumer's current transaction, or None
@@ -32,8 +32,8 @@ class Assignment(object):
     Listener lists:
 
     - ``on_start`` (tp, offset, timestamp): a starting offset was resolved from a timestamp
-    - ``on_topic_gone`` (topic, error): no broker knows the topic any more
-    - ``on_topic_made_again`` (topic): the topic was deleted and recreated
+    - ``on_topic_deleted`` (topic, error): no broker knows the topic any more
+    - ``on_topic_recreated`` (topic): the topic was deleted and recreated
     """
 
     def __init__(self, client, tasks):
@@ -41,16 +41,16 @@ class Assignment(object):
         self.topics, self.begun = set(), set()  # type: Set[str], Set[str]
         self.calls, self.calls_for_any = {}, 0  # type: Dict[str, Any], int
         self.topic_for_any = None  # type: Optional[str]
-        self.in_hand = {}  # type: Dict[str, Dict[int, Tuple[int, int]]]
-        self.gone_from_hand = set()  # type: Set[TP]
+        self.unacked = {}  # type: Dict[str, Dict[int, Tuple[int, int]]]
+        self.revoked_unacked = set()  # type: Set[TP]
         self.runs = {}  # type: Dict[str, Any]
         self.acknowledged = {}  # type: Dict[str, Dict[int, int]]
         self.taken = None  # type: Optional[DeliveredOffsets]
         self.uncommitted = None  # type: Optional[Uncommitted]
         self.processor = None  # type: Optional[Processor]  # set while process() is running
         self.on_start = []  # type: List[Callable[[TP, int, Optional[int]], None]]
-        self.on_topic_gone = []  # type: List[Callable[[str, Exception], None]]
-        self.on_topic_made_again = []  # type: List[Callable[[str], None]]
+        self.on_topic_deleted = []  # type: List[Callable[[str, Exception], None]]
+        self.on_topic_recreated = []  # type: List[Callable[[str], None]]
         self.fetcher = Fetcher(client, tasks, self)
         self._client = client
         self._deleted = {}  # type: Dict[str, Tuple[Exception, float]]  # {topic: (error, time)}
@@ -72,7 +72,7 @@ class Assignment(object):
             self.fetcher.wake()
             self.fetcher.bells.ring(tp[0])
 
-    def lacks_start(self, tp):
+    def needs_position(self, tp):
         # type: (TP) -> bool
         """Whether the partition has no position and no pending offset reset."""
         reader = self.reader(tp)
@@ -131,21 +131,21 @@ class Assignment(object):
             self.taken.lose(tps)
         if self.uncommitted is not None:
             self.uncommitted.lose(tps)
-        in_hand = {}
+        unacked = {}
         for topic, partition in tps:
             if partition in self.fetcher.readers.get(topic, {}):
                 self.fetcher.drop_partitions(topic, [partition])
-            held = self.in_hand.get(topic, {})
-            _, in_hand[topic, partition] = held.pop(partition, (None, 0))
-            if in_hand[topic, partition]:
-                self.gone_from_hand.add((topic, partition))
+            held = self.unacked.get(topic, {})
+            _, unacked[topic, partition] = held.pop(partition, (None, 0))
+            if unacked[topic, partition]:
+                self.revoked_unacked.add((topic, partition))
             if not held:
-                self.in_hand.pop(topic, None)
+                self.unacked.pop(topic, None)
                 self.runs.pop(topic, None)
             self.fetcher.bells.ring(topic)
         self.topics.intersection_update([topic for topic, held in self.fetcher.readers.items() if held])
         self.begun &= self.topics
-        return in_hand
+        return unacked
 
     def take_back(self, tps):
         # type: (Iterable[TP]) -> None
@@ -153,38 +153,38 @@ class Assignment(object):
         for call in self.calls.values():
             call.delivery.take_back(tps)
 
-    def hand_out(self, topic, in_hand, runs):
+    def mark_delivered(self, topic, unacked, runs):
         # type: (str, Dict[int, Tuple[int, int]], Any) -> None
-        """Record a delivered batch in ``in_hand`` and ``runs``."""
-        self.in_hand[topic], self.runs[topic] = in_hand, runs
+        """Record a delivered batch in ``unacked`` and ``runs``."""
+        self.unacked[topic], self.runs[topic] = unacked, runs
         if self.taken is not None:
             self.taken.note(topic, runs)
         if self.uncommitted is not None and not self._client.autocommit:
             self.uncommitted.note(topic, runs)
 
-    def undo_hand_out(self, topic, delivery, in_hand):
+    def undo_delivery(self, topic, delivery, unacked):
         # type: (str, Any, Any) -> None
         """Redeliver a batch that never reached the application, including a record whose error it was to raise."""
-        if self._client.closing or self.in_hand.get(topic) is not in_hand:
+        if self._client.closing or self.unacked.get(topic) is not unacked:
             return
         delivery.rewind()
-        for partition in self.take_from_hand(topic):
+        for partition in self.pop_unacked(topic):
             reader = self.reader((topic, partition))
             if self.uncommitted is not None and reader is not None and reader.position is not None:
-                self.uncommitted.come_again((topic, partition), reader.position)
+                self.uncommitted.mark_for_redelivery((topic, partition), reader.position)
         self.fetcher.wake()
 
-    def take_from_hand(self, topic):
+    def pop_unacked(self, topic):
         # type: (str) -> Dict[int, int]
         """Remove the topic's unacknowledged batch and return {partition: next offset}."""
         self._forget_gone(topic)
         self.runs.pop(topic, None)
-        return {partition: offset for partition, (offset, _) in self.in_hand.pop(topic, {}).items()}
+        return {partition: offset for partition, (offset, _) in self.unacked.pop(topic, {}).items()}
 
     def _forget_gone(self, topic):
         # type: (str) -> None
-        if self.gone_from_hand:
-            self.gone_from_hand = {tp for tp in self.gone_from_hand if tp[0] != topic}
+        if self.revoked_unacked:
+            self.revoked_unacked = {tp for tp in self.revoked_unacked if tp[0] != topic}
 
     def give_back(self, topic, handled):
         # type: (str, int) -> Dict[int, int]
@@ -193,7 +193,7 @@ class Assignment(object):
         Returns {partition: next offset} for the handled records.
         """
         self._forget_gone(topic)
-        held, left, done = self.in_hand.pop(topic, {}), {}, {}  # type: Dict[int, Tuple[int, int]], Dict[int, int], Any
+        held, left, done = self.unacked.pop(topic, {}), {}, {}  # type: Dict[int, Tuple[int, int]], Dict[int, int], Any
         for partition, offsets in self.runs.pop(topic, ()) if held else ():
             if partition in held and handled:
                 done[partition] = held[partition][0]
@@ -206,7 +206,7 @@ class Assignment(object):
             if reader.position == held[partition][0]:
                 reader.seek(offset)
                 if self.uncommitted is not None:
-                    self.uncommitted.come_again((topic, partition), offset)
+                    self.uncommitted.mark_for_redelivery((topic, partition), offset)
             if partition in done:
                 done[partition] = offset
         self.fetcher.wake()
@@ -219,15 +219,15 @@ class Assignment(object):
         """Whether a call in progress may deliver records of the topic."""
         return topic in self.calls or self.calls_for_any > 0
 
-    def are_calls(self):
+    def has_calls(self):
         # type: () -> bool
         """Whether any call is in progress."""
         return bool(self.calls) or self.calls_for_any > 0
 
-    def is_in_hand(self, topic=None):
+    def has_unacked(self, topic=None):
         # type: (Optional[str]) -> bool
         """Whether the topic (None: any topic) has delivered but unacknowledged records."""
-        topics = self.in_hand.values() if topic is None else [self.in_hand.get(topic, {})]
+        topics = self.unacked.values() if topic is None else [self.unacked.get(topic, {})]
         return any(count for held in topics for _, count in held.values())
 
     # -- deleted and recreated topics
@@ -238,7 +238,7 @@ class Assignment(object):
         self.begun.discard(topic)
         self._deleted[topic] = error, clock.now()
         self.fetcher.bells.ring(topic)
-        for listener in self.on_topic_gone:
+        for listener in self.on_topic_deleted:
             listener(topic, error)
 
     def vanished(self, topic):
@@ -251,7 +251,7 @@ class Assignment(object):
         """Whether the topic's next call must report its deletion."""
         return topic in self._deleted
 
-    def take_news(self, topic):
+    def pop_deletion_error(self, topic):
         # type: (str) -> Optional[Exception]
         """Remove and return the topic's pending deletion error, or None."""
         if self._deleted:
@@ -271,18 +271,18 @@ class Assignment(object):
 
     def _is_ready(self, topic):
         # type: (str) -> bool
-        if topic in self.calls or self.is_in_hand(topic):
+        if topic in self.calls or self.has_unacked(topic):
             return False
         return topic in self._deleted or self.fetcher.has_buffered(topic) or self.fetcher.has_failed(topic)
 
     def topic_made_again(self, topic):
         # type: (str) -> None
         """Discard the delivered and acknowledged offsets of a recreated topic."""
-        self.take_from_hand(topic)
+        self.pop_unacked(topic)
         self.acknowledged.pop(topic, None)
         if self.taken is not None:
             self.taken.lose([tp for tp in self.taken.first if tp[0] == topic])
         if self.uncommitted is not None:
             self.uncommitted.lose([tp for tp in self.uncommitted.first if tp[0] == topic])
-        for listener in self.on_topic_made_again:
+        for listener in self.on_topic_recreated:
             listener(topic)

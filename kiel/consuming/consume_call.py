@@ -182,7 +182,7 @@ class ConsumeCall(object):
         else:
             self._delivered = delivery.handed_out()
             if self._delivered:
-                assignment.hand_out(topic, self._delivered, delivery.runs)
+                assignment.mark_delivered(topic, self._delivered, delivery.runs)
             if error is not None:
                 future.set_exception(error)
             else:
@@ -212,7 +212,7 @@ class ConsumeCall(object):
     def _redeliver(self):
         # type: () -> None
         """A cancellation discarded the result after the Future had completed."""
-        self._assignment.undo_hand_out(self._topic, self.delivery, self._delivered)
+        self._assignment.undo_delivery(self._topic, self.delivery, self._delivered)
 
 
 def closed_error(client):

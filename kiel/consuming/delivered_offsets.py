@@ -73,7 +73,7 @@ class Uncommitted(object):
             if tp in self.gone and self.gone[tp] < offset:
                 del self.gone[tp]
 
-    def come_again(self, tp, offset):
+    def mark_for_redelivery(self, tp, offset):
         # type: (TP, int) -> None
         """Record a rewind to `offset`. Earlier records still count as delivered."""
         if tp in self.first:

@@ -22,7 +22,7 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.consuming.wakeups import TopicWakeups
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.metrics.consumer_counts import ConsumerCounts
-from kiel.metrics.durations import HANDLER
+from kiel.metrics.latency_histograms import HANDLER
 from kiel.protocol.list_offsets import EARLIEST
 from kiel.protocol.primitives import NO_UUID
 

@@ -121,7 +121,7 @@ class BrokerMember(Member):
         return self.machine.owned if self.machine.is_in_doubt else frozenset()
 
     @property
-    def has_share(self):  # type: ignore[override]
+    def is_assigned(self):  # type: ignore[override]
         # type: () -> Any
         return self.machine.is_settled
 
@@ -182,11 +182,11 @@ class BrokerMember(Member):
         # type: (CommitGeneration, Exception) -> None
         self.post(events.CommitFailed(commit_generation.number, error, commit_generation.is_settled))
 
-    def application_came(self):
+    def poll_started(self):
         # type: () -> None
         self.want(events.ApplicationBack())
 
-    def application_went(self):
+    def poll_ended(self):
         # type: () -> None
         self.want(events.ApplicationTook())
 

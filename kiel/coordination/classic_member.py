@@ -4,7 +4,7 @@ import collections
 from tornado import gen
 
 from kiel import clock
-from kiel.coordination import group_offsets, group_requests
+from kiel.coordination import classic_requests, group_offsets
 from kiel.coordination.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.leader import Leader
@@ -76,13 +76,13 @@ class ClassicMember(BrokerMember):
             for protocol in self._protocols.values()
         ]
         timeouts = self._session_timeout_ms, self._rebalance_timeout_ms
-        return group_requests.join(self._group.name, self.instance_id, action, told, *timeouts)
+        return classic_requests.join(self._group.name, self.instance_id, action, told, *timeouts)
 
     def _sync(self, action):
         self._ask_and_probe(action, self._build_sync)
 
     def _build_sync(self, action):
-        return group_requests.sync(
+        return classic_requests.sync(
             self._group.name, self.instance_id, action, self.machine.protocol
         )
 
@@ -97,7 +97,7 @@ class ClassicMember(BrokerMember):
         """Send a heartbeat to a coordinator that has loaded the group: until then it answers as if all were well."""
         broker_id = self.machine.coordinator
         topic, partition = tp = min(self.machine.owned)
-        request = group_requests.committed(self._group.name, topic, partition)
+        request = classic_requests.committed(self._group.name, topic, partition)
         try:
             # (Of a broker that is gone the other connection may still be there, and silent.)
             yield self._connection(broker_id)
@@ -116,13 +116,13 @@ class ClassicMember(BrokerMember):
             self._ask(action, self._build_heartbeat, self._answer_ms)
 
     def _build_heartbeat(self, action):
-        return group_requests.heartbeat(self._group.name, self.instance_id, action)
+        return classic_requests.heartbeat(self._group.name, self.instance_id, action)
 
     def _leave(self, action):
         self._ask(action, self._build_leave, self._answer_ms)
 
     def _build_leave(self, action):
-        return group_requests.leave(self._group.name, self.instance_id, action)
+        return classic_requests.leave(self._group.name, self.instance_id, action)
 
     def _ask_and_probe(self, action, build):
         broker_id = self.machine.coordinator

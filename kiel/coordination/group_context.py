@@ -47,11 +47,11 @@ class GroupContext(object):
         self.polling = Polling(
             client.loop,
             clock.now,
-            self.assignment.are_calls,
-            self.assignment.is_in_hand,
+            self.assignment.has_calls,
+            self.assignment.has_unacked,
             client.rebalance_drain_ms / 1000.0,
-            lambda: self.member.application_came(),
-            lambda: self.member.application_went(),
+            lambda: self.member.poll_started(),
+            lambda: self.member.poll_ended(),
         )
         client.cluster.on_change.append(self._note_topics)
         self._note_topics()
@@ -66,7 +66,7 @@ class GroupContext(object):
         self.member = member
         member.start()
         if self.polling.is_here:
-            member.application_came()
+            member.poll_started()
 
     @property
     def autocommits(self):
@@ -110,7 +110,7 @@ class GroupContext(object):
         for topic in [None] + list(self.assignment.calls):
             self.assignment.fetcher.bells.ring(topic)
 
-    def has_to_tell(self):
+    def has_pending_error(self):
         # type: () -> bool
         """Whether `raise_told` would raise something."""
         return self._errors.is_due(clock.now())

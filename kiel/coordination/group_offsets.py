@@ -7,7 +7,7 @@ from tornado import gen, locks
 from kiel import clock, futures
 from kiel.consuming.epochs import UNKNOWN
 from kiel.coordination.commits import Commits, Committed, is_passing
-from kiel.coordination.offset_refresh import OffsetRefresher
+from kiel.coordination.offset_recommit import OffsetRefresher
 from kiel.exc import (
     BrokerConnectionError,
     BrokerError,
@@ -18,7 +18,7 @@ from kiel.exc import (
 )
 from kiel.groups import verdict
 from kiel.groups.protocol import by_topic, committed_by_topic
-from kiel.metrics.durations import COMMIT
+from kiel.metrics.latency_histograms import COMMIT
 from kiel.protocol import errors
 from kiel.protocol.offset_commit import (
     OffsetCommitRequest,

@@ -4,7 +4,7 @@ from tornado import gen
 from kiel import futures
 from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.coordination import sharing
-from kiel.protocol.incremental import finish
+from kiel.protocol.chunked_codec import finish
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Collection, Dict, Iterable, List  # noqa: F401

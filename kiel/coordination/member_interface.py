@@ -19,7 +19,7 @@ class Member(object):
     - ``commit_generation``: the CommitGeneration for commits; None while commits are not allowed
     - ``withheld``: assigned partitions whose delivery is suspended
     - ``in_doubt``: withheld partitions that may have been reassigned without notice
-    - ``has_share``: whether the assignment is known
+    - ``is_assigned``: whether the assignment is known
     - ``is_rebalancing``: whether it is a healthy member that waits for its next assignment
     - ``awaits_application``: whether the member is waiting for the application to finish its batches
 
@@ -31,7 +31,7 @@ class Member(object):
     instance_id = None  # type: Optional[str]
     commit_generation = None  # type: Optional[CommitGeneration]
     withheld = in_doubt = frozenset()  # type: TPs
-    has_share = is_rebalancing = awaits_application = has_epochs = False
+    is_assigned = is_rebalancing = awaits_application = has_epochs = False
 
     def commit_failed(self, commit_generation, error):
         # type: (CommitGeneration, Exception) -> None
@@ -48,12 +48,12 @@ class Member(object):
         """Return None, or a Future to await before delivery because it may revoke partitions."""
         raise NotImplementedError
 
-    def application_came(self):
+    def poll_started(self):
         # type: () -> None
         """Called when the application waits for records and has no unacknowledged batch."""
         raise NotImplementedError
 
-    def application_went(self):
+    def poll_ended(self):
         # type: () -> None
         """Called when the application receives a batch or stops waiting."""
 

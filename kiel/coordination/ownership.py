@@ -7,12 +7,12 @@ import types
 from tornado import gen
 
 from kiel import callbacks, clock, futures, settings
-from kiel.consuming import new_partitions
+from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import RESETS
 from kiel.exc import ConfigurationError, KielError, NoOffsetsError, UsageError
 from kiel.groups import verdict
 from kiel.groups.protocol import by_topic
-from kiel.protocol.incremental import finish
+from kiel.protocol.chunked_codec import finish
 from kiel.protocol.list_offsets import LATEST
 
 log = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ class Ownership(object):
         self._adopted = []  # sets of tps that are adopted, but not begun with
         self._announced = frozenset()  # what the application was told last
         self.rebalances = 0  # how often it was
-        self._began = new_partitions.moment()
+        self._began = new_partition_offsets.moment()
 
     @gen.coroutine
     def finished(self):
@@ -257,7 +257,7 @@ class Ownership(object):
         # (Some may have been lost while the others had their turn, or the application has said where to begin.)
         self._tell_to_seek(self._unbegun(nowhere, tenures))
         if new:
-            is_refused = yield new_partitions.begin(
+            is_refused = yield new_partition_offsets.begin(
                 self._consumer, self._assignment, new, self._began, lambda: set(self._unbegun(new, tenures))
             )
             may_pass = may_pass or not is_refused
@@ -294,8 +294,8 @@ class Ownership(object):
 
     def _unbegun(self, tps, tenures):
         """Those of `tps` that it isn't known yet where to begin with, and that were held all the time."""
-        stands, lacks_start = self._group.offsets.commits.stands, self._assignment.lacks_start
-        return [tp for tp in tps if stands(tp, tenures) and lacks_start(tp)]
+        stands, needs_position = self._group.offsets.commits.stands, self._assignment.needs_position
+        return [tp for tp in tps if stands(tp, tenures) and needs_position(tp)]
 
     def _tell_to_seek(self, tps):
         """The group has no offset for these, and nothing says where else to begin: one error for each topic."""
@@ -336,14 +336,14 @@ class Ownership(object):
                     self._group.offsets.commits.acknowledge((topic, partition), 0)
             self._group.offsets.wake()
 
-    def go_on_as_committed(self, first):
+    def seek_to_committed(self, first):
         """Go on with partitions at what the group has committed, or at their offset in `first` where that is behind it.
 
         A transaction may have committed some of it: nothing is handed out until that is decided (KIP-447).
         """
         for topic, partition in first:
             self._assignment.reader((topic, partition)).seek_by(None)
-            for known in self._assignment.in_hand, self._assignment.acknowledged:
+            for known in self._assignment.unacked, self._assignment.acknowledged:
                 known.get(topic, {}).pop(partition, None)
         self.made_again(first)
         self._tasks.spawn(self._go_on(first, self._group.offsets.commits.tenures(first)))

@@ -4,7 +4,7 @@ import logging
 from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
 from kiel.groups import verdict
-from kiel.producing.transaction_protocol import CommittingMember
+from kiel.producing.transaction_protocol import GroupMetadata
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Collection, Dict, Optional, Set, Tuple  # noqa: F401
@@ -59,7 +59,7 @@ class TransactionInput(object):
         # type: () -> None
         if self._taken is not None and not self._is_sealed:
             delivered = {topic for topic, _ in self._taken.gone.union(self._taken.first)}
-            self._claimed |= self._covered(delivered.union(self._assignment.in_hand))
+            self._claimed |= self._covered(delivered.union(self._assignment.unacked))
 
     def seal(self):
         # type: () -> None
@@ -70,7 +70,7 @@ class TransactionInput(object):
             self._taken.delivered.clear()
 
     def committer(self):
-        # type: () -> CommittingMember
+        # type: () -> GroupMetadata
         """Return this member's current identity for TxnOffsetCommit."""
         if self._consumer.cluster.stopped:
             raise ClosedError("the consumer was closed")
@@ -82,7 +82,7 @@ class TransactionInput(object):
         if gone:
             raise CommitFailedError(self._group.name, gone)
         self._generation = generation
-        return CommittingMember(generation.number, member.member_id, member.instance_id)
+        return GroupMetadata(generation.number, member.member_id, member.instance_id)
 
     def begin(self, is_late=False):
         # type: (bool) -> None
@@ -101,15 +101,15 @@ class TransactionInput(object):
         if is_late:
             taken.first.update(uncommitted.first)
             taken.gone.update(uncommitted.gone)
-            taken.gone.update(tp for tp in self._assignment.gone_from_hand if tp[0] in uncommitted.rewound)
+            taken.gone.update(tp for tp in self._assignment.revoked_unacked if tp[0] in uncommitted.rewound)
             return
-        for topic, held in self._assignment.in_hand.items():
+        for topic, held in self._assignment.unacked.items():
             runs = self._assignment.runs.get(topic, ())
             taken.note(topic, [(partition, offsets) for partition, offsets in runs if partition in held])
         # An unacknowledged batch may already be partly or fully committed.
         first = uncommitted.first
         taken.first = {tp: max(offset, first[tp]) for tp, offset in taken.first.items() if tp in first}
-        taken.gone.update(self._assignment.gone_from_hand)
+        taken.gone.update(self._assignment.revoked_unacked)
         self._warn_if_ambiguous({topic for topic, _ in taken.first})
 
     def _warn_if_ambiguous(self, topics):
@@ -144,7 +144,7 @@ class TransactionInput(object):
     def checked(self, offsets):
         # type: (Dict[TP, int]) -> Dict[TP, int]
         """Return `offsets`, or raise if their records were revoked or rewound after delivery."""
-        self._check_valid(self._assignment.gone_from_hand.intersection(offsets))
+        self._check_valid(self._assignment.revoked_unacked.intersection(offsets))
         return offsets
 
     def _check_valid(self, gone):
@@ -198,7 +198,7 @@ class TransactionInput(object):
         # type: () -> None
         """The transaction never began: redeliver the batches that it would have covered."""
         if not self._consumer.closing:
-            for topic in self._covered(self._assignment.in_hand):
+            for topic in self._covered(self._assignment.unacked):
                 self._consumer.give_back(topic)
 
     def go_back(self):
@@ -207,14 +207,14 @@ class TransactionInput(object):
         for (topic, partition), offset in self._end_uncommitted().items():
             self._consumer.seek(topic, partition, offset)
 
-    def go_on_as_committed(self):
+    def seek_to_committed(self):
         # type: () -> None
         """The transaction's outcome is unknown: resume at the group's committed offsets."""
         first = self._end_uncommitted()
         if first:
-            self._group.ownership.go_on_as_committed(first)
+            self._group.ownership.seek_to_committed(first)
             for tp in first:
-                self._assignment.uncommitted.come_again(tp, 0)
+                self._assignment.uncommitted.mark_for_redelivery(tp, 0)
 
     def _end_uncommitted(self):
         # type: () -> Dict[TP, int]
@@ -226,9 +226,9 @@ class TransactionInput(object):
         assignment.take_back(first)
         uncommitted = assignment.uncommitted
         for topic, partition in first:
-            if topic in taken.delivered and partition in assignment.in_hand.get(topic, ()):
+            if topic in taken.delivered and partition in assignment.unacked.get(topic, ()):
                 # The application holds this batch for its next transaction, which must not commit it.
-                assignment.gone_from_hand.add((topic, partition))
+                assignment.revoked_unacked.add((topic, partition))
                 uncommitted.rewound.add(topic)
         # Earlier deliveries may still belong to a later transaction.
         covered = self._covered({topic for topic, _ in uncommitted.gone})
@@ -242,5 +242,5 @@ class TransactionInput(object):
         if taken is not None:
             assignment, finished = self._assignment, self._claimed - taken.delivered
             assignment.taken = None
-            assignment.gone_from_hand = {tp for tp in assignment.gone_from_hand if tp[0] not in finished}
+            assignment.revoked_unacked = {tp for tp in assignment.revoked_unacked if tp[0] not in finished}
         return taken

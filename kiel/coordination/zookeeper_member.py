@@ -69,12 +69,12 @@ class ZookeeperMember(Member):
         return self._held if self._session.state == "silent" else NONE
 
     @property
-    def has_share(self):
+    def is_assigned(self):
         return self._allocator.places <= self._group.ownership.tps
 
     @property
     def is_rebalancing(self):
-        return not (self.has_share or self._session.is_in_doubt or self._session.state == "lost")
+        return not (self.is_assigned or self._session.is_in_doubt or self._session.state == "lost")
 
     @property
     def awaits_application(self):
@@ -103,7 +103,7 @@ class ZookeeperMember(Member):
     def news_to_come(self):
         return self._allocator.link.doubts()
 
-    def application_came(self):
+    def poll_started(self):
         self.consider()
 
     def acknowledged(self):

@@ -4,13 +4,13 @@ import collections
 import six
 
 from kiel.groups.java_order import in_map_order, string_hash, utf16
+from kiel.protocol.chunked_codec import finish
 from kiel.protocol.consumer_protocol import (
     AssignedTopicPartitions,
     ConsumerProtocolAssignment,
     ConsumerProtocolSubscription,
     OwnedTopicPartitions,
 )
-from kiel.protocol.incremental import finish
 
 NO_GENERATION = -1
 

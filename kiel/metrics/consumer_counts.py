@@ -29,7 +29,7 @@ class ConsumerCounts(object):
         # type: (str) -> None
         self._past.pop(topic, None)
 
-    def told(self, readers, lag):
+    def snapshot(self, readers, lag):
         # type: (Mapping[str, Mapping[int, Any]], Optional[Callable[[Any], Any]]) -> Dict[str, Dict[int, Dict[str, Any]]]
         """Return {topic: {partition: {"records", "bytes", "fetches", "lag"}}}; only active readers have "lag".
 

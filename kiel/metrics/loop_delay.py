@@ -2,7 +2,7 @@
 import weakref
 
 from kiel import clock
-from kiel.metrics.durations import Histogram
+from kiel.metrics.latency_histograms import Histogram
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, List, MutableMapping  # noqa: F401
@@ -22,19 +22,19 @@ class LoopDelay(object):
         self._listeners = []  # type: List[Callable[[float], None]]
         self._due, self._asked_at = None, 0.0  # type: Any, float
 
-    def told(self):
+    def snapshot(self):
         # type: () -> Dict[str, Any]
         """Return the histogram so far, and start sampling if necessary."""
         self._asked_at = clock.now()
         if self._due is None:
             self._schedule()
-        return self._delays.told()
+        return self._delays.snapshot()
 
     def listen(self, listener):
         # type: (Callable[[float], None]) -> None
         """Call `listener` with every sample in seconds, for the life of the loop."""
         self._listeners.append(listener)
-        self.told()
+        self.snapshot()
 
     def _schedule(self):
         # type: () -> None

@@ -14,7 +14,7 @@ class _Partition(object):
         self.queued_seconds = 0.0
         self.errors = collections.Counter()  # type: Counter[str]
 
-    def told(self):
+    def snapshot(self):
         # type: () -> Dict[str, Any]
         found = {name: getattr(self, name) for name in self.__slots__}
         return dict(found, errors=dict(self.errors))
@@ -86,10 +86,10 @@ class ProducerCounts(object):
         for tp in [tp for tp in self._partitions if tp[0] in forgotten] if forgotten else ():
             del self._partitions[tp]
 
-    def told(self):
+    def snapshot(self):
         # type: () -> Dict[str, Dict[int, Dict[str, Any]]]
         """{topic: {partition: {name: number}}}"""
         found = {}  # type: Dict[str, Dict[int, Dict[str, Any]]]
         for (topic, partition), counts in list(self._partitions.items()):
-            found.setdefault(topic, {})[partition] = counts.told()
+            found.setdefault(topic, {})[partition] = counts.snapshot()
         return found

@@ -24,8 +24,8 @@ from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.output_records import NotSentError
 from kiel.processing.partition import RUNNING, TO_FOLLOW, Task
+from kiel.processing.record_scheduler import Schedule
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.schedule import Schedule
 from kiel.processing.spans import Spans, in_trace_of
 
 log = logging.getLogger(__name__)

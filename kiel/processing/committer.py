@@ -9,8 +9,8 @@ from kiel import clock, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.outbox import Outbox
 from kiel.processing.partition import TP, Commit
+from kiel.processing.transactional_output import Outbox
 
 log = logging.getLogger(__name__)
 

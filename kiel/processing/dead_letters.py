@@ -8,7 +8,7 @@ from typing import Any, Dict, List, Optional, Tuple
 from kiel.exc import ConfigurationError, ProduceError, RecordTooLargeError
 from kiel.processing import retry_topics
 from kiel.processing.events import message_of
-from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.partition import Partition
 from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import RENAME, TopicNames, check_distinct

@@ -13,7 +13,7 @@ from tornado import gen
 
 from kiel import callbacks, clock
 from kiel.exc import text_of
-from kiel.metrics.durations import HANDLER, Durations
+from kiel.metrics.latency_histograms import HANDLER, Durations
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import Task

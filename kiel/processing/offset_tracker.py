@@ -29,7 +29,7 @@ from kiel.processing.partition import (
     Task,
 )
 from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.schedule import Schedule
+from kiel.processing.record_scheduler import Schedule
 from kiel.processing.tracked_partitions import TrackedPartitions
 
 

@@ -7,7 +7,7 @@ import itertools
 from typing import Any, Callable, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
 
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
-from kiel.processing.key_backlog import Overflow
+from kiel.processing.deferred_records import DeferredRecords
 from kiel.processing.key_queues import KeyQueues
 
 TP = Tuple[str, int]
@@ -118,7 +118,7 @@ class Partition:
         self.tasks: collections.OrderedDict[int, Task] = collections.OrderedDict()
         self.ready: Deque[Task] = collections.deque()
         self.running, self.received_count, self.load, self.parked = 0, 0, 0.0, 0.0
-        self.overflow: Optional[Overflow] = None
+        self.overflow: Optional[DeferredRecords] = None
         self.is_unsorted = False  # whether reread records were appended to `tasks`; `offset` sorts them
         self.is_closing = self.is_over = self.may_block_older = False
         self.limit, self.seen, self.chances, self.few, self.reach = NO_LIMIT, 0, 0, NO_LIMIT, 0
@@ -203,7 +203,7 @@ class Partition:
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
         return CommitMetadata(self.offset, self.begun, done, attempts, not_before)
 
-    def _gaps(self, overflow: Overflow) -> Iterator[Tuple[int, int]]:
+    def _gaps(self, overflow: DeferredRecords) -> Iterator[Tuple[int, int]]:
         """Yield the ranges of received offsets that are neither buffered nor deferred."""
         at, buffered = self.offset, ((offset, offset + 1) for offset in self.tasks)
         for first, behind in heapq.merge(buffered, overflow.ranges(), [(self.position, self.position)]):

@@ -4,7 +4,7 @@ from __future__ import annotations
 import math
 from typing import Hashable, Optional
 
-from kiel.processing.key_backlog import Overflow
+from kiel.processing.deferred_records import DeferredRecords
 from kiel.processing.partition import NONE, Partition, Task
 
 # A key with fewer waiting records is deferred only when memory is short, because rereading is expensive.
@@ -18,7 +18,7 @@ class RecordBuffer:
     """``load`` is the total weight of the records that can make progress.
 
     A failed record and those that wait for it are parked. They have a separate budget, so that they do not keep other
-    keys from being read. As that fills, further records of their keys are deferred to the partition's Overflow.
+    keys from being read. As that fills, further records of their keys are deferred to the partition's DeferredRecords.
 
     :param max_parked: the budget for parked records, as a weight
     :param parked_weight: replaces the 1 that each record adds to its weight, once the record is parked
@@ -81,7 +81,7 @@ class RecordBuffer:
             if self.parked < self._max_parked / (16 if partition.queues.count(head) >= HOT_KEY_RECORDS else 2):
                 return False
         if partition.overflow is None:
-            partition.overflow = Overflow(partition.position)
+            partition.overflow = DeferredRecords(partition.position)
         partition.overflow.defer(key, offset)
         return True
 

@@ -211,7 +211,7 @@ class RecordFeeder:
         """Return the consumer to the application at `offsets`. With `is_in_doubt`, later ones may be committed."""
         here = {tp: offset for tp, offset in offsets.items() if self._group.assignment.reader(tp) is not None}
         if is_in_doubt:
-            self._group.ownership.go_on_as_committed(here)
+            self._group.ownership.seek_to_committed(here)
         else:
             for (topic, partition), offset in here.items():
                 self._consumer.seek(topic, partition, offset)

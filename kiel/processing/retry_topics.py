@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
-from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.partition import Task
 from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_distinct

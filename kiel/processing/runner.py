@@ -14,14 +14,14 @@ from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
-from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.output_records import to_messages, with_schema_ids
 from kiel.processing.partition import TP, Task
-from kiel.processing.rebalancer import Rebalancer
+from kiel.processing.rebalance_listener import Rebalancer
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_feeder import RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
+from kiel.processing.transactional_output import TransactionalOutput
 
 log = logging.getLogger(__name__)
 

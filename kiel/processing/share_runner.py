@@ -150,7 +150,7 @@ class ShareRunner(BaseRunner):
     async def _keep_polling(self) -> None:
         """Rejoin after an error, and reconsider the demand, which also depends on time."""
         while True:
-            self._member.application_came()
+            self._member.poll_started()
             self._start_soon()
             await asyncio.sleep(CHECK_SECONDS)
 

@@ -98,7 +98,7 @@ def config_candidates(source: Mapping[str, Any], delay: Optional[int]) -> List[D
     return [{**found[0], CLEANUP_POLICY: "delete", RETENTION_BYTES: -1}, *found]
 
 
-class TopicAdmin:
+class FailureTopicAdmin:
     """Manages the topics through a connected Admin."""
 
     def __init__(self, admin: Any) -> None:

@@ -12,7 +12,7 @@ import six
 from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, NoBrokersError, ProtocolError
 from kiel.producing import completion, pipelining
 from kiel.producing.batch import Batch, Queue, needed
-from kiel.producing.size_limits import SizeLimit
+from kiel.producing.batch_size_estimator import SizeLimit
 from kiel.protocol import errors, records
 
 # When nothing is due.

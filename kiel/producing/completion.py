@@ -19,7 +19,7 @@ import logging
 from kiel.exc import RecordTooLargeError, UncertainError
 from kiel.producing.batch import NO_SEQUENCE, split_indexes
 from kiel.protocol import errors
-from kiel.protocol.incremental import finish
+from kiel.protocol.chunked_codec import finish
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, List, Optional, Tuple  # noqa: F401

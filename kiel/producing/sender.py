@@ -15,7 +15,7 @@ from kiel.producing import batching, completion, log_search
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
 from kiel.producing.leader_checks import LeaderChecks
 from kiel.producing.pipelining import PipelineWindow
-from kiel.producing.request_limits import RequestLimits
+from kiel.producing.request_size_probe import RequestLimits
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData, newest_magic
@@ -198,7 +198,7 @@ class Sender(object):
     def _send_failed(self, request, error):
         """It couldn't be sent. Whatever went wrong, nobody is left waiting."""
         if not isinstance(error, KielError):
-            self._tasks.tell_of(error)
+            self._tasks.log_error(error)
             error = _NO_ANSWER
         self._end_without_response(request, error)
 

@@ -20,7 +20,7 @@ from kiel.exc import (
 )
 from kiel.producing import transaction_state
 from kiel.producing.batch import Identity
-from kiel.producing.coordinators import Coordinators
+from kiel.producing.coordinator_client import Coordinators
 from kiel.producing.transaction_protocol import EpochBumpUnsupportedError, TransactionRequests, refused_partitions
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
@@ -29,7 +29,7 @@ if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
 
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
-    from kiel.producing.transaction_protocol import CommittingMember  # noqa: F401
+    from kiel.producing.transaction_protocol import GroupMetadata  # noqa: F401
 
 log = logging.getLogger(__name__)
 
@@ -255,7 +255,7 @@ class TransactionManager(object):
         # type: (Any) -> None
         self._adding = None
         if adding.exception() is not None:
-            self._tasks.tell_of(adding.exception())
+            self._tasks.log_error(adding.exception())
         self._sender.schedule()
 
     @gen.coroutine
@@ -325,13 +325,13 @@ class TransactionManager(object):
         return self.machine.state in ("open", "committing")
 
     def commit_offsets(self, group, committer, offsets, may_retry):
-        # type: (str, Callable[[], CommittingMember], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
+        # type: (str, Callable[[], GroupMetadata], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
         """Add {(topic, partition): Committed} to the transaction. `committer` returns the member for each attempt."""
         return self.note(self._commit_offsets(group, committer, offsets, may_retry))
 
     @gen.coroutine
     def _commit_offsets(self, group, committer, offsets, may_retry):
-        # type: (str, Callable[[], CommittingMember], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
+        # type: (str, Callable[[], GroupMetadata], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
         self.check_open()
         self._start_clock()
         try:
@@ -354,7 +354,7 @@ class TransactionManager(object):
             raise self.machine.error() or error
 
     def _offsets_request(self, connection, group, member, offsets):
-        # type: (Any, str, CommittingMember, Dict[Tuple[str, int], Any]) -> Any
+        # type: (Any, str, GroupMetadata, Dict[Tuple[str, int], Any]) -> Any
         request = self._requests.offsets(connection, group, member, offsets)
         self._is_known = True
         return request

@@ -38,7 +38,7 @@ _CONCURRENT = errors.named("CONCURRENT_TRANSACTIONS").code
 _COMPLETING = "PrepareCommit", "PrepareAbort"
 
 
-class CommittingMember(collections.namedtuple("CommittingMember", ("generation", "member_id", "instance_id"))):
+class GroupMetadata(collections.namedtuple("GroupMetadata", ("generation", "member_id", "instance_id"))):
     """The group member that commits offsets. The generation is -1 if the coordinator does not know it."""
 
     __slots__ = ()
@@ -116,7 +116,7 @@ class TransactionRequests(object):
         )  # fmt: skip
 
     def offsets(self, connection, group, member, offsets):
-        # type: (Any, str, CommittingMember, Dict[TP, Any]) -> Any
+        # type: (Any, str, GroupMetadata, Dict[TP, Any]) -> Any
         """Build TxnOffsetCommit for {(topic, partition): Committed}; it goes to the group coordinator."""
         producer_id, epoch = self._own
         request = TxnOffsetCommitRequest(

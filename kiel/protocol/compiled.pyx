@@ -2,7 +2,7 @@
 # cython: freethreading_compatible=True
 """Reads and writes structs as ``codec`` does, compiled, for as long as all is as usual.
 
-``codec_selection`` describes a struct. Whatever is unusual (a value of another type, data that is cut off) is left to
+``compiled_codec`` describes a struct. Whatever is unusual (a value of another type, data that is cut off) is left to
 codec's functions, from the beginning of the struct: they can do it, or say what is wrong.
 """
 

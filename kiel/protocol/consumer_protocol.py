@@ -9,7 +9,7 @@ import struct
 import six
 
 from kiel.exc import ProtocolError
-from kiel.protocol.codec_selection import compile_plan
+from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.primitives import Array, Bytes, Int32, Nullable, String, cut_off
 from kiel.protocol.schema import Field, Message, Struct
 

@@ -20,8 +20,8 @@ decoding.
 import six
 
 from kiel.exc import ProtocolError
-from kiel.protocol.codec_selection import compile_plan
-from kiel.protocol.incremental import compile_steps
+from kiel.protocol.chunked_codec import compile_steps
+from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.structs import Field, Struct
 
 if False:  # for type checkers alone: Python 2.7 has no such module

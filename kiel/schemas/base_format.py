@@ -10,7 +10,7 @@ from typing import Any, Callable, Dict, Generic, Iterable, List, Literal, Mappin
 
 from kiel import settings
 from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
-from kiel.schemas import models, wire_format
+from kiel.schemas import model_adapters, wire_format
 from kiel.schemas.lookup_cache import LookupCache
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaReference, SchemaSource
 from kiel.serde import Deferred, NotReady, Serde
@@ -30,13 +30,13 @@ PARTS = ("value", "key")
 class Format(Serde, Generic[T]):
     """A Serde whose decoded values have the type T."""
 
-    _model: Optional[models.Model] = None
+    _model: Optional[model_adapters.Model] = None
 
     def __call__(self, data: bytes) -> T:
         return super().__call__(data)
 
     def to_json(self, value: Any) -> bytes:
-        return models.display_json(value) if self._model is None else self._model.to_json(value)
+        return model_adapters.display_json(value) if self._model is None else self._model.to_json(value)
 
 
 class RegistryFormat(Format[T]):
@@ -111,7 +111,7 @@ class RegistryFormat(Format[T]):
             self._prepare(topic, is_key)
             return self.encode(snapshot, topic, is_key)
 
-        return Deferred(wire_format.PREFIX_BYTES + models.estimate_size(snapshot), encode)
+        return Deferred(wire_format.PREFIX_BYTES + model_adapters.estimate_size(snapshot), encode)
 
     def _prepare(self, topic: str, is_key: bool) -> bytes:
         """Cache the topic's writer and return its prefix, or raise NotReady or SchemaError."""
@@ -176,11 +176,11 @@ def _compiling(what: str) -> Any:
     except KeyError as error:
         raise SchemaError(f"cannot compile {what}: the attribute {error} is missing") from error
     except Exception as error:  # Each codec has its own errors.
-        raise SchemaError(f"cannot compile {what}: {type(error).__name__}: {models.explain(error)}") from error
+        raise SchemaError(f"cannot compile {what}: {type(error).__name__}: {model_adapters.explain(error)}") from error
 
 
 def mismatch(error: Exception, target: str, is_key: bool) -> SchemaMismatchError:
-    return SchemaMismatchError(f"the {PARTS[is_key]} does not match {target}: {models.explain(error)}")
+    return SchemaMismatchError(f"the {PARTS[is_key]} does not match {target}: {model_adapters.explain(error)}")
 
 
 def json_source(kind: str, schema: Any, references: References) -> Optional[SchemaSource]:

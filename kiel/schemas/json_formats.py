@@ -7,7 +7,7 @@ from urllib.parse import unquote
 
 from kiel import libraries
 from kiel.clients.json_values import from_json
-from kiel.schemas import models
+from kiel.schemas import model_adapters
 from kiel.schemas.base_format import Format, Read, References, RegistryFormat, Strategy, T, Write, json_source, mismatch
 from kiel.schemas.registry import Registry, ResolvedSchema
 
@@ -23,10 +23,10 @@ class Json(Format[T]):
     :param model: a pydantic 2 model, a msgspec Struct or a dataclass. It validates values in both directions
     """
 
-    _model: models.Model
+    _model: model_adapters.Model
 
     def __init__(self, model: Type[T]) -> None:
-        self._model = models.Model(model)
+        self._model = model_adapters.Model(model)
         self._validates_itself = hasattr(model, "__pydantic_validator__")
 
     def encode(self, value: Any, topic: str, is_key: bool) -> bytes:
@@ -77,7 +77,7 @@ class JsonSchema(RegistryFormat[T]):
         subject: Strategy = "topic", references: References = None,
     ) -> None:  # fmt: skip
         _library()
-        self._model = None if model is None else models.Model(model)
+        self._model = None if model is None else model_adapters.Model(model)
         super().__init__(registry, json_source("JSON", schema, references), register, subject)
 
     def _record_name(self, text: str) -> Optional[str]:
@@ -91,7 +91,7 @@ class JsonSchema(RegistryFormat[T]):
         return compile_reader(reader or writer, self._model)
 
 
-def compile_writer(schema: ResolvedSchema, model: Optional[models.Model] = None) -> Write:
+def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.Model] = None) -> Write:
     validator = _validator(schema)
 
     def write(value: Any) -> bytes:
@@ -104,7 +104,7 @@ def compile_writer(schema: ResolvedSchema, model: Optional[models.Model] = None)
             except (TypeError, ValueError):
                 # It contains other types than JSON's, such as datetimes, so validate its JSON form.
                 pass
-            data = json.dumps(value, separators=(",", ":"), allow_nan=False, default=models.jsonable).encode()
+            data = json.dumps(value, separators=(",", ":"), allow_nan=False, default=model_adapters.jsonable).encode()
         plain = from_json(data)
         if not validator.is_valid(plain):
             raise _first_error(validator, plain)
@@ -113,7 +113,7 @@ def compile_writer(schema: ResolvedSchema, model: Optional[models.Model] = None)
     return write
 
 
-def compile_reader(schema: ResolvedSchema, model: Optional[models.Model] = None) -> Read:
+def compile_reader(schema: ResolvedSchema, model: Optional[model_adapters.Model] = None) -> Read:
     validator = _validator(schema)
 
     def read(data: bytes) -> Any:
@@ -126,7 +126,7 @@ def compile_reader(schema: ResolvedSchema, model: Optional[models.Model] = None)
 
 
 def _first_error(validator: Any, value: Any) -> ValueError:
-    return ValueError(models.explain(next(validator.iter_errors(value))))
+    return ValueError(model_adapters.explain(next(validator.iter_errors(value))))
 
 
 def _library() -> Any:

@@ -5,7 +5,7 @@ from typing import Optional
 
 from kiel.clients.json_values import from_json
 from kiel.exc import SchemaError
-from kiel.schemas import json_formats, models
+from kiel.schemas import json_formats, model_adapters
 from kiel.schemas.avro import reading, writing
 from kiel.schemas.avro.schema import AvroSchema
 from kiel.schemas.base_format import Read, RegistryFormat, Write
@@ -42,7 +42,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
 
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
         read = reading.compile_reader(AvroSchema(writer)) if _is_avro(writer) else json_formats.compile_reader(writer)
-        return lambda data: models.display_json(read(data))
+        return lambda data: model_adapters.display_json(read(data))
 
 
 def _is_avro(schema: ResolvedSchema) -> bool:

@@ -6,7 +6,7 @@ from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Type, c
 
 from kiel import libraries
 from kiel.exc import ConfigurationError
-from kiel.schemas import models, wire_format
+from kiel.schemas import model_adapters, wire_format
 from kiel.schemas.base_format import RegistryFormat, Strategy, T, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 
@@ -75,7 +75,7 @@ class Protobuf(RegistryFormat[T]):
         return []
 
     def to_json(self, value: Any) -> bytes:
-        return models.display_json(self._to_dict(value, preserving_proto_field_name=True))
+        return model_adapters.display_json(self._to_dict(value, preserving_proto_field_name=True))
 
 
 def _path(file: Any, full_name: str) -> List[int]:

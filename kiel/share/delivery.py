@@ -50,7 +50,7 @@ class ShareDelivery:
         # Always yielding to the event loop keeps acknowledgements and renewals flowing.
         self._timer = self._client.loop.asyncio_loop.call_soon(self._poll)
         if not self._continue_poll():
-            self.member.application_came()
+            self.member.poll_started()
         return call
 
     @property
@@ -149,7 +149,7 @@ class ShareDelivery:
 
     def _end_poll(self) -> None:
         self._poll_end = None
-        self.member.application_went()
+        self.member.poll_ended()
 
     def _continue_poll(self) -> bool:
         """Cancel the scheduled end of the previous poll, and return whether there was one."""

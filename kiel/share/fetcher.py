@@ -14,10 +14,10 @@ from kiel import clock, futures
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import ConfigurationError, ProtocolError
-from kiel.share.leader import LeaderLink
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
+from kiel.share.session_handler import LeaderLink
 
 log = logging.getLogger(__name__)
 

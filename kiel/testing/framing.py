@@ -3,7 +3,7 @@ import collections
 import struct
 
 from kiel.exc import ProtocolError
-from kiel.protocol.codec_selection import compile_plan
+from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.primitives import read_uvarint
 
 if False:  # Python 2.7 has no typing module.

@@ -7,9 +7,9 @@ import kiel
 from kiel import clock, settings
 from kiel.exc import BrokerError, DeadlineError, ProduceError, RecordTooLargeError, UnsupportedVersionError, UsageError
 from kiel.protocol import errors
+from kiel.testing.base_cluster import POLL_SECONDS, ClusterHelpers
 from kiel.testing.cluster_loop import LoopThread
 from kiel.testing.embedded import EmbeddedCluster
-from kiel.testing.helpers import POLL_SECONDS, ClusterHelpers
 from kiel.testing.state.cluster import DEFAULT_PARTITIONS
 from kiel.testing.state.errors import ApiError, codes
 

@@ -1,9 +1,9 @@
 """Kafka integration for Tornado web applications (Python 3.8 and later)."""
+from kiel.web.backpressure import ProducingMixin
 from kiel.web.health import HealthHandler
 from kiel.web.otel_metrics import instrument
-from kiel.web.producing import ProducingMixin
 from kiel.web.prometheus import MetricsHandler
-from kiel.web.stopping import RecordsLostError, run_until_stopped
+from kiel.web.shutdown import RecordsLostError, run_until_stopped
 from kiel.web.stream.handler import TopicStreamHandler
 from kiel.web.stream.topic_stream import TopicStream
 

@@ -12,10 +12,10 @@ from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
-from kiel.metrics.durations import REQUEST
+from kiel.metrics.latency_histograms import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
-from kiel.web.stopping import is_shutting_down
+from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
 # The probes: liveness and readiness

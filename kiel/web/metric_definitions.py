@@ -11,11 +11,11 @@ import itertools
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Tuple, Union
 
 from kiel.clients.consumer import BaseConsumer
-from kiel.metrics.durations import COMMIT, HANDLER, REQUEST
+from kiel.metrics.latency_histograms import COMMIT, HANDLER, REQUEST
 from kiel.tracing import PARTITION, TOPIC
 
 Attributes = Dict[str, Union[str, int]]
-# The value is a number or, for a HISTOGRAM, the result of kiel.metrics.durations.Histogram.told().
+# The value is a number or, for a HISTOGRAM, the result of kiel.metrics.latency_histograms.Histogram.snapshot().
 Sample = Tuple[Attributes, Any]
 
 COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
@@ -227,7 +227,7 @@ def _by_address(snapshot: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[st
 
 
 def _both(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Merge two entries of Durations.told."""
+    """Merge two entries of Durations.snapshot."""
     errors = dict(one["errors"])
     for name, histogram in other["errors"].items():
         errors[name] = _added(errors[name], histogram) if name in errors else histogram

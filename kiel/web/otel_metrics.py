@@ -12,8 +12,8 @@ from tornado import ioloop
 
 from kiel import __version__, exc, futures, libraries, loops
 from kiel.metrics import loop_delay
-from kiel.metrics.durations import BOUNDS
-from kiel.protocol.incremental import finish
+from kiel.metrics.latency_histograms import BOUNDS
+from kiel.protocol.chunked_codec import finish
 from kiel.web import metric_definitions
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
 from kiel.web.stream.topic_stream import TopicStream

@@ -4,7 +4,7 @@ from tornado import gen
 
 from kiel import exc
 from kiel.coordination.commits import Committed
-from kiel.producing.transaction_protocol import CommittingMember
+from kiel.producing.transaction_protocol import GroupMetadata
 from tests.support.clients import member_of
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
@@ -355,7 +355,7 @@ def test_offsets_wait_until_their_consumer_is_certain_of_its_partitions(protocol
         asked.append(1)
         if len(asked) < 3:
             raise exc.DeadlineError("it isn't certain")
-        return CommittingMember(-1, u"", None)
+        return GroupMetadata(-1, u"", None)
 
     with scripted(protocol) as cluster:
         cluster.topics["in"] = {0: 1}

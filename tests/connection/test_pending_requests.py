@@ -78,6 +78,7 @@ def test_a_throttle_without_an_end_is_not_believed():
     now = clock.now()
     requests.add(1, pending_requests.PendingRequest(Future(), now + 1, ask(), 9))
     requests.throttle(2.0 ** 31)
-    assert now + pending_requests.LONGEST_THROTTLE <= requests.held_until < now + pending_requests.LONGEST_THROTTLE + 5
-    assert requests.sent[1].deadline == now + 1 + pending_requests.LONGEST_THROTTLE
+    limit = now + pending_requests.MAX_THROTTLE_SECONDS
+    assert limit <= requests.held_until < limit + 5
+    assert requests.sent[1].deadline == now + 1 + pending_requests.MAX_THROTTLE_SECONDS
     assert len(requests.take_all()) == 1 and len(requests) == 0

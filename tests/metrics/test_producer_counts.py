@@ -8,7 +8,7 @@ def test_a_topic_that_rested_goes_on():
     counts.acknowledged("orders", 0, 3)
     counts.rest({"orders"})
     counts.acknowledged("orders", 0, 1)
-    assert counts.told()["orders"][0]["records"] == 4
+    assert counts.snapshot()["orders"][0]["records"] == 4
 
 
 def test_of_many_that_rest_the_first_are_forgotten(monkeypatch):
@@ -19,4 +19,4 @@ def test_of_many_that_rest_the_first_are_forgotten(monkeypatch):
     counts.rest({"a"})
     counts.rest({"b"})
     counts.rest({"c"})
-    assert sorted(counts.told()) == ["b", "c", "d"]
+    assert sorted(counts.snapshot()) == ["b", "c", "d"]

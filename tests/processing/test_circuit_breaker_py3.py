@@ -15,7 +15,7 @@ from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import RUNNING
 from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.schedule import Schedule
+from kiel.processing.record_scheduler import Schedule
 
 TP, BUFFER = ("orders", 0), 200
 seeds = pytest.mark.parametrize("seed", range(6))

@@ -7,7 +7,7 @@ import pytest
 
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import EXHAUSTED, RUNNING, TO_FOLLOW, Commit
-from kiel.processing.schedule import Schedule
+from kiel.processing.record_scheduler import Schedule
 
 SOURCE = "orders", 0
 DELAYS = 20, 50

@@ -7,7 +7,7 @@ import pytest
 
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import EXHAUSTED, MAX_STARTS, Commit, Partition
-from kiel.processing.schedule import Schedule
+from kiel.processing.record_scheduler import Schedule
 
 TP = ("orders", 0)
 

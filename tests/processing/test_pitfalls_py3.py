@@ -7,7 +7,7 @@ import pytest
 
 import kiel
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.schedule import Schedule
+from kiel.processing.record_scheduler import Schedule
 from tests.support.handling import SOON, committed, dead_letters, member, sent, until
 
 TP = ("orders", 0)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 import kiel
-from kiel.processing.topic_admin import TopicAdmin, TopicSpec
+from kiel.processing.topic_admin import FailureTopicAdmin, TopicSpec
 
 DAY = 86400000
 DENIED = kiel.AuthorizationError(29, "TOPIC_AUTHORIZATION_FAILED", False)
@@ -50,7 +50,7 @@ class HostedAdmin:
 
     def prepare(self, delay):
         async def run():
-            await TopicAdmin(self).prepare([TopicSpec("new", "orders", delay)])
+            await FailureTopicAdmin(self).prepare([TopicSpec("new", "orders", delay)])
 
         asyncio.run(run())
         return [self.configs["new"].get(key) for key in ("retention.ms", "max.message.bytes")]

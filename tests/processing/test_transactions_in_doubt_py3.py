@@ -5,7 +5,7 @@ import pytest
 
 import kiel
 from kiel import clock
-from kiel.processing import committer, outbox, rebalancer
+from kiel.processing import committer, rebalance_listener, transactional_output
 from tests.clients.test_transaction_ends import lost_after
 from tests.support.clients import SCRIPTED
 from tests.support.handling import until
@@ -17,7 +17,7 @@ from tests.support.transactional import ended, scripted
 @pytest.mark.parametrize("api_timeout_ms", [500, 60000])
 def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done, logbook, monkeypatch):
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.5)
-    monkeypatch.setattr(outbox, "CLOSE_SECONDS", 1.0)
+    monkeypatch.setattr(transactional_output, "CLOSE_SECONDS", 1.0)
 
     async def scene(cluster):
         times = dict(SCRIPTED, request_timeout_ms=300, api_timeout_ms=api_timeout_ms, auto_offset_reset="earliest")
@@ -58,9 +58,9 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
 
 
 def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
-    monkeypatch.setattr(rebalancer, "LAST_SECONDS", 0.5)
+    monkeypatch.setattr(rebalance_listener, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.5)
-    monkeypatch.setattr(outbox, "CLOSE_SECONDS", 0.5)
+    monkeypatch.setattr(transactional_output, "CLOSE_SECONDS", 0.5)
 
     async def scene():
         with scripted() as cluster:

@@ -6,7 +6,7 @@ from kiel.exc import UncertainError
 from kiel.producing import completion, pipelining
 from kiel.producing.batch import Identity, split_indexes
 from kiel.producing.sequences import Sequences, TransactionalSequences
-from kiel.protocol.incremental import finish
+from kiel.protocol.chunked_codec import finish
 from kiel.protocol.produce import BatchIndexAndErrorMessage
 from tests.producing.test_batching import HUNG_UP, accumulator, answer, put
 

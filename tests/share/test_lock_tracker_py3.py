@@ -6,7 +6,7 @@ import pytest
 from kiel.protocol.primitives import Span
 from kiel.share.lock_tracker import ACCEPT, GAP, REJECT, RENEW, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder
-from kiel.testing.state.batches import at_offset
+from kiel.testing.state.batch_format import at_offset
 from tests.support.batches import batch
 
 TP = SharePartition("jobs", 0, bytes(16))

@@ -31,14 +31,14 @@ from kiel.testing import apis
 from kiel.testing.apis.produce import CLOSE_CONNECTION
 from kiel.testing.framing import Call, response_frame
 from kiel.testing.server import AcceptedConnection, BrokerServer
-from kiel.testing.state import batches
+from kiel.testing.state import batch_format
 from kiel.testing.state.cluster import ClusterState
 from kiel.testing.state.errors import NO_ERROR, ApiError, InjectedError, codes
 from tests.support import accounts
 from tests.support.scripted_state import ScriptedGroup, ScriptedLog, ScriptedTransactions, StoppedTimers
 
 Error = InjectedError
-at_offset = batches.at_offset
+at_offset = batch_format.at_offset
 
 HANDLERS = dict(apis.HANDLERS, **accounts.USUAL)
 
@@ -200,9 +200,9 @@ class ScriptedCluster(ClusterState):
         end = self.log(topic, partition).end
         offset = super(ScriptedCluster, self).write(topic, partition, data)
         for transaction in self.transactional_ids.values() if offset == end else ():
-            for batch in batches.parse(data):
+            for batch in batch_format.parse(data):
                 if batch.producer_id == transaction.producer_id and not batch.is_control:
-                    transaction.values += [value for _, _, _, value, _ in batches.rows(batch)]
+                    transaction.values += [value for _, _, _, value, _ in batch_format.rows(batch)]
         return offset
 
     def put_messages(self, topic, partition, values):
@@ -410,7 +410,7 @@ class ScriptedConnection(AcceptedConnection):
     def _count_bytes(self, topics):
         for data in (part.records for topic in topics for part in topic.partitions):
             if isinstance(data, bytes):
-                self.broker.cluster.served_bytes += sum(map(len, batches.split(data)))
+                self.broker.cluster.served_bytes += sum(map(len, batch_format.split(data)))
 
     def _identify(self, topics):
         """Give topics that a test names their ids, by which the newest versions go."""

@@ -15,7 +15,7 @@ from tornado import netutil, process, web
 from tornado.httpserver import HTTPServer
 
 import kiel
-from kiel.web.stopping import is_shutting_down
+from kiel.web.shutdown import is_shutting_down
 
 
 class Slow(web.RequestHandler):

@@ -14,7 +14,7 @@ from kiel.clients.admin.quotas import DEFAULT_ENTITY, QuotaAdmin, QuotaEntity
 from kiel.clients.admin.share_groups import ShareGroupAdmin
 from kiel.clients.admin.topics import Topic, TopicPartition
 from kiel.clients.admin.transactions import TransactionAdmin, TransactionDescription, TransactionListing
-from kiel.zookeeper.observer import Observer
+from kiel.zookeeper.group_inspector import Observer
 
 __all__ = ["Acl", "Admin", "Broker", "ClusterDescription", "Config", "Feature", "Group", "GroupLag", "GroupListing"]
 __all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition", "DEFAULT_ENTITY", "QuotaEntity"]

@@ -20,7 +20,7 @@ from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
 from kiel.protocol.list_groups import ListGroupsRequest
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
-from kiel.zookeeper.observer import Observer
+from kiel.zookeeper.group_inspector import Observer
 
 # The ``kind`` of a GroupedConsumer group.
 ZOOKEEPER = "zookeeper"

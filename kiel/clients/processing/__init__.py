@@ -18,13 +18,13 @@ from kiel.exc import ClosedError, KielError, UnsupportedVersionError
 from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.options import DEAD_LETTER, Options
-from kiel.processing.outbox import TransactionalOutput
 from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import Runner
+from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 
 log = logging.getLogger(__name__)
@@ -108,7 +108,7 @@ class Processing(Processor):
         )  # fmt: skip
         assignment.processor = self
         assignment.on_start.append(runner.feeder.started)
-        assignment.on_topic_made_again.append(runner.rebalancer.topic_recreated)
+        assignment.on_topic_recreated.append(runner.rebalancer.topic_recreated)
         try:
             retries.check_names()
             # Output derived from aborted input would break exactly-once processing.
@@ -122,7 +122,7 @@ class Processing(Processor):
                 raise
         finally:
             assignment.on_start.remove(runner.feeder.started)
-            assignment.on_topic_made_again.remove(runner.rebalancer.topic_recreated)
+            assignment.on_topic_recreated.remove(runner.rebalancer.topic_recreated)
             assignment.processor = None
             if not consumer.closing:
                 assignment.fetcher.set_read_committed(False)

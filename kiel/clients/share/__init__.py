@@ -18,7 +18,7 @@ from kiel.consuming.consume_call import closed_error
 from kiel.consuming.deserializer_holds import Holds
 from kiel.coordination.subscription import Subscription
 from kiel.exc import CommitFailedError, ConfigurationError, DeadlineError, KielError, UsageError
-from kiel.metrics.durations import HANDLER
+from kiel.metrics.latency_histograms import HANDLER
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 from kiel.share.delivery import ShareDelivery
 from kiel.share.fetcher import ShareFetcher
@@ -268,7 +268,7 @@ class ShareConsumer(Client):
         ``locks`` is {topic: {partition: {"records", "oldest_offset", "oldest_ms"}}} for unacknowledged records.
         """
         member = self._group.member
-        found = dict(member.health(), is_member=member.has_share, assigned=self.allocation)
+        found = dict(member.health(), is_member=member.is_assigned, assigned=self.allocation)
         found.update(locks=self._fetcher.locks(), held=self._delivery.buffer.health())
         if self._processing is not None:
             found["processing"] = self._processing.health()
@@ -280,7 +280,7 @@ class ShareConsumer(Client):
         found: Dict[str, Any] = dict(super().metrics(), consumed={}, acknowledgements=dict(self._fetcher.outcomes))
         for (topic, partition), counts in self._fetcher.consumed.items():
             found["consumed"].setdefault(topic, {})[partition] = dict(counts)
-        group, is_member = self._group, self._group.member.has_share
+        group, is_member = self._group, self._group.member.is_assigned
         found["group"] = dict(name=group.name, is_member=is_member, rebalances=group.rebalances, commits={})
         running, events = 0, self._events.copy()
         if self._processing is not None:
@@ -288,7 +288,7 @@ class ShareConsumer(Client):
             running = status["running"]
             events.update(status["events"])
         if events:
-            found["processing"] = dict(running=running, events=dict(events), handlers=self._durations.told(HANDLER))
+            found["processing"] = dict(running=running, events=dict(events), handlers=self._durations.snapshot(HANDLER))
         return found
 
     # -- responses

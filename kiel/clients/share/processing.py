@@ -12,7 +12,7 @@ from kiel.exc import UnknownSettingError
 from kiel.processing import options
 from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.share_runner import ShareRunner
 
@@ -67,7 +67,7 @@ class ShareProcessing:
         finally:
             fetcher.receiver = delivery
             fetcher.release_all()
-            member.application_went()
+            member.poll_ended()
 
     def drain(self, deadline: float) -> Any:
         """Stop processing. Return a Future that resolves when the handlers have finished or been cancelled."""

@@ -16,7 +16,7 @@ if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
 
     from kiel.clients.committing import CommittingConsumer  # noqa: F401
-    from kiel.clients.transaction.slot import TransactionSlot  # noqa: F401
+    from kiel.clients.transaction.transaction_lock import TransactionSlot  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
     from kiel.producing.transaction_scope import Block  # noqa: F401
@@ -307,7 +307,7 @@ class Transaction(object):
         # type: () -> None
         """The outcome is unknown, so resume each consumer at its group's committed offsets."""
         for source in self._consumers:
-            source.go_on_as_committed()
+            source.seek_to_committed()
 
     def _finish(self, is_committed):
         # type: (bool) -> None

@@ -7,7 +7,7 @@ from typing import Any, Optional, Type, overload
 from kiel.schemas.avro import reading, writing
 from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema, codec, full_name
 from kiel.schemas.base_format import Read, References, RegistryFormat, Strategy, T, Write, json_source
-from kiel.schemas.models import Model
+from kiel.schemas.model_adapters import Model
 from kiel.schemas.registry import Registry, ResolvedSchema
 
 

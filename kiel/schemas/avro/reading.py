@@ -8,7 +8,7 @@ from typing import Any, Callable, Dict, Optional, Set, Tuple
 from kiel.schemas.avro import writing
 from kiel.schemas.avro.schema import NAME_MARKER, AvroSchema, AvroType, NamedRecord, codec, parse, short_name
 from kiel.schemas.base_format import Read
-from kiel.schemas.models import FieldError, Model, inside
+from kiel.schemas.model_adapters import FieldError, Model, inside
 from kiel.schemas.wire_format import read_zigzag
 
 # Nulls and empty records take no bytes, so a tiny payload can declare any number of them.

@@ -13,7 +13,7 @@ from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple
 
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, parse, short_name
 from kiel.schemas.base_format import Write
-from kiel.schemas.models import FieldError, Model, fields_of, inside
+from kiel.schemas.model_adapters import FieldError, Model, fields_of, inside
 
 Check = Callable[[Any], Any]
 

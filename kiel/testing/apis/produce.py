@@ -1,7 +1,7 @@
 """Produce: validates batches and appends them."""
 from kiel.exc import ProtocolError, UnsupportedCodecError
 from kiel.protocol import produce
-from kiel.testing.state import batches
+from kiel.testing.state import batch_format
 from kiel.testing.state.errors import ApiError, attempt, codes
 
 if False:  # Python 2.7 has no typing module.
@@ -41,11 +41,11 @@ def _produce(cluster, call, topic, part):
     _check_acks(cluster, call.body.acks, topic, part.index)
     data = part.records.tobytes() if part.records else b""
     try:
-        parsed = batches.parse(data)
+        parsed = batch_format.parse(data)
         is_one_batch = [batch.magic for batch in parsed] == [2]
         if not parsed or parsed[0].is_control or (call.version >= RECORD_BATCHES and not is_one_batch):
             raise ApiError(codes.INVALID_RECORD, "Send exactly one batch of data records per partition.")
-        if is_one_batch and parsed[0].crc != batches.checksum(data):
+        if is_one_batch and parsed[0].crc != batch_format.checksum(data):
             raise ApiError(codes.CORRUPT_MESSAGE, "The batch's checksum is wrong.")
         if parsed[0].is_transactional:
             _check_transaction(cluster, call, topic, part.index, parsed[0])
@@ -86,14 +86,14 @@ def _check_transaction(cluster, call, topic, partition, batch):
 def append(cluster, topic, partition, data):
     # type: (ClusterState, str, int, bytes) -> Dict[str, int]
     """Apply the topic's configs and the memory limit, append `data`, and return the partition's response fields."""
-    if max(map(len, batches.split(data))) > int(cluster.config(topic, "max.message.bytes")):
+    if max(map(len, batch_format.split(data))) > int(cluster.config(topic, "max.message.bytes")):
         raise ApiError(codes.MESSAGE_TOO_LARGE)
-    parsed, now, append_time = batches.parse(data), cluster.timers.timestamp(), -1
+    parsed, now, append_time = batch_format.parse(data), cluster.timers.timestamp(), -1
     if "compact" in cluster.config(topic, "cleanup.policy"):
-        if any(key is None for batch in parsed for _, _, key, _, _ in batches.rows(batch)):
+        if any(key is None for batch in parsed for _, _, key, _, _ in batch_format.rows(batch)):
             raise ApiError(codes.INVALID_RECORD, "Records for compacted topic %s need a key." % topic)
     if parsed[0].magic == 2 and cluster.config(topic, "message.timestamp.type") == "LogAppendTime":
-        data, append_time = batches.with_append_time(data, now), now
+        data, append_time = batch_format.with_append_time(data, now), now
     elif parsed[0].max_timestamp - now > int(cluster.config(topic, "message.timestamp.after.max.ms")):
         raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.after.max.ms.")
     cluster.check_capacity(len(data))

@@ -6,7 +6,7 @@ import struct
 from six.moves import range
 
 from kiel.protocol import records
-from kiel.testing.state import batches
+from kiel.testing.state import batch_format
 from kiel.testing.state.errors import ApiError, codes
 
 if False:  # Python 2.7 has no typing module.
@@ -56,12 +56,12 @@ class PartitionLog(object):
     def append(self, data):
         # type: (bytes) -> int
         """Assign offsets to the batches and return the first. A duplicate gets its original offset."""
-        offsets = [self._append_entry(entry) for entry in batches.split(data)]
+        offsets = [self._append_entry(entry) for entry in batch_format.split(data)]
         return offsets[0] if offsets else self.end
 
     def _append_entry(self, data):
         # type: (bytes) -> int
-        (batch,), base = batches.parse(data), self.end
+        (batch,), base = batch_format.parse(data), self.end
         if batch.magic < 2:
             self._append_message(batch, data)
             return base
@@ -85,12 +85,12 @@ class PartitionLog(object):
         if message.codec and message.magic == 0:
             # The offsets inside such a wrapper are absolute, so its messages are stored separately.
             builder = records.builder(0)
-            for row in batches.rows(message):
+            for row in batch_format.rows(message):
                 builder.append(0, *row[2:])
             self.append(builder.build())
         else:
-            last = self.end + (len(list(batches.rows(message))) - 1 if message.codec else 0)
-            self.put(batches.at_offset(data, last), self.end, last)
+            last = self.end + (len(list(batch_format.rows(message))) - 1 if message.codec else 0)
+            self.put(batch_format.at_offset(data, last), self.end, last)
 
     def _check_sequence(self, batch):
         # type: (Any) -> Optional[int]
@@ -202,14 +202,14 @@ class PartitionLog(object):
 
     def max_timestamp(self):
         # type: () -> int
-        return max([0] + [batch.max_timestamp for stored in self.batches for batch in batches.parse(stored.data)])
+        return max([0] + [batch.max_timestamp for stored in self.batches for batch in batch_format.parse(stored.data)])
 
     def find_timestamp(self, timestamp, end):
         # type: (int, int) -> Tuple[int, int]
         """Return the (timestamp, offset) of the first record at or after `timestamp`, or (-1, -1)."""
         for stored in self._between(self.start, end):
-            for batch in batches.parse(stored.data):
-                for row in batches.rows(batch) if batch.max_timestamp >= timestamp else ():
+            for batch in batch_format.parse(stored.data):
+                for row in batch_format.rows(batch) if batch.max_timestamp >= timestamp else ():
                     if row[0] >= self.start and row[1] >= timestamp:
                         return row[1], row[0]
         return -1, -1
@@ -224,11 +224,11 @@ class PartitionLog(object):
         for stored in self._between(start, end):
             while upcoming and upcoming[-1][1] <= stored.base_offset:
                 aborted.add(upcoming.pop()[0])
-            (batch,) = batches.parse(stored.data)
+            (batch,) = batch_format.parse(stored.data)
             if batch.is_control:
                 aborted.discard(batch.producer_id)
             elif batch.producer_id not in aborted:
                 timestamp_type = "append" if batch.timestamp_type else "create"
-                for row in batches.rows(batch):
+                for row in batch_format.rows(batch):
                     if row[0] >= start:
                         yield records.Record(topic, partition, row[0], row[1], timestamp_type, *row[2:])

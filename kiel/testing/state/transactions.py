@@ -1,5 +1,5 @@
 """The transaction coordinator's state for one transactional id (KIP-98, KIP-360, KIP-890)."""
-from kiel.testing.state import batches
+from kiel.testing.state import batch_format
 from kiel.testing.state.errors import codes
 
 if False:  # Python 2.7 has no typing module.
@@ -81,7 +81,7 @@ class TransactionalId(object):
         """Write the markers, and apply or discard the transaction's offsets."""
         cluster, committed = self.cluster, outcome == COMMITTED
         cluster.timers.cancel(self)
-        marker = batches.marker(self.producer_id, self.epoch + bumps_epoch, committed, cluster.timers.timestamp())
+        marker = batch_format.marker(self.producer_id, self.epoch + bumps_epoch, committed, cluster.timers.timestamp())
         for topic, partition in self.partitions:
             if cluster.has_partition(topic, partition):
                 cluster.write(topic, partition, marker)

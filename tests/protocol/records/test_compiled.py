@@ -8,7 +8,7 @@ import sysconfig
 import pytest
 import six
 
-from kiel.protocol import codec_selection, records
+from kiel.protocol import compiled_codec, records
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))))
 
@@ -17,7 +17,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.a
 def test_checks_run_with_the_compiled_implementation():
     is_wanted = six.PY3 and not os.environ.get("KIEL_PURE")
     assert records.implementation == ("compiled" if is_wanted else "pure")
-    assert (codec_selection.compiled is not None) == is_wanted
+    assert (compiled_codec.compiled is not None) == is_wanted
 
 
 @pytest.mark.slow

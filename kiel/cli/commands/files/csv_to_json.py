@@ -40,7 +40,7 @@ class _NeedMoreInput(Exception):
 RowParts = Tuple[int, int, List[str], Optional[str]]
 
 
-class Row(NamedTuple):
+class CsvRow(NamedTuple):
     """A row in the sample used for header detection."""
 
     begin: int
@@ -55,7 +55,7 @@ class Row(NamedTuple):
 
 class _Header(NamedTuple):
     delimiter: str
-    row: Row
+    row: CsvRow
     # Whether rows follow the header, and whether at least half of them match its column count.
     is_followed: bool
     is_fitting: bool
@@ -93,7 +93,7 @@ def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = Fals
             begin += 1
 
 
-class Table:
+class CsvParser:
     """Parses CSV rows. `key` names the key column, and `header` is the header's line number."""
 
     def __init__(self, delimiter: Optional[str], key: Optional[str], header: Optional[int], encoding: str) -> None:
@@ -172,7 +172,7 @@ class Table:
     def _find(self, sample: List[str], is_all: bool) -> Optional[_Header]:
         """Return the header, or None if there are too few rows to detect it."""
         tables = {
-            each: [row for row in itertools.starmap(Row, rows(sample, is_all, each, True)) if row.filled or row.error]
+            each: [row for row in map(CsvRow._make, rows(sample, is_all, each, True)) if row.filled or row.error]
             for each in self._delimiter or DELIMITERS
         }
         headers = [header for header in itertools.starmap(_header, tables.items()) if header is not None]
@@ -195,7 +195,7 @@ class Table:
             raise UsageError("line %d: %s" % (self._first + table[0].begin, table[0].error))
         return _Header(delimiter, table[0], True, True) if table else None
 
-    def _check_unambiguous(self, header: _Header, table: List[Row], sample: List[str]) -> None:
+    def _check_unambiguous(self, header: _Header, table: List[CsvRow], sample: List[str]) -> None:
         """Raise UsageError if the header line is ambiguous."""
         if self._header is not None and header.row is table[0]:
             return
@@ -257,7 +257,7 @@ def _with_index_names(names: List[str]) -> List[str]:
     return ["level_%d" % level for level in range(count)] + names[count:]
 
 
-def _header(delimiter: str, table: List[Row]) -> Optional[_Header]:
+def _header(delimiter: str, table: List[CsvRow]) -> Optional[_Header]:
     """Return the first row that `delimiter` splits into several values as a header candidate, or None."""
     position = next((index for index, row in enumerate(table) if row.filled > 1), None)
     if table and len(table[0].cells) > 1 and not any(table[0].cells[:-1]):

@@ -136,7 +136,7 @@ class Reader:
         _check_format(self._settings, form)
         encoding, key = self._decoder.encoding, self._settings.key
         if form == CSV:
-            self._format = csv_to_json.Table(self._settings.delimiter, key, self._settings.header, encoding)
+            self._format = csv_to_json.CsvParser(self._settings.delimiter, key, self._settings.header, encoding)
         elif self._settings.restore:
             self._format = dump_parser.DumpLines(encoding)
         elif form == JSON:

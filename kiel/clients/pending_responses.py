@@ -7,7 +7,7 @@ from tornado.concurrent import Future, future_set_exc_info
 
 from kiel import callbacks, clock, futures
 from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
-from kiel.metrics.durations import REQUEST
+from kiel.metrics.latency_histograms import REQUEST
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Optional  # noqa: F401

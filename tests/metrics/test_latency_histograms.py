@@ -1,31 +1,32 @@
 """Durations: histograms of operations, by their errors."""
 from kiel import exc
 from kiel.exc import error_name
-from kiel.metrics.durations import HANDLER, REQUEST, Durations, Histogram
+from kiel.metrics.latency_histograms import HANDLER, REQUEST, Durations, Histogram
 
 
 def test_a_histogram_counts_up_to_each_bound():
     histogram = Histogram()
     for seconds in (0, 0.005, 0.006, 10, 11):
         histogram.add(seconds)
-    told = histogram.told()
-    assert (told["count"], told["seconds"]) == (5, 21.011)
-    assert [told["buckets"][bound] for bound in (0.005, 0.01, 7.5, 10.0)] == [2, 3, 3, 4]
+    snapshot = histogram.snapshot()
+    assert (snapshot["count"], snapshot["seconds"]) == (5, 21.011)
+    assert [snapshot["buckets"][bound] for bound in (0.005, 0.01, 7.5, 10.0)] == [2, 3, 3, 4]
 
 
 def test_what_fails_is_counted_apart():
     durations, heard = Durations(), []
-    durations.listeners.append(lambda *told: heard.append(told))
+    durations.listeners.append(lambda *event: heard.append(event))
     refused = exc.BrokerError(6, "NOT_LEADER_OR_FOLLOWER", True)
     durations.add(REQUEST, (1, "produce"), 0.25)
     durations.add(REQUEST, (1, "produce"), 0.5, refused)
     durations.add(REQUEST, (2, "produce"), 0.5, refused)
     durations.add(HANDLER, "orders", 1.0)
-    told = durations.told(REQUEST)
-    assert set(told) == {(1, "produce"), (2, "produce")}
-    assert told[1, "produce"]["duration"]["seconds"] == 0.25
-    assert {name: each["count"] for name, each in told[1, "produce"]["errors"].items()} == {"NOT_LEADER_OR_FOLLOWER": 1}
-    assert told[2, "produce"]["duration"]["count"] == 0
+    snapshot = durations.snapshot(REQUEST)
+    assert set(snapshot) == {(1, "produce"), (2, "produce")}
+    assert snapshot[1, "produce"]["duration"]["seconds"] == 0.25
+    errors = snapshot[1, "produce"]["errors"]
+    assert {name: each["count"] for name, each in errors.items()} == {"NOT_LEADER_OR_FOLLOWER": 1}
+    assert snapshot[2, "produce"]["duration"]["count"] == 0
     assert heard[1:2] == [(REQUEST, (1, "produce"), "NOT_LEADER_OR_FOLLOWER", 0.5)] and len(heard) == 4
 
 

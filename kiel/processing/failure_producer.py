@@ -7,7 +7,7 @@ from typing import Any, Awaitable, Callable, List, Optional, Sequence, Set
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
 from kiel.processing.output_records import Message
 from kiel.processing.partition import Partition
-from kiel.processing.topic_admin import TopicAdmin
+from kiel.processing.topic_admin import FailureTopicAdmin
 from kiel.processing.topic_names import RENAME, TopicNames
 
 log = logging.getLogger(__name__)
@@ -19,7 +19,7 @@ MAX_RESENDS = 3
 
 
 class FailureTopics:
-    """Owns the clients that manage and write to retry and dead-letter topics. ``admin`` is their TopicAdmin.
+    """Owns the clients that manage and write to retry and dead-letter topics. ``admin`` is their FailureTopicAdmin.
 
     ``send`` takes a Message, the input record's Partition and a callback for the RecordMetadata. It returns once the
     message is stored. With transactions, it goes through an Outbox.
@@ -29,7 +29,7 @@ class FailureTopics:
     """
 
     def __init__(self, producer: Any, admin: Any) -> None:
-        self.producer, self._admin, self.admin = producer, admin, TopicAdmin(admin)
+        self.producer, self._admin, self.admin = producer, admin, FailureTopicAdmin(admin)
         self.send: Callable[[Message, Any, Callable[[Any], None]], Awaitable[None]] = self._send
 
     async def connect(self) -> None:

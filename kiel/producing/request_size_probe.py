@@ -11,7 +11,7 @@ from tornado import gen
 
 from kiel import clock
 from kiel.exc import BrokerConnectionError, KielError, RequestTimeoutError
-from kiel.producing.size_limits import RETRY_SECONDS
+from kiel.producing.batch_size_estimator import RETRY_SECONDS
 from kiel.protocol import records
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 

@@ -4,7 +4,7 @@ Arrays make a message large, so they are processed a few items at a time, includ
 through the codec's own readers and writers, so results and errors are identical. Each generator yields None after a
 step, and yields its result last.
 """
-from kiel.protocol import codec, codec_selection
+from kiel.protocol import codec, compiled_codec
 from kiel.protocol.primitives import Array, Fixed
 
 if False:  # Python 2.7 has no typing module.
@@ -34,7 +34,7 @@ def compile_steps(cls, version, compact):
 
     ``read(data, at, end)`` finally yields (struct, next position). ``write(out, struct)`` has no result.
     """
-    read_short, read_long = codec_selection.short_reader(cls, version, compact), _struct_reader(cls, version, compact)
+    read_short, read_long = compiled_codec.short_reader(cls, version, compact), _struct_reader(cls, version, compact)
 
     def read(data, at, end):
         # type: (bytes, int, int) -> Iterator[Any]

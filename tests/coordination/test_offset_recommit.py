@@ -1,7 +1,7 @@
 """What is committed again, so that the broker doesn't forget it: which partitions are next, and how many at once."""
 import collections
 
-from kiel.coordination.offset_refresh import AT_A_TIME, STEPS, RefreshSchedule
+from kiel.coordination.offset_recommit import AT_A_TIME, STEPS, RefreshSchedule
 
 A, B, C = ("t", 0), ("t", 1), ("t", 2)
 

@@ -16,7 +16,7 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import clock
-from kiel.web import HealthHandler, RecordsLostError, stopping
+from kiel.web import HealthHandler, RecordsLostError, shutdown
 from kiel.web.active_requests import ActiveRequests
 from tests.support import commands
 from tests.support.handling import committed, member, until
@@ -100,7 +100,7 @@ def test_shutdown_waits_for_requests_and_handlers(brokers, tmp_path):
             assert len(begun) == len(done) > 0 and ended == ["ended"]
             with pytest.raises(OSError):
                 await application.get()
-            logged = [line for line in application.log().splitlines() if "kiel.web.stopping" in line]
+            logged = [line for line in application.log().splitlines() if "kiel.web.shutdown" in line]
             assert "SIGTERM; shutting down with 1 requests" in logged[0]
             assert [line.split(": ", 1)[1] for line in logged[1:3]] == ["ManagedConsumer: closed", "Producer: closed"]
 
@@ -209,7 +209,7 @@ def test_task_cancelled_during_shutdown_is_no_error(brokers):
 
         async def handle(record):
             os.kill(os.getpid(), signal.SIGTERM)
-            await until(stopping.is_shutting_down)
+            await until(shutdown.is_shutting_down)
             ticking.cancel()
 
         await send(brokers, 1)
@@ -221,7 +221,7 @@ def test_task_cancelled_during_shutdown_is_no_error(brokers):
 
 def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkeypatch):
     for name in "RECORDS_SECONDS", "PARTS_SECONDS":
-        monkeypatch.setattr(stopping, name, 1000)
+        monkeypatch.setattr(shutdown, name, 1000)
     kiel_cluster.create_topic("bills")
     billed = []
 
@@ -249,9 +249,9 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
 
 @pytest.mark.parametrize("acknowledges", [False, True])
 def test_wait_ends_at_acknowledgement_or_timeout(brokers, caplog, monkeypatch, acknowledges):
-    monkeypatch.setattr(stopping, "RECORDS_SECONDS", 1000 if acknowledges else 0.1)
+    monkeypatch.setattr(shutdown, "RECORDS_SECONDS", 1000 if acknowledges else 0.1)
     for name in "MOMENT_SECONDS", "PARTS_SECONDS":
-        monkeypatch.setattr(stopping, name, 0.01)
+        monkeypatch.setattr(shutdown, name, 0.01)
 
     async def scene():
         await send(brokers, 1)
@@ -274,8 +274,8 @@ def test_wait_ends_at_acknowledgement_or_timeout(brokers, caplog, monkeypatch, a
 
 
 def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
-    monkeypatch.setattr(stopping, "RECORDS_SECONDS", 1000)
-    monkeypatch.setattr(stopping, "PARTS_SECONDS", 0.05)
+    monkeypatch.setattr(shutdown, "RECORDS_SECONDS", 1000)
+    monkeypatch.setattr(shutdown, "PARTS_SECONDS", 0.05)
 
     async def fail(consumer):
         async for _ in consumer.records("orders"):
@@ -434,7 +434,7 @@ def test_records_that_expire_before_close_count_as_lost(logbook):
 
 def test_stuck_consumer_leaves_producer_its_time(monkeypatch):
     # The consumer gets 60 ms of a timeout that no machine is too slow for.
-    monkeypatch.setattr(stopping, "SHARE_OF_PRODUCERS", 0.999)
+    monkeypatch.setattr(shutdown, "SHARE_OF_PRODUCERS", 0.999)
 
     async def scene():
         class Stuck(kiel.SingleConsumer):
@@ -466,7 +466,7 @@ def test_delay_fails_readiness_and_keeps_serving(logbook):
         running = asyncio.ensure_future(kiel.run_until_stopped(server, delay_ms=100000, timeout_ms=200000))
         assert await probes() == [200, 200]
         os.kill(os.getpid(), signal.SIGTERM)
-        await until(stopping.is_shutting_down)
+        await until(shutdown.is_shutting_down)
         assert await probes() == [503, 200] and not running.done()
         loop = asyncio.get_running_loop()
         loop.time = lambda: time.monotonic() + 100

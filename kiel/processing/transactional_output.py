@@ -22,7 +22,7 @@ from kiel.exc import (
     UncertainError,
     UnknownTopicError,
 )
-from kiel.processing.failure_topics import FailureTopics
+from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit, Partition

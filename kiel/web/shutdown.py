@@ -248,7 +248,7 @@ def _pause_delivery(consumer: Any) -> List[str]:
     for topic, partitions in consumer.allocation.items():
         if len(consumer.paused(topic)) < len(partitions):
             consumer.pause(topic)
-    return [each for each in consumer._assignment.in_hand if consumer._assignment.is_in_hand(each)]
+    return [each for each in consumer._assignment.unacked if consumer._assignment.has_unacked(each)]
 
 
 async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:

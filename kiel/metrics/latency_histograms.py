@@ -27,7 +27,7 @@ class Histogram(object):
         self.counts[bisect.bisect_left(BOUNDS, seconds)] += 1
         self.seconds += seconds
 
-    def told(self):
+    def snapshot(self):
         # type: () -> Dict[str, Any]
         """Return {"count", "seconds": the sum, "buckets": {upper bound: cumulative count}}."""
         buckets, count = {}, 0  # type: Dict[float, int], int
@@ -70,15 +70,15 @@ class Durations(object):
         for key in [key for key in self._found if key[:2] == (what, which)]:
             del self._found[key]
 
-    def told(self, what):
+    def snapshot(self, what):
         # type: (str) -> Dict[Any, Dict[str, Any]]
-        """Return {which: {"duration": histogram of successes, "errors": {name: histogram}}}; see Histogram.told."""
+        """Return {which: {"duration": histogram of successes, "errors": {name: histogram}}}; see Histogram.snapshot."""
         found = {}  # type: Dict[Any, Dict[str, Any]]
         for (each, which, name), histogram in list(self._found.items()):
             if each == what:
-                entry = found.setdefault(which, {"duration": Histogram().told(), "errors": {}})
+                entry = found.setdefault(which, {"duration": Histogram().snapshot(), "errors": {}})
                 if name is None:
-                    entry["duration"] = histogram.told()
+                    entry["duration"] = histogram.snapshot()
                 else:
-                    entry["errors"][name] = histogram.told()
+                    entry["errors"][name] = histogram.snapshot()
         return found

@@ -2,7 +2,7 @@
 import pytest
 from tornado import gen
 
-from kiel.consuming import new_partitions
+from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import OffsetAndTimestamp
 from kiel.exc import BrokerConnectionError, UnsupportedVersionError
 from kiel.protocol import errors
@@ -66,7 +66,7 @@ def test_where_it_begins(log, offset):
         asked.append(len(wanted))
         return {tp: (log if tp[1] == 0 else log_of(6000))(time, before) for tp, time in wanted.items()}
 
-    found = yield new_partitions.look_up(ask, [("t", 0), ("t", 1)], SINCE)
+    found = yield new_partition_offsets.look_up(ask, [("t", 0), ("t", 1)], SINCE)
     assert found == {("t", 0): offset, ("t", 1): 0}
     # A request each for all of them, at most three
     assert asked[0] == 2 and len(asked) <= 3
@@ -74,5 +74,5 @@ def test_where_it_begins(log, offset):
 
 @on_loop()
 def test_nothing_is_asked_for_no_partitions():
-    found = yield new_partitions.look_up(None, [], SINCE)
+    found = yield new_partition_offsets.look_up(None, [], SINCE)
     assert found == {}

@@ -2,7 +2,7 @@
 import pytest
 
 from kiel import exc
-from kiel.producing.request_limits import payload_bytes
+from kiel.producing.request_size_probe import payload_bytes
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, HangUp

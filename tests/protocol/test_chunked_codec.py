@@ -6,12 +6,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.exc import ProtocolError
-from kiel.protocol import codec_selection
+from kiel.protocol import compiled_codec
 from kiel.protocol import conversation as conversations
 from kiel.protocol.api_versions import ApiVersionsResponse
+from kiel.protocol.chunked_codec import ITEMS_A_STEP, finish
 from kiel.protocol.conversation import Conversation
 from kiel.protocol.fetch import FetchableTopicResponse, FetchResponse, PartitionData
-from kiel.protocol.incremental import ITEMS_A_STEP, finish
 from kiel.protocol.metadata import (
     MetadataRequest,
     MetadataRequestTopic,
@@ -194,7 +194,7 @@ def test_a_version_of_api_versions_refused_is_read_in_steps_too():
     assert finish(ApiVersionsResponse.decode_in_steps(refusal.encode(0), 4)) == refusal
 
 
-@pytest.mark.skipif(codec_selection.compiled is None, reason="requires the compiled codec")
+@pytest.mark.skipif(compiled_codec.compiled is None, reason="requires the compiled codec")
 def test_large_fetch_response_with_few_partitions_takes_one_step():
     topic = FetchableTopicResponse(topic=u"t", partitions=[PartitionData(records=b"x" * 100000)])
     data = FetchResponse(responses=[topic]).encode(12)

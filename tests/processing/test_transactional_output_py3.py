@@ -8,12 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from kiel.exc import KielError, ProduceError, TransactionAbortedError, UnknownTopicError
-from kiel.processing import outbox
+from kiel.processing import transactional_output
 from kiel.processing.committer import TransactionalCommitter
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.outbox import Outbox
 from kiel.processing.output_records import Message
-from kiel.processing.schedule import Schedule
+from kiel.processing.record_scheduler import Schedule
+from kiel.processing.transactional_output import Outbox
 from kiel.protocol import errors
 from tests.support.transactional_producer import Producer
 
@@ -250,7 +250,7 @@ def test_broker_error_on_resend_is_retried():
 
 @pytest.mark.parametrize("name, seconds", [("UNKNOWN_SERVER_ERROR", 0.1), ("MESSAGE_TOO_LARGE", 1000)])
 def test_permanent_error_on_resend_stops_processing(name, seconds, monkeypatch):
-    monkeypatch.setattr(outbox, "REFUSED_SECONDS", seconds)
+    monkeypatch.setattr(transactional_output, "REFUSED_SECONDS", seconds)
 
     async def scene():
         world = await sent_again(name, 10**5)

@@ -11,7 +11,7 @@ import itertools
 from typing import Dict, Hashable, Iterator, Tuple
 
 
-class Overflow:
+class DeferredRecords:
     """One partition's deferred records. Its length is the number of offset ranges.
 
     ``keys`` is {key: offset from which all its records are deferred}. ``cursor`` is the next offset that the consumer
