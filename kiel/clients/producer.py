@@ -489,6 +489,10 @@ class Producer(Client):
         """Acknowledge, fail or retry each batch of the request."""
         return self._sender.take_produce_response(response)
 
+    def handle_fetch_response(self, response):
+        """Return the response, in which the producer looks for a batch whose acknowledgement was lost."""
+        return response
+
     def handle_init_producer_id_response(self, response):
         """Store the producer id, or return the BrokerError."""
         if response.request.transactional_id is not None:

@@ -25,28 +25,29 @@ FETCH_BYTES = 1024 * 1024
 
 
 @gen.coroutine
-def search(cluster, batch):
+def search(client, batch):
     # type: (Any, Batch) -> Any
     """Read the offsets in ``batch.search_range`` from the batch's broker, and return this attempt's Result."""
     try:
-        stored = yield _find(cluster, batch)
+        stored = yield _find(client, batch)
     except KielError as error:
         if not may_pass(error):
             raise gen.Return(Result(FAILED, UncertainError(error), None))
-        yield cluster.heal()
+        yield client.cluster.heal()
         raise gen.Return(Result(RETRIABLE, error, None))
     append_time = stored.max_timestamp if stored.timestamp_type == APPEND_TIME else NO_TIMESTAMP
     raise gen.Return(Result(ACKNOWLEDGED, None, (stored.base_offset, append_time)))
 
 
 @gen.coroutine
-def _find(cluster, batch):
+def _find(client, batch):
     # type: (Any, Batch) -> Any
     """Return the stored batch or raise KielError. Narrows ``search_range``, so that a retry resumes the search."""
     offset, end = batch.search_range
     while offset < end and batch.waiters:
-        connection = yield cluster.connection(batch.broker_id, LANE)
-        response = yield connection.send(_fetch_request(batch, offset))
+        (response,) = (yield client.send({batch.broker_id: _fetch_request(batch, offset)}, lane=LANE)).values()
+        if isinstance(response, KielError):
+            raise response
         stored = yield futures.in_slices(_scan(batch, _read_records(batch, response)))
         if stored is None or stored.next_offset <= offset:
             # The fetch was throttled, or a new leader's high watermark is behind.

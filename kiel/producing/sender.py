@@ -319,7 +319,7 @@ class Sender(object):
 
     @gen.coroutine
     def _search_log(self, batch):
-        result = yield log_search.search(self._client.cluster, batch)
+        result = yield log_search.search(self._client, batch)
         self._settle(self._accumulator.complete(batch, result, clock.now()))
         self.schedule()
 
