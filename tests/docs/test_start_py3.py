@@ -1,11 +1,12 @@
 """What a stranger reads first: the first programs, as they are pasted, and the figures of the README."""
 import asyncio
-import re
+import os
 import subprocess
 import sys
 
 import pytest
 
+from benchmarks import report
 from kiel import Admin
 from tests.docs import blocks
 from tests.support.embedded import embedded_cluster
@@ -40,22 +41,9 @@ def test_the_first_program_of_the_manual(tmpdir):
     assert said == ORDERS
 
 
-def measured(row):
-    """The figures of the first row of that name in the tables of docs/performance.rst."""
-    found = re.search("^%s +([0-9., ]+)$" % re.escape(row), blocks.page("docs/measured.inc"), re.MULTILINE)
-    return [float(figure.replace(",", "")) for figure in found.group(1).split()]
-
-
-def test_the_figures_of_the_readme_are_those_that_were_measured():
-    said = re.sub(r"\s+", " ", blocks.page("README.md"))
-    kiel, pure, confluent_kafka, _, aiokafka, _ = measured("raw values, 6 partitions")
-    assert "%.1f times the throughput of confluent-kafka" % (kiel / confluent_kafka) in said
-    assert "%.1f times that of aiokafka" % (kiel / aiokafka) in said
-    assert "%.1f without the extension" % (pure / confluent_kafka) in said
-    for row, claim in ("raw values of 1 KiB", "%.1f with 1 KiB"), ("json.loads of each value", "%.1f with `json"):
-        assert claim % (measured(row)[0] / measured(row)[2]) in said
-    for row, claim in ("sequential produce: p50 ms", "%g ms against %g ms"), ("transactions of 1", "%d against %d"):
-        assert claim % (measured(row)[0], measured(row)[2]) in said
-    table = blocks.page("docs/measured.inc").split("\nwith a web server  lag p50")[1]
-    late = [re.search(r"^%s +\S+ +\S+ +(\S+)" % name, table, re.MULTILINE).group(1) for name in ("kiel", "aiokafka")]
-    assert "%s ms with kiel and %s ms with aiokafka" % tuple(late) in said
+def test_published_figures_match_the_saved_results(tmpdir):
+    readme = tmpdir.join("README.md")
+    readme.write_text(blocks.page("README.md"), "utf-8")
+    report.publish(os.path.join(os.path.dirname(report.__file__), "results.json"), str(tmpdir), str(readme))
+    assert readme.read_text("utf-8") == blocks.page("README.md")
+    assert tmpdir.join("measured.inc").read_text("utf-8") == blocks.page("docs/measured.inc")
