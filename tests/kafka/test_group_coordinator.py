@@ -90,7 +90,8 @@ class CoordinatorTrial(Trial):
         one, other = sorted(BROKERS - {victim})
         self._port = servers.port(one)
         # All of them can be written while it is away, and those that it doesn't lead all the time.
-        self.led = set(range(PARTITIONS - 2, PARTITIONS))
+        # It leads only one, so every member also has a partition that shows when it has found the new coordinator.
+        self.led = {PARTITIONS - 1}
         self.others = set(range(PARTITIONS)) - self.led
         replicas = [[[one, other], [other, one]][number % 2] for number in range(PARTITIONS)]
         for number in self.led:
