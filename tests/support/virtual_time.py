@@ -186,6 +186,10 @@ def installed():
     def initialize_loop(initialize, loop, impl, **kwargs):
         initialize(loop, VirtualPoller(virtual, impl), **kwargs)
 
+    def exclusively(method, waker, lock=threading.RLock()):
+        with lock:
+            return method(waker)
+
     def select(real_select, selector, timeout=None):
         return virtual.poll(functools.partial(real_select, selector), timeout)
 
@@ -198,6 +202,9 @@ def installed():
     wrap(os, "fork", start_process)
     if six.PY2:
         wrap(ioloop.PollIOLoop, "initialize", initialize_loop)
+        # Closing a loop fails while another thread wakes it. Tornado sleeps and retries, which takes no real time here.
+        wrap(ioloop.Waker, "wake", exclusively)
+        wrap(ioloop.Waker, "close", exclusively)
         wrap(ioloop.IOLoop, "run_in_executor", virtual.run_in_executor)
     else:
         import asyncio
