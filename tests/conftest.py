@@ -37,6 +37,16 @@ hypothesis.settings.register_profile("soak", hypothesis.settings.get_profile("se
 hypothesis.settings.load_profile("seeded")
 
 
+def collect_garbage():
+    """Run finalizers now, so that an unclosed socket or an unretrieved exception fails the test that caused it.
+
+    Freezing the survivors keeps later collections short.
+    """
+    if six.PY3:
+        gc.collect()
+        gc.freeze()
+
+
 class LogBook(logging.Handler):
     """Keeps what is logged at WARNING and above, until a test says that it expected it.
 
@@ -100,6 +110,7 @@ def logbook(request):
     for logger in loggers:
         logger.addHandler(book)
     yield book
+    collect_garbage()
     for logger in loggers:
         logger.removeHandler(book)
     if not request.module.__name__.endswith("test_watchdog"):
@@ -221,10 +232,7 @@ def pytest_collection():
 
 def pytest_collection_finish():
     gc.enable()
-    # Otherwise every full garbage collection scans thousands of collected tests, and stalls the running one.
-    if six.PY3:
-        gc.collect()
-        gc.freeze()
+    collect_garbage()
 
 
 def pytest_terminal_summary(terminalreporter):

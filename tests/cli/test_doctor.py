@@ -116,9 +116,7 @@ def test_what_a_stage_takes_is_its_own():
 @pytest.mark.parametrize("host", ["nowhere.invalid", "127.0.0.1"])
 @on_loop()
 def test_an_address_that_does_not_lead_anywhere(host):
-    with ScriptedCluster() as cluster:
-        away = ScriptedBroker()
-        away.up()
+    with ScriptedCluster() as cluster, ScriptedBroker() as away:
         away.down()
         document, text = yield doctor(["%s:%d" % (host, away.port)] + cluster.addresses)
         finding = document["bootstrap"][0]
