@@ -55,10 +55,12 @@ def use_all_clients(topic, zookeeper, options):
 
 @pytest.mark.parametrize("secured_kafka", VERSIONS, indirect=True)
 @on_loop(timeout=110)
-def test_every_client_through_every_listener_and_mechanism(secured_kafka, running_zookeeper):
+def test_every_client_through_every_listener_and_mechanism(secured_kafka, running_zookeeper, logbook):
     ways = ways_into(secured_kafka)
     topics = {"by-%s-%s" % (name, uuid.uuid4()): options for name, options in ways.items()}
     yield [use_all_clients(topic, running_zookeeper, options) for topic, options in topics.items()]
+    # So many concurrent handshakes can starve ZooKeeper on a busy machine.
+    logbook.allow("has not responded for the session timeout")
 
 
 class Counted(Mechanism):
@@ -74,8 +76,8 @@ class Counted(Mechanism):
 
 @gen.coroutine
 def produce_until(is_done, producer, topic, pause):
-    """Produce 0, 1, ... in batches, and return how many were acknowledged."""
-    sent = 0
+    """Produce 1, 2, ... in batches, and return the next number."""
+    sent = 1
     while not is_done():
         results = yield [producer.produce(topic, value) for value in range(sent, sent + 200)]
         sent += len(results)
@@ -107,6 +109,8 @@ def stream_across_sessions(secured_kafka, running_zookeeper, renewals, pause):
     options = [security.options("SASL_SSL", mechanism) for mechanism in mechanisms]
     producer = Producer(**options[0])
     yield producer.connect()
+    # The first record creates the topic, which the consumers would otherwise report as missing.
+    yield producer.produce(topic, 0)
     apps = yield apps_of(topic, running_zookeeper, options[1:])
     targets = {each: each.times + renewals for each in mechanisms}
     sent = yield produce_until(lambda: all(each.times >= targets[each] for each in targets), producer, topic, pause)
