@@ -192,13 +192,13 @@ class ShareFetcher:
         """A link has finished its request."""
         slices = [each for decoder in decoders for each in decoder.slices]
         for error in filter(None, [decoder.error for decoder in decoders]):
-            if not isinstance(error.cause, ProtocolError):
-                # With a missing codec, further fetches would use up every record's delivery limit.
+            if not isinstance(error.cause, ProtocolError) or "max_decompressed_bytes" in str(error.cause):
+                # A codec is missing or the limit is too low. Further fetches would use up valid records' deliveries.
                 self._fatal = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
             self._delay((error.topic, error.partition))
             self.reroute()
             self.report(error)
-        if self.client.closing:
+        if self.client.closing or self._fatal is not None:
             for each in slices:
                 each.acknowledge(RELEASE)
         elif slices:

@@ -217,6 +217,22 @@ async def test_corrupt_batch_is_released_and_others_are_delivered(queue):
     await queue.until_lag(1)
 
 
+@pytest.mark.parametrize("codec", ["gzip", "snappy", "lz4", "zstd"])
+@pytest.mark.parametrize("size", [2000, 500000])
+@scenario()
+async def test_batch_over_max_decompressed_bytes_stops_fetching(queue, codec, size):
+    await queue.put(["small"])
+    async with kiel.Producer(queue.brokers, compression=codec) as producer:
+        await producer.produce(queue.topic, "x" * size)
+    consumer = await queue.consumer(max_decompressed_bytes=1000)
+    for _ in range(6):  # more than the delivery limit
+        with pytest.raises(kiel.ConfigurationError, match="raise max_decompressed_bytes"):
+            await batch(consumer)
+    await consumer.commit()
+    assert outcomes(consumer) == {"released": 2}
+    assert await collect(await queue.consumer(), 2) == [("small", 2), ("x" * size, 2)]
+
+
 @pytest.mark.parametrize("api", ["share_fetch", "share_group_heartbeat"])
 @scenario()
 async def test_authorization_error_is_raised_and_the_next_call_recovers(queue, api):

@@ -65,6 +65,18 @@ async def test_skipped_record_is_rejected(queue, on_failure, logbook):
 
 
 @scenario()
+async def test_batch_over_max_decompressed_bytes_ends_process(queue, logbook):
+    async with kiel.Producer(queue.brokers, compression="gzip") as producer:
+        await producer.produce(queue.topic, "x" * 2000)
+    consumer = await queue.consumer(max_decompressed_bytes=1000)
+    with pytest.raises(kiel.ConfigurationError, match="raise max_decompressed_bytes"):
+        await consumer.process(fail)
+    await consumer.close()
+    assert await collect(await queue.consumer(), 1) == [("x" * 2000, 2)]
+    logbook.expect("stopped with an error")
+
+
+@scenario()
 async def test_raise_releases_the_record(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()

@@ -48,7 +48,8 @@ class ShareConsumer(Client):
     :param max_poll_interval_ms: after this long without a ``consume`` call, the consumer releases its records and
         leaves the group until the next call
     :param rack: this consumer's rack, for the broker's assignor
-    :param max_decompressed_bytes: a record batch that decompresses to more than this raises CorruptRecordError
+    :param max_decompressed_bytes: a record batch that decompresses to more than this is released. The consumer then
+        stops fetching and raises ConfigurationError
     :param key_deserializer: converts keys from bytes
 
     The other arguments are those of :class:`~kiel.clients.client.Client`.
