@@ -39,7 +39,7 @@ class ShareMember(HeartbeatMember):
             group_id=self._group.name,
             member_id=action.member_id,
             member_epoch=action.epoch,
-            rack_id=self._client.rack if action.topics is not None else None,
+            rack_id=(self._client.rack or None) if action.topics is not None else None,
             subscribed_topic_names=action.topics,
         )
 

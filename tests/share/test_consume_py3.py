@@ -233,6 +233,14 @@ async def test_batch_over_max_decompressed_bytes_stops_fetching(queue, codec, si
     assert await collect(await queue.consumer(), 2) == [("small", 2), ("x" * size, 2)]
 
 
+@scenario()
+async def test_empty_rack_is_not_sent(queue):
+    await queue.put([0])
+    proxy, consumer = await queue.proxied(rack="")
+    await batch(consumer)
+    assert {request.rack_id for request in proxy.seen["share_group_heartbeat"]} == {None}
+
+
 @pytest.mark.parametrize("api", ["share_fetch", "share_group_heartbeat"])
 @scenario()
 async def test_authorization_error_is_raised_and_the_next_call_recovers(queue, api):
