@@ -155,7 +155,7 @@ class GroupOffsets(object):
                 # No offset will be committed, whatever the partition.
                 self._group.tell(error)
             log.error(
-                "group %s: offset %d of %s[%d] was not committed; retrying with the next commit: %s",
+                "group %s: offset %d of %s[%d] was not committed; the next commit, if any, retries it: %s",
                 self._group.name, sent[tp], tp[0], tp[1], error,
             )
 

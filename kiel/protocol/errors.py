@@ -46,7 +46,7 @@ _TABLE = (
     (20, "NOT_ENOUGH_REPLICAS_AFTER_APPEND", RETRY, True, "written to too few in-sync replicas"),
     (21, "INVALID_REQUIRED_ACKS", GIVE_UP, False, "required acks must be 0, 1 or -1"),
     (22, "ILLEGAL_GENERATION", REJOIN, False, "the group generation is stale"),
-    (23, "INCONSISTENT_GROUP_PROTOCOL", GIVE_UP, False, "no assignor in common with the group's members"),
+    (23, "INCONSISTENT_GROUP_PROTOCOL", GIVE_UP, False, "the group has other assignors, or is of another type"),
     (24, "INVALID_GROUP_ID", GIVE_UP, False, "invalid group id"),
     (25, "UNKNOWN_MEMBER_ID", REJOIN_AS_NEW, False, "the coordinator does not know this member"),
     (26, "INVALID_SESSION_TIMEOUT", GIVE_UP, False, "outside the broker's group.*.session.timeout.ms"),
