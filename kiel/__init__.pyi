@@ -25,6 +25,7 @@ from kiel.exc import CommitFailedError as CommitFailedError
 from kiel.exc import ConfigurationError as ConfigurationError
 from kiel.exc import CorruptRecordError as CorruptRecordError
 from kiel.exc import DeadlineError as DeadlineError
+from kiel.exc import DecompressionLimitError as DecompressionLimitError
 from kiel.exc import DeserializationError as DeserializationError
 from kiel.exc import FencedError as FencedError
 from kiel.exc import HandlerTimeoutError as HandlerTimeoutError

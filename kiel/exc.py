@@ -17,6 +17,7 @@ __all__ = [
     "ConfigurationError",
     "CorruptRecordError",
     "DeadlineError",
+    "DecompressionLimitError",
     "DeserializationError",
     "FencedError",
     "HandlerTimeoutError",
@@ -283,6 +284,10 @@ class ProtocolError(KielError):
             if value is not None
         ]
         super(ProtocolError, self).__init__("%s: %s" % (", ".join(where), reason) if where else reason)
+
+
+class DecompressionLimitError(ProtocolError):
+    """A record batch decompresses to more than ``max_decompressed_bytes``; the ``cause`` of a CorruptRecordError."""
 
 
 class AllocationError(KielError):

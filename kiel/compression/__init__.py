@@ -98,7 +98,7 @@ def pieces(number, data, limit, start=0, end=None):
     if number != NONE:
         return _codec(number).pieces(data, start, end, limit)
     if end - start > limit:
-        raise exc.ProtocolError("%d bytes of records exceed the limit of %d" % (end - start, limit))
+        raise exc.DecompressionLimitError("%d bytes of records exceed the limit of %d" % (end - start, limit))
     return iter((data[start:end],))
 
 

@@ -57,7 +57,9 @@ def pieces(data, start, end, limit):
             raise exc.ProtocolError("gzip: %s" % error)
         total += len(piece)
         if total > limit:
-            raise exc.ProtocolError("gzip: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit)
+            raise exc.DecompressionLimitError(
+                "gzip: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit
+            )
         yield piece
         pending = stream.unconsumed_tail
         if _ended(stream):

@@ -62,7 +62,9 @@ def pieces(data, start, end, limit):
             raise exc.ProtocolError("lz4: %s" % error)
         total += len(piece)
         if total > limit:
-            raise exc.ProtocolError("lz4: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit)
+            raise exc.DecompressionLimitError(
+                "lz4: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit
+            )
         yield piece
         pending = b""
         if stream.needs_input and not stream.eof:

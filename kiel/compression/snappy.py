@@ -80,7 +80,7 @@ def _plain(library, block, limit):
     """What a raw block holds. Its length, which the library allocates, is checked first."""
     length = _plain_length(block)
     if length > limit:
-        raise exc.ProtocolError(
+        raise exc.DecompressionLimitError(
             "snappy: %d more bytes exceed the remaining limit of %d; raise max_decompressed_bytes" % (length, limit)
         )
     if length > len(block) * _MOST_PLAIN_BYTES_A_BYTE:

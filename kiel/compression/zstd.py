@@ -83,7 +83,7 @@ def pieces(data, start, end, limit, context=None):
             start = following
             total += len(piece)
             if total > limit:
-                raise exc.ProtocolError(
+                raise exc.DecompressionLimitError(
                     "zstd: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit
                 )
             yield piece

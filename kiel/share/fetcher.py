@@ -13,7 +13,7 @@ from typing import Any, Callable, Counter, Dict, FrozenSet, List, Optional, Prot
 from kiel import clock, futures
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
-from kiel.exc import ConfigurationError, ProtocolError
+from kiel.exc import ConfigurationError, DecompressionLimitError, ProtocolError
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
@@ -192,7 +192,7 @@ class ShareFetcher:
         """A link has finished its request."""
         slices = [each for decoder in decoders for each in decoder.slices]
         for error in filter(None, [decoder.error for decoder in decoders]):
-            if not isinstance(error.cause, ProtocolError) or "max_decompressed_bytes" in str(error.cause):
+            if isinstance(error.cause, DecompressionLimitError) or not isinstance(error.cause, ProtocolError):
                 # A codec is missing or the limit is too low. Further fetches would use up valid records' deliveries.
                 self._fatal = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
             self._delay((error.topic, error.partition))
