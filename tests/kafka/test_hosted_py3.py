@@ -96,6 +96,16 @@ def test_properties_file_with_only_topic_and_group_acls(secured_kafka, tmp_path,
     assert cluster_id in subprocess.check_output(command, text=True)
 
 
+def test_listing_scram_users_without_permission_is_denied(secured_kafka):
+    async def scenario():
+        options = secured_kafka.security.options("SASL_SSL", sasl.Plain(secured.OUTSIDER, PASSWORD))
+        async with kiel.Admin(**options) as admin:
+            with pytest.raises(kiel.AuthorizationError):
+                await admin.scram_users()
+
+    run(scenario())
+
+
 def test_cluster_acls_suffice_for_replica_operations(secured_kafka):
     """Java's client needs no topic ACLs for these calls."""
     topic = "hidden-" + uuid.uuid4().hex

@@ -141,9 +141,9 @@ class AccessAdmin(Routing):
 
     async def scram_users(self, users: Union[str, Iterable[str], None] = None) -> Dict[str, Dict[str, int]]:
         """Return {user: {mechanism: iterations}} for users with SCRAM credentials. Requires Kafka 2.7."""
-        names = None if users is None else [UserName(name=name) for name in texts("users", users)]
-        if names == []:
-            # Kafka would return all users.
+        # An empty list selects all users. So does null, but a broker that denies that request never responds.
+        names = [] if users is None else [UserName(name=name) for name in texts("users", users)]
+        if users is not None and not names:
             return {}
         results = await self._ask("users", self._at_controller, DescribeUserScramCredentialsRequest(users=names))
         return checked(results, first_error(results))
