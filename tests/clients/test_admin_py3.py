@@ -1,5 +1,6 @@
 """Whom an Admin asks, what it tries again, and what it says of things that may have been done."""
 
+import asyncio
 import copy
 import pickle
 
@@ -12,7 +13,7 @@ from kiel.protocol.elect_leaders import ElectLeadersResponse, PartitionResult, R
 from tests.support.clients import SCRIPTED as FOR_CONSUMERS
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_11, Error, HangUp, Never, ScriptedCluster
-from tests.support.waiting import failure
+from tests.support.waiting import failure, until
 
 SCRIPTED = {name: value for name, value in FOR_CONSUMERS.items() if name != "max_wait_time"}
 SCRIPTED["api_timeout_ms"] = 30000
@@ -148,6 +149,27 @@ def test_api_timeout_ends_call_to_silent_broker(api, call, kind):
         assert isinstance(error, kind if cluster.seen(api) else kiel.DeadlineError)
         assert isinstance(error, kiel.AdminError)
         yield admin.close()
+
+
+@pytest.mark.parametrize(
+    "api, call, kind",
+    [
+        ("metadata", lambda admin: admin.list_topics(), kiel.ClosedError),
+        ("metadata", lambda admin: admin.describe_topics(["a", "b"]), kiel.ClosedError),
+        ("metadata", lambda admin: admin.list_groups(), kiel.ClosedError),
+        ("group_coordinator", lambda admin: admin.lag("g"), kiel.ClosedError),
+        ("create_topics", lambda admin: admin.create_topics("b", 1, 1), kiel.UncertainError),
+    ],
+)
+@on_loop()
+def test_close_ends_pending_call(api, call, kind):
+    with ScriptedCluster() as cluster:
+        admin = yield admin_of(cluster, api_timeout_ms=3600000, request_timeout_ms=3600000)
+        cluster.brokers[0].on(api, Never())
+        before, pending = len(cluster.seen(api)), asyncio.ensure_future(call(admin))
+        yield until(lambda: len(cluster.seen(api)) > before)
+        yield admin.close()
+        assert isinstance((yield failure(pending)), kind)
 
 
 @on_loop()

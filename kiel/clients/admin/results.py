@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any, Dict, Mapping, Optional, Type
 
-from kiel.exc import AdminError, BrokerError, KielError, as_admin_error
+from kiel.exc import AdminError, BrokerError, ClosedError, KielError, as_admin_error
 from kiel.protocol import errors
 
 # Kafka quotes a config value that it rejects, and the value may be a misplaced password.
@@ -17,12 +17,12 @@ Results = Dict[Any, Any]
 def checked(results: Results, primary: Optional[KielError] = None) -> Results:
     """Return `results` if none is a KielError. Otherwise raise AdminError.
 
-    That error also has the class and attributes of the only result, or else of `primary`.
+    That error also has the class and attributes of the only result, or else of a ClosedError or `primary`.
     """
     error = first_error(results)
     if error is None:
         return results
-    primary = error if len(results) == 1 else primary
+    primary = error if len(results) == 1 else first_error(results, ClosedError) or primary
     raise AdminError(results) if primary is None else as_admin_error(primary, results)
 
 

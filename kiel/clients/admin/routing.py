@@ -14,6 +14,7 @@ from kiel.cluster.coordinator import KINDS
 from kiel.exc import (
     BrokerConnectionError,
     BrokerError,
+    ClosedError,
     DeadlineError,
     KielError,
     NoBrokersError,
@@ -90,7 +91,7 @@ class Routing(OffsetLookup):
             if any(_needs_metadata_refresh(results[resource]) for resource in pending):
                 await self._within(end, self.cluster.heal())
             if not await self._back_off(attempt, end):
-                results.update({resource: self._timeout_error(results[resource]) for resource in pending})
+                results.update({resource: self._final_error(results[resource]) for resource in pending})
                 break
             attempt += 1
         return results
@@ -124,6 +125,7 @@ class Routing(OffsetLookup):
             if not (is_unreachable(result) and await self._back_off(attempt, deadline)):
                 break
             unreachable = result
+        self.check_usable()
         checked({"metadata": unreachable if unreachable and isinstance(result, DeadlineError) else result})
 
     async def _ask_brokers(
@@ -187,8 +189,12 @@ class Routing(OffsetLookup):
         await self._tasks.sleep_unless_closing(pause)
         return True
 
+    def _final_error(self, cause: KielError) -> KielError:
+        """Return the error to report when close() or the deadline prevents a retry."""
+        return ClosedError("this %s is closed" % type(self).__name__) if self.closing else self._timeout_error(cause)
+
     def _timeout_error(self, cause: Optional[KielError]) -> KielError:
-        """Return the error to report when retries are exhausted."""
+        """Return the error to report at the deadline."""
         if isinstance(cause, UnknownTopicError):
             return cause
         text = "admin request did not complete within %d ms (api_timeout_ms): %s"
