@@ -317,6 +317,13 @@ def test_a_broker_that_there_is_not():
         (lambda admin: admin.create_acls(kiel.Acl("ann", "read", "topic", "a")), 'as in "User:ann"'),
         (lambda admin: admin.create_acls(kiel.Acl("User:ann", "eat", "topic", "a")), "operation"),
         (lambda admin: admin.set_scram_password("ann", ""), "empty"),
+        (lambda admin: admin.create_acls(("User:ann", "read", "topic", "a")), "kiel.Acl"),
+        (lambda admin: admin.create_acls(kiel.Acl(None, "read", "topic", "a")), "principal must be a string"),
+        (lambda admin: admin.reassign_partitions({"a": {0: 1}}), "list of broker ids"),
+        (lambda admin: admin.reassign_partitions({"a": {0: [2**31]}}), "a broker id must be"),
+        (lambda admin: admin.create_partitions({"a": 3}, {"a": [1, 2]}), "list of broker ids"),
+        (lambda admin: admin.create_partitions({"a": 2, "b": 2**31}), "partition count of topic b"),
+        (lambda admin: admin.create_topics("a", 2**31), "partitions must be from 1"),
     ],
 )
 @on_loop()

@@ -8,6 +8,7 @@ from typing import Any, Dict
 from kiel import Admin, settings
 from kiel.cli.commands import output, running
 from kiel.cli.commands.records import offset_bounds
+from kiel.clients.admin.arguments import MAX_INT32
 from kiel.exc import AdminError, ConfigurationError, KielError
 
 TIMES = "a time (2024-05-01T12:00 or epoch milliseconds) or an age (2h)"
@@ -101,7 +102,7 @@ async def _offsets_at(chosen: Any, admin: Admin) -> None:
 
 async def _create(chosen: Any, admin: Admin) -> None:
     if chosen.partitions is not None:
-        settings.whole("--partitions", chosen.partitions, 1)
+        settings.whole("--partitions", chosen.partitions, 1, MAX_INT32)
     if chosen.replication_factor is not None:
         settings.whole("--replication-factor", chosen.replication_factor, 1, 0x7FFF)
     configs = running.settings_named(chosen.config)

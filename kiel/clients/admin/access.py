@@ -99,7 +99,9 @@ class AccessAdmin(Routing):
 
     async def create_acls(self, acls: Union[Acl, Iterable[Acl]]) -> None:
         """Create one :class:`Acl` or several."""
-        made = [acls] if isinstance(acls, Acl) else list(acls)
+        made = list(acls) if isinstance(acls, Iterable) and not isinstance(acls, Acl) else [acls]
+        if not all(isinstance(acl, Acl) for acl in made):
+            raise ConfigurationError("acls must be a kiel.Acl or a list of them")
         parts = {acl: _creation(acl) for acl in made}
 
         def request(these: List[Acl]) -> CreateAclsRequest:
@@ -218,7 +220,7 @@ def _filter(
 
 
 def _creation(acl: Acl) -> AclCreation:
-    if ":" not in acl.principal:
+    if ":" not in settings.text("principal", acl.principal):
         raise ConfigurationError('an ACL principal must start with its type, as in "User:ann"')
     if acl.pattern == "match":
         raise ConfigurationError('cannot create an ACL with pattern "match"; use "literal" or "prefixed"')
@@ -226,10 +228,10 @@ def _creation(acl: Acl) -> AclCreation:
         raise ConfigurationError('an ACL requires an operation, resource, pattern and permission; "any" is for filters')
     return AclCreation(
         resource_type=_number("resource", acl.resource, RESOURCES),
-        resource_name=acl.name,
+        resource_name=settings.text("name", acl.name),
         resource_pattern_type=_number("pattern", acl.pattern, PATTERNS),
         principal=acl.principal,
-        host=acl.host,
+        host=settings.text("host", acl.host),
         operation=_number("operation", acl.operation, OPERATIONS),
         permission_type=_number("permission", acl.permission, PERMISSIONS),
     )

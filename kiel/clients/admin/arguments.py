@@ -12,7 +12,7 @@ TP = Tuple[str, int]
 # One topic name, several names or {topic: [partitions]}.
 Selection = Union[str, Iterable[str], Mapping[str, Iterable[int]]]
 
-MAX_PARTITION = 2**31 - 1
+MAX_INT32 = 2**31 - 1
 
 
 def texts(what: str, given: Any) -> List[str]:
@@ -38,7 +38,7 @@ def partition_list(what: str, given: Any) -> List[TP]:
     """Convert {topic: [partitions]} to [(topic, partition)]."""
     check_mapping(what, given, "{topic: [partitions]}", Iterable)
     return [
-        (topic, settings.whole("a partition", number, -MAX_PARTITION, MAX_PARTITION))
+        (topic, settings.whole("a partition", number, -MAX_INT32, MAX_INT32))
         for topic in texts("a topic", given)
         for number in given[topic]
     ]
@@ -48,6 +48,13 @@ def partition_values(what: str, given: Any) -> Dict[TP, Any]:
     """Convert {topic: {partition: value}} to {(topic, partition): value}."""
     check_mapping(what, given, "{topic: {partition: value}}", Mapping)
     return {(topic, number): given[topic][number] for topic, number in partition_list(what, given)}
+
+
+def broker_ids(what: str, given: Any) -> List[int]:
+    """Return a partition's replicas as a list."""
+    if not isinstance(given, Iterable):
+        raise ConfigurationError("%s must have a list of broker ids for each partition, such as [1, 2]" % what)
+    return [settings.whole("a broker id", each, 0, MAX_INT32) for each in given]
 
 
 def config_text(value: Any) -> Optional[str]:

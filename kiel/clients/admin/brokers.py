@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence
 
 from kiel import __version__
-from kiel.clients.admin.arguments import TP, partition_list, partition_values, texts
+from kiel.clients.admin.arguments import TP, broker_ids, partition_list, partition_values, texts
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, successes
 from kiel.clients.admin.routing import preliminary
 from kiel.clients.admin.topics import TopicAdmin
@@ -171,7 +171,10 @@ class BrokerAdmin(TopicAdmin):
         The first broker is the preferred leader. None instead of a list cancels a reassignment. ``reassignments()``
         reports progress.
         """
-        wanted = partition_values("replicas", replicas)
+        wanted = {
+            tp: None if ids is None else broker_ids("replicas", ids)
+            for tp, ids in partition_values("replicas", replicas).items()
+        }
 
         def request(these: List[TP]) -> AlterPartitionReassignmentsRequest:
             return AlterPartitionReassignmentsRequest(
@@ -180,8 +183,7 @@ class BrokerAdmin(TopicAdmin):
                     ReassignableTopic(
                         name=topic,
                         partitions=[
-                            ReassignablePartition(partition_index=number, replicas=ids and list(ids))
-                            for number, ids in each.items()
+                            ReassignablePartition(partition_index=number, replicas=ids) for number, ids in each.items()
                         ],
                     )
                     for topic, each in by_topic({tp: wanted[tp] for tp in these}).items()

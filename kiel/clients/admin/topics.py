@@ -7,7 +7,16 @@ import itertools
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 
 from kiel import clock, settings
-from kiel.clients.admin.arguments import Selection, check_mapping, config_text, partition_list, partition_values, texts
+from kiel.clients.admin.arguments import (
+    MAX_INT32,
+    Selection,
+    broker_ids,
+    check_mapping,
+    config_text,
+    partition_list,
+    partition_values,
+    texts,
+)
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, is_error, successes
 from kiel.clients.admin.routing import UNKNOWN_SECONDS, Routing, preliminary
 from kiel.exc import ConfigurationError, UsageError
@@ -82,12 +91,12 @@ class TopicAdmin(Routing):
         check_mapping("assignment", assignment or {}, "{partition: [broker ids]}", Iterable)
         check_mapping("configs", configs or {}, "{config name: value}")
         made = dict(
-            num_partitions=DEFAULT if partitions is None else settings.whole("partitions", partitions, 1),
+            num_partitions=DEFAULT if partitions is None else settings.whole("partitions", partitions, 1, MAX_INT32),
             replication_factor=DEFAULT
             if replication is None
             else settings.whole("replication", replication, 1, 0x7FFF),
             assignments=[
-                CreatableReplicaAssignment(partition_index=number, broker_ids=list(brokers))
+                CreatableReplicaAssignment(partition_index=number, broker_ids=broker_ids("assignment", brokers))
                 for number, brokers in sorted((assignment or {}).items())
             ],
             configs=[
@@ -220,12 +229,17 @@ class TopicAdmin(Routing):
         """
         check_mapping("totals", totals, "{topic: partition count}")
         for topic, total in totals.items():
-            settings.whole("the partition count of topic %s" % topic, total, 1)
+            settings.whole("the partition count of topic %s" % topic, total, 1, MAX_INT32)
+        check_mapping("assignment", assignment or {}, "{topic: [[broker ids] for each new partition]}", Iterable)
+        replicas = {
+            topic: [CreatePartitionsAssignment(broker_ids=broker_ids("assignment", brokers)) for brokers in added]
+            for topic, added in (assignment or {}).items()
+        }
 
         def request(these: List[str]) -> CreatePartitionsRequest:
             return CreatePartitionsRequest(
                 topics=[
-                    CreatePartitionsTopic(name=name, count=totals[name], assignments=_new_replicas(assignment, name))
+                    CreatePartitionsTopic(name=name, count=totals[name], assignments=replicas.get(name))
                     for name in these
                 ],
                 timeout_ms=self._broker_ms,
@@ -301,12 +315,6 @@ def _topic(reported: Any) -> Topic:
     if reported.topic_id != NO_UUID:
         topic_id = base64.urlsafe_b64encode(reported.topic_id).decode("ascii").rstrip("=")
     return Topic(reported.name, topic_id, reported.is_internal, partitions)
-
-
-def _new_replicas(assignment: Any, name: str) -> Optional[List[CreatePartitionsAssignment]]:
-    if assignment is None or name not in assignment:
-        return None
-    return [CreatePartitionsAssignment(broker_ids=list(brokers)) for brokers in assignment[name]]
 
 
 def _outcomes(results: Any) -> Dict[str, Any]:
