@@ -92,6 +92,18 @@ def test_create_if_not_exists(run, kafka):
     assert "--replication-factor must be" in run("topics create cli-old --replication 0")[2]
 
 
+def test_partly_failed_change_reports_the_changed_partitions(run, kafka, kiel_cli):
+    kafka.create_topic("cli-partly", partitions=2)
+    assert kiel_cli(kafka, "produce", "cli-partly", "-p", "0", data=b"a\nb\n")[0] == 0
+    for line, changed in [
+        ("topics delete-records cli-partly --before 1 --yes", "cli-partly 0 1"),
+        ("cluster reassign cli-partly:0=1 cli-partly:1=9 --yes", "cli-partly:0=1: reassignment submitted"),
+        ("cluster elect cli-partly:0 cli-partly:9", "0 of 1 partitions changed leader"),
+    ]:
+        status, out, err = run(line)
+        assert (status, rows(out)[-1:]) == (1, [changed.split()]) and "1 of 2 failed" in err
+
+
 def test_describe_filters_and_partial_results(run, kafka):
     kafka.create_topic("cli-healthy")
     for flag in ("--under-replicated-partitions", "--unavailable-partitions"):

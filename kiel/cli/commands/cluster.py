@@ -67,7 +67,11 @@ async def _elect(chosen: Any, admin: Admin) -> None:
             wanted.setdefault(each, set()).update((await admin.describe_topics(each))[each].partitions)
     if chosen.unclean:
         running.confirm(chosen, "An unclean leader election may lose records. Continue?")
-    changed = await admin.elect_leaders(wanted or None, chosen.unclean)
+    async with running.successes(admin.elect_leaders(wanted or None, chosen.unclean)) as changed:
+        _show_election(chosen, changed)
+
+
+def _show_election(chosen: Any, changed: Dict[str, Dict[int, bool]]) -> None:
     if chosen.json:
         output.show_json(changed)
         return
@@ -87,8 +91,11 @@ async def _reassign(chosen: Any, admin: Admin) -> None:
             raise ConfigurationError("invalid replicas for %s; use TOPIC:N=ID,ID, such as events:0=1,2" % where)
         moves.setdefault(topic, {})[number] = [int(part) for part in brokers] or None
     running.confirm(chosen, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
-    await admin.reassign_partitions(moves)
-    running.done(chosen, "begun", chosen.moves, "reassignment submitted")
+    await running.do(chosen, "begun", chosen.moves, admin.reassign_partitions(moves), "reassignment submitted", _moved)
+
+
+def _moved(move: str) -> Tuple[str, int]:
+    return _parse_partition(move.partition("=")[0])
 
 
 async def _reassignments(chosen: Any, admin: Admin) -> None:

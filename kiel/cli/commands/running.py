@@ -103,13 +103,18 @@ def add_yes(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="skip the confirmation prompt")
 
 
-async def do(chosen: Any, what: str, things: List[str], work: Awaitable[Any], label: str = "") -> None:
-    """Await an Admin call for several resources, and report those that succeeded even if others failed."""
+async def do(
+    chosen: Any, what: str, things: List[str], work: Awaitable[Any], label: str = "", key: Callable[[str], Any] = str
+) -> None:
+    """Await an Admin call for several resources, and report those that succeeded even if others failed.
+
+    `key` converts each of `things` to its key in ``AdminError.results``.
+    """
     try:
         await work
     except AdminError as error:
         if len(error.results) > 1:
-            done(chosen, what, [thing for thing in things if not isinstance(error.results[thing], KielError)], label)
+            done(chosen, what, [each for each in things if not isinstance(error.results[key(each)], KielError)], label)
         raise
     done(chosen, what, things, label)
 

@@ -142,9 +142,10 @@ async def _delete_records(chosen: Any, admin: Admin) -> None:
     partitions = chosen.partition or (await admin.describe_topics(chosen.topic))[chosen.topic].partitions
     before = "all records" if chosen.before is None else "records before offset %d" % chosen.before
     running.confirm(chosen, "Delete %s in %d partition(s) of %s?" % (before, len(partitions), chosen.topic))
-    found = await admin.delete_records({chosen.topic: dict.fromkeys(partitions, chosen.before)})
-    rows = [(chosen.topic,) + each for each in found[chosen.topic].items()]
-    running.present(chosen, found, ("TOPIC", "PARTITION", "START OFFSET"), rows)
+    deleting = admin.delete_records({chosen.topic: dict.fromkeys(partitions, chosen.before)})
+    async with running.successes(deleting) as found:
+        rows = [(chosen.topic,) + each for each in found[chosen.topic].items()]
+        running.present(chosen, found, ("TOPIC", "PARTITION", "START OFFSET"), rows)
 
 
 async def _delete(chosen: Any, admin: Admin) -> None:
