@@ -72,7 +72,9 @@ def test_groups(run, kafka, tmp_path):
     assert rows(run("groups reset cli-g --to beginning --dry-run")[1])[-1] == ["cli-groups", "0", "2", "0"]
     assert rows(run("topics offsets cli-groups")[1])[-1] == ["cli-groups", "0", "0", "2", "2"]
     assert rows(run("groups lag cli-g")[1])[-1][-1] == "0"
-    assert run("groups reset cli-g --by -1 --yes")[0] == 0
+    kafka.create_topic("cli-unread")
+    status, _, err = run("groups reset cli-g --topic cli-groups --topic cli-unread --by -1 --yes")
+    assert status == 0 and "skipping topics without committed offsets: cli-unread" in err
     assert json.loads(run("groups lag cli-g --json")[1]) == {
         "cli-g": {"cli-groups": {"0": {"committed": 1, "end": 2, "lag": 1}}}
     }

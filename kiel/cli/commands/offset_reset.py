@@ -99,6 +99,9 @@ async def _resolved_offsets(chosen: Any, admin: Admin, committed: Any) -> Offset
     topics = {name: chosen.partition for name in names} if chosen.partition else names
     if chosen.by is not None:
         planned = await admin.reset_offsets(chosen.group, topics, by=chosen.by, dry_run=True)
+        skipped = [name for name in names if name not in planned]
+        if skipped:
+            output.warn("skipping topics without committed offsets: %s; use --to" % offset_bounds.abridged(skipped))
         for topic, each in planned.items():
             offset_bounds.warn_if_clamped(topic, {n: committed[topic][n].offset + chosen.by for n in each}, each)
         return planned
