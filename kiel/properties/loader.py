@@ -16,10 +16,27 @@ log = logging.getLogger("kiel.properties")
 
 _TEXT, _NUMBER = PropertyFile.take, PropertyFile.take_number
 
+# About 25 days. This replaces a disabled timeout or interval.
+_LONGEST_MS = 2**31 - 1
+
 
 def _choice(*same, **others):
     # type: (*str, **Any) -> Any
     return lambda source, *names: source.take_choice(dict(zip(same, same), **others), *names)
+
+
+def _limit(least=1, disabled=()):
+    # type: (int, Tuple[int, ...]) -> Any
+    """Return a reader of a number for which other clients accept less than `least`, or have `disabled` values."""
+
+    def read(source, *names):
+        # type: (PropertyFile, *str) -> Optional[float]
+        value = source.take_number(*names)
+        if value in disabled:
+            return _LONGEST_MS
+        return least if value is not None and 0 <= value < least else value
+
+    return read
 
 
 _RESETS = _choice(
@@ -34,12 +51,12 @@ _COMMON = {
     "request_timeout_ms": (_NUMBER, "socket.timeout.ms", "request.timeout.ms"),
     "connect_timeout_ms": (_NUMBER, "socket.connection.setup.timeout.ms"),
     "api_timeout_ms": (_NUMBER, "default.api.timeout.ms"),
-    "reconnect_backoff_ms": (_NUMBER, "reconnect.backoff.ms"),
-    "reconnect_backoff_max_ms": (_NUMBER, "reconnect.backoff.max.ms"),
-    "retry_backoff_ms": (_NUMBER, "retry.backoff.ms"),
-    "retry_backoff_max_ms": (_NUMBER, "retry.backoff.max.ms"),
-    "metadata_max_age_ms": (_NUMBER, "topic.metadata.refresh.interval.ms", "metadata.max.age.ms"),
-    "connections_max_idle_ms": (_NUMBER, "connections.max.idle.ms"),
+    "reconnect_backoff_ms": (_limit(), "reconnect.backoff.ms"),
+    "reconnect_backoff_max_ms": (_limit(), "reconnect.backoff.max.ms"),
+    "retry_backoff_ms": (_limit(), "retry.backoff.ms"),
+    "retry_backoff_max_ms": (_limit(), "retry.backoff.max.ms"),
+    "metadata_max_age_ms": (_limit(1000, disabled=(-1,)), "topic.metadata.refresh.interval.ms", "metadata.max.age.ms"),
+    "connections_max_idle_ms": (_limit(disabled=(-1, 0)), "connections.max.idle.ms"),
 }  # type: Dict[str, Tuple[Any, ...]]
 
 # The same, for producers or consumers only
@@ -48,12 +65,12 @@ _SPECIFIC = {
     "compression": (_choice("gzip", "snappy", "lz4", "zstd", none=None), "compression.type", "compression.codec"),
     "partitioner": (_choice("consistent_random", murmur2_random=None), "partitioner"),
     "linger_ms": (_NUMBER, "linger.ms", "queue.buffering.max.ms"),
-    "batch_bytes": (_NUMBER, "batch.size"),
+    "batch_bytes": (_limit(), "batch.size"),
     "batch_size": (_NUMBER, "batch.num.messages"),
     "buffer_bytes": (_NUMBER, "buffer.memory"),
     "max_request_bytes": (_NUMBER, "max.request.size", "message.max.bytes"),
     "max_in_flight_requests": (_NUMBER, "max.in.flight.requests.per.connection", "max.in.flight"),
-    "delivery_timeout_ms": (_NUMBER, "delivery.timeout.ms", "message.timeout.ms"),
+    "delivery_timeout_ms": (_limit(disabled=(0,)), "delivery.timeout.ms", "message.timeout.ms"),
     "metadata_max_idle_ms": (_NUMBER, "metadata.max.idle.ms"),
     "enable_idempotence": (_choice(**BOOLEANS), "enable.idempotence"),
     "transactional_id": (_TEXT, "transactional.id"),
@@ -69,8 +86,8 @@ _SPECIFIC = {
     "auto_commit_interval_ms": (_NUMBER, "auto.commit.interval.ms"),
     "auto_offset_reset": (_RESETS, "auto.offset.reset"),
     "isolation_level": (_choice("read_committed", "read_uncommitted"), "isolation.level"),
-    "max_wait_time": (_NUMBER, "fetch.max.wait.ms", "fetch.wait.max.ms"),
-    "min_bytes": (_NUMBER, "fetch.min.bytes"),
+    "max_wait_time": (_limit(), "fetch.max.wait.ms", "fetch.wait.max.ms"),
+    "min_bytes": (_limit(), "fetch.min.bytes"),
     "max_bytes": (_NUMBER, "max.partition.fetch.bytes", "fetch.message.max.bytes"),
     "rack": (_TEXT, "client.rack"),
 }  # type: Dict[str, Tuple[Any, ...]]

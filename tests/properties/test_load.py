@@ -50,6 +50,19 @@ def test_each_client_gets_its_own_settings(load):
     kiel.Producer(**load(text + "partitioner=consistent_random\ncompression.codec=gzip", kiel.Producer))
 
 
+@pytest.mark.parametrize("line, setting, value", [
+    ("connections.max.idle.ms=-1", "connections_max_idle_ms", 2**31 - 1),
+    ("connections.max.idle.ms=0", "connections_max_idle_ms", 2**31 - 1),
+    ("topic.metadata.refresh.interval.ms=-1", "metadata_max_age_ms", 2**31 - 1),
+    ("message.timeout.ms=0", "delivery_timeout_ms", 2**31 - 1),
+    ("metadata.max.age.ms=0", "metadata_max_age_ms", 1000),
+    ("retry.backoff.ms=0", "retry_backoff_ms", 1),
+    ("batch.size=0", "batch_bytes", 1),
+])  # fmt: skip
+def test_disabled_and_zero_limits_become_the_nearest_valid_value(load, line, setting, value):
+    assert getattr(kiel.Producer(**load(BROKERS + line, kiel.Producer)), setting) == value
+
+
 def test_pipelining_and_group_protocol_properties(load):
     text = "max.in.flight.requests.per.connection=1\ngroup.protocol=CONSUMER\ngroup.remote.assignor=range\n"
     assert kiel.Producer(**load(text, kiel.Producer, brokers="a:1")).max_in_flight_requests == 1
