@@ -10,7 +10,9 @@ import time
 
 import pytest
 
-from kiel import SingleConsumer
+from kiel import Producer, SingleConsumer
+from kiel.cli.commands.files.line_formats import Records
+from kiel.cli.commands.files.record_sender import RecordSender
 from tests.support import commands
 from tests.support.clients import addresses_of
 from tests.support.embedded import embedded_cluster
@@ -179,6 +181,26 @@ def test_each_line_is_sent_as_it_comes(cluster, request, number, status, tmpdir)
     assert out.decode() == "3 records sent to %s (plain lines); stopped after line 3\n" % name
     assert err == b""
     assert values(cluster, name, 3) == [b"line 1", b"line 2", b"line 3"]
+
+
+@pytest.mark.embedded
+def test_stopping_within_a_chunk_sends_and_counts_all_its_lines(cluster, request):
+    name, lines = topic(cluster, request), range(1, 2001)
+    records = Records([b"%0100d" % line for line in lines], None, lines, ())
+
+    async def scenario():
+        # The buffer is smaller than the chunk, so the producer cannot read it all at once.
+        async with Producer(addresses_of(cluster), serializer=bytes, buffer_bytes=16384) as producer:
+            sender = RecordSender(producer, name, None, [], None, lambda: None)
+            sending = asyncio.ensure_future(sender.send(records))
+            while not sender.taken:
+                await asyncio.sleep(0)
+            sending.cancel()
+        await sender.finish()
+        return sender.sent, sender.last_line
+
+    assert asyncio.run(scenario()) == (2000, 2000)
+    assert values(cluster, name, 2000) == records.values
 
 
 @pytest.mark.embedded

@@ -68,11 +68,10 @@ class RecordSender:
     ) -> None:
         next_key = None if keys is None else functools.partial(_next, iter(keys))
         # To preserve order, wait until the producer has read this chunk before submitting the next.
-        read = asyncio.get_running_loop().create_future()
-        all_of_them = itertools.chain(values, _signal_when_reached(read))
-        sent = self._producer.produce_many(self._topic, all_of_them, key=next_key, partition=self._partition)
+        chunk = _Chunk(values)
+        sent = self._producer.produce_many(self._topic, chunk, key=next_key, partition=self._partition)
         self._track(sent, self._many_ended, lines)
-        await asyncio.wait([read, sent], return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([chunk.read, sent], return_when=asyncio.FIRST_COMPLETED)
 
     def _send_each(self, records: Records, piece: slice) -> None:
         keys = records.keys[piece] if records.keys else itertools.repeat(None)
@@ -154,12 +153,24 @@ def _next(keys: Iterator[Optional[bytes]], value: bytes) -> Optional[bytes]:
     return next(keys)
 
 
-def _signal_when_reached(read: Any) -> Iterator[Any]:
-    """An empty generator that resolves the Future `read` when it is iterated."""
-    if not read.done():
-        read.set_result(None)
-    nothing: List[Any] = []
-    yield from nothing
+class _Chunk:
+    """Values that resolve the Future ``read`` once they have been iterated.
+
+    It has a length, so that Producer.close() sends all values instead of stopping the iteration.
+    """
+
+    def __init__(self, values: Sequence[Optional[bytes]]) -> None:
+        self._values, self.read = values, asyncio.get_running_loop().create_future()
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __iter__(self) -> Iterator[Optional[bytes]]:
+        return itertools.chain(self._values, self._signal())
+
+    def _signal(self) -> Iterator[Any]:
+        self.read.set_result(None)
+        yield from ()
 
 
 def _is_record_error(error: ProduceError) -> bool:
