@@ -129,7 +129,7 @@ class FailureTopicAdmin:
         """Return {name: partition count} for those of `names` that exist, without creating any.
 
         Waits until the metadata shows the partition counts in `needed`. On timeout it raises DeadlineError, and the
-        next ``prepare`` checks those topics again.
+        next ``prepare`` checks those topics again. Raises AuthorizationError if the ACLs hide one of them.
         """
         cluster, wanted = self._admin.cluster, list(names)
         for name in wanted:
@@ -144,6 +144,11 @@ class FailureTopicAdmin:
             if clock.now() > end:
                 for name in lacking:
                     self.forget(name)
+                for name in lacking:
+                    if isinstance(cluster.topic_errors.get(name), AuthorizationError):
+                        # Create is the one permission on a topic that does not imply Describe.
+                        with needs_permission("Write", name):
+                            raise cluster.topic_errors[name]
                 raise DeadlineError("timed out waiting for metadata for all partitions of topic %s" % lacking[0])
             await asyncio.sleep(RETRY_SECONDS)
 
@@ -206,9 +211,11 @@ class FailureTopicAdmin:
     ) -> Optional[Dict[str, Any]]:
         """Return the first configs that the cluster accepts, or None if another member has created the topic."""
         refusal: Optional[Exception] = None
+        # Without any permission on it, an existing topic looks missing too.
+        remedy = "create the topic with %d partitions if it is missing, and grant Write on it" % partitions
         for configs in candidates:
             try:
-                with needs_permission("Create", name, "create the topic with %d partitions" % partitions):
+                with needs_permission("Create", name, remedy):
                     await self._admin.create_topics(name, partitions, replicas, configs=configs)
                 return configs
             except InvalidTopicError as error:

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 import kiel
+from kiel.processing import topic_admin
 from kiel.processing.topic_admin import FailureTopicAdmin, TopicSpec
 
 DAY = 86400000
@@ -16,10 +17,10 @@ class HostedAdmin:
 
     def __init__(self, configs, caps=(), error=None):
         self.cluster, self.topics, self.configs = self, {"orders": [1, 2]}, {"orders": configs}
-        self.caps, self.error = dict(caps), error
+        self.caps, self.error, self.topic_errors = dict(caps), error, {}
 
     def track(self, name):
-        assert name in self.topics
+        assert name in self.topics or name in self.topic_errors
 
     def spoken_by_all(self, key):
         return None
@@ -88,7 +89,7 @@ def test_retention_capped_below_the_delay_is_logged(logbook):
 @pytest.mark.parametrize(
     "error, exists, text",
     [
-        (DENIED, False, "Create permission.*create the topic with 3 partitions"),
+        (DENIED, False, "Create permission.*create the topic with 3 partitions.*grant Write"),
         (DENIED, True, "Alter permission.*partition count to 3"),
         (kiel.UnsupportedVersionError("no"), False, "new does not exist.*create it with 3 partitions"),
         (kiel.UnsupportedVersionError("no"), True, "partition count to 3"),
@@ -100,3 +101,13 @@ def test_refusal_names_the_remedy(error, exists, text):
         admin.topics["new"] = [0]
     with pytest.raises(kiel.AuthorizationError if error is DENIED else kiel.ConfigurationError, match=text):
         admin.prepare(1000)
+
+
+@pytest.mark.parametrize("delay", [None, 1000])
+def test_topic_hidden_by_acls_names_the_permission(delay, monkeypatch):
+    """With Create alone, the topic can be created but never appears in the metadata."""
+    monkeypatch.setattr(topic_admin, "PROPAGATION_SECONDS", 0)
+    admin = HostedAdmin({}, error=kiel.BrokerError(36, "TOPIC_ALREADY_EXISTS", False))
+    admin.topic_errors["new"] = DENIED
+    with pytest.raises(kiel.AuthorizationError, match="topic new.*needs the Write permission"):
+        admin.prepare(delay)
