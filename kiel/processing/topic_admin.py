@@ -253,13 +253,13 @@ class FailureTopicAdmin:
                 raise
 
     async def _check_retention(self, name: str, spec: TopicSpec, source: Mapping[str, Any]) -> None:
-        """Extend a default retention that is too short. Warn if that fails, or if an operator has set it."""
-        needed = _retention(source) if spec.delay is None else spec.delay + 1
-        if needed is None:
-            return
+        """Extend a default retention that is too short. Warn about configs that still discard records."""
         configs = await self._configs(name)
-        retention = _retention(configs)
-        if retention is None or retention >= needed:
+        if CLEANUP_POLICY in configs and "compact" in (configs[CLEANUP_POLICY].value or ""):
+            text = "retry or dead-letter topic %s is compacted, so it keeps only the last record of each key; "
+            log.warning(text + "set its cleanup.policy to delete", name)
+        needed, retention = _retention(source) if spec.delay is None else spec.delay + 1, _retention(configs)
+        if needed is None or retention is None or retention >= needed:
             return
         wanted = _as_config(needed if spec.delay is None else spec.delay + retention)
         if configs[RETENTION_MS].source != "topic":

@@ -111,3 +111,12 @@ def test_topic_hidden_by_acls_names_the_permission(delay, monkeypatch):
     admin.topic_errors["new"] = DENIED
     with pytest.raises(kiel.AuthorizationError, match="topic new.*needs the Write permission"):
         admin.prepare(delay)
+
+
+@pytest.mark.parametrize("delay", [None, 1000])
+@pytest.mark.parametrize("policy", ["compact", "compact,delete"])
+def test_compacted_topic_is_logged(policy, delay, logbook):
+    admin = HostedAdmin({})
+    admin.topics["new"], admin.configs["new"] = range(3), {"cleanup.policy": policy}
+    admin.prepare(delay)
+    logbook.expect("topic new is compacted")
