@@ -95,7 +95,11 @@ class DeadLetters:
 
     async def prepare(self, topics: List[str]) -> None:
         """Create the missing dead-letter topics for these source topics."""
-        await self._topics.admin.prepare([TopicSpec(self._names.dead_letter(topic), topic) for topic in topics])
+        specs = [TopicSpec(self._names.dead_letter(topic), topic) for topic in topics]
+        for retry_names in self._names.retry_topics(topics, [spec.name for spec in specs]).values():
+            if retry_names:
+                raise ConfigurationError("dead-letter topic %s is also a retry topic; %s" % (min(retry_names), RENAME))
+        await self._topics.admin.prepare(specs)
 
     async def put(self, record: Any, attempts: int, error: BaseException, origin: Partition) -> None:
         """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""

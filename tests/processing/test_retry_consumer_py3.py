@@ -135,6 +135,7 @@ def test_removed_delay_is_drained(brokers, on_failure):
         ({"retry_later_ms": [2500, 1000]}, "increasing"),
         ({"retry_later_ms": 0}, "retry_later_ms"),
         ({"retry_later_ms": 1000, "ordering": "partition"}, "ordering"),
+        ({"retry_topic": "failed-{delay}", "dead_letter_topic": "failed-0s"}, "failed-0s is also a retry topic"),
         ({"batch_size": 0}, "batch_size"),
         ({"on_event": 1}, "on_event"),
     ],
