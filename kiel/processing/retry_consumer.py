@@ -133,19 +133,23 @@ class RetryConsumer:
         self._scanned: asyncio.Future[None] = self._loop.create_future()
         # {source partition: {offset: timestamp}} of uncommitted records that are already in a retry topic
         self._forwarded: Dict[TP, Dict[int, Optional[int]]] = {}
+        # {retry partition: its source partition} for recreated topics, until they are discovered again
+        self._recreated: Dict[TP, TP] = {}
+        self._wakeup: asyncio.Future[None] = self._loop.create_future()
         # It may fail before `run` awaits it.
         self._failed: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
+        # The reader reports this while it iterates over its partitions.
+        reader.on_topic_recreated.append(lambda name: self._loop.call_soon(self._topic_recreated, name))
 
     async def run(self) -> None:
         """Watch for new and deleted retry topics, and refresh their offsets. Raises non-retriable read errors."""
         committed_at = clock.now()
         while True:
-            await asyncio.wait([self._failed], timeout=CHECK_SECONDS)
+            await asyncio.wait([self._failed, self._wakeup], timeout=CHECK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            self._wakeup = self._loop.create_future()
             if self._failed.done():
                 self._failed.result()
-            vanished = [tp for tp in self._sources if self._reader.vanished(tp[0])]
-            if vanished:
-                self._gone(vanished)
+            self._discard([tp for tp in self._sources if self._reader.vanished(tp[0])])
             try:
                 started = [tp for tp in self._tracker.sources() if self._tracker.has(tp) and self._is_owned(tp)]
                 await self._discover(dict.fromkeys(started))
@@ -155,6 +159,21 @@ class RetryConsumer:
                 # Kafka expires the offsets of unsubscribed topics even while the group has members.
                 committed_at = clock.now()
                 self._tracker.commit_again(self._sources)
+
+    def _discard(self, tps: List[TP]) -> None:
+        """Discard the state of partitions whose topic was deleted."""
+        for name in sorted({name for name, _ in tps}):
+            text = "group %s: retry topic %s was deleted; any records that were waiting in it are lost"
+            log.warning(text, self._group.name, name)
+        if tps:
+            self._gone(tps)
+
+    def _topic_recreated(self, name: str) -> None:
+        """Discover the topic again now, and ignore its committed offsets: a retried commit may carry the old ones."""
+        tps = [tp for tp in self._sources if tp[0] == name]
+        self._recreated.update({tp: self._sources[tp].tp for tp in tps})
+        self._discard(tps)
+        futures.resolve(self._wakeup, None)
 
     # -- assignment
 
@@ -203,7 +222,7 @@ class RetryConsumer:
                 await asyncio.sleep(0)
             source, delay = new[tp]
             if self._is_owned(source) and source in redelivered and tp not in self._sources:
-                offset, text = self._start_of(tp, known[tp], first, end)
+                offset, text = self._start_of(tp, None if self._recreated.pop(tp, None) else known[tp], first, end)
                 self._begin(tp, new[tp], offset, text, end)
                 if offset < end and (delay or redelivered[source]):
                     start = committed[source].offset if committed[source] else 0
@@ -257,6 +276,8 @@ class RetryConsumer:
         for tp in tps:
             # The feeder may be reading it.
             self._forwarded.pop(tp, {}).clear()
+        # Another member may now commit valid offsets.
+        self._recreated = {tp: source for tp, source in self._recreated.items() if source not in tps}
         futures.resolve(self._scanned, None)
 
     # -- records

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.support.clients import member_of
+from tests.support.clients import GROUP, member_of
 from tests.support.group_scripts import append, committed
 from tests.support.handling import until
 from tests.support.scripted import KAFKA_4_4
@@ -44,3 +44,35 @@ def test_the_next_member_handles_all_records(hears, versions, transactional_id):
 
     asyncio.run(scene())
     assert handled == [1, 2, 3, 4, 5, 6, 7]
+
+
+def test_recreated_retry_topic_ignores_old_offsets(logbook):
+    """A commit that fails while the topic is missing is retried, and stores the old offset for the new topic."""
+    retry, attempts = "retry.%s.t.10ms" % GROUP, []
+
+    def handle(record):
+        attempts.append(record.value)
+        if attempts.count(record.value) == 1:
+            raise ValueError("once")
+
+    async def scene():
+        with scripted() as cluster:
+            cluster.topics[retry] = {0: 1}
+            append(cluster, 0, 1)
+            consumer = await member_of(cluster)
+            processing = consumer.process(handle, max_attempts=1, retry_later_ms=10, on_failure="skip")
+            offsets = cluster.group(GROUP).offsets
+            await until(lambda: offsets.get((retry, 0), [0])[0] == 1)
+            old = offsets[retry, 0]
+            cluster.delete(retry)
+            cluster.topics[retry] = {0: 1}
+            offsets[retry, 0] = old
+            append(cluster, 0, 2)
+            await until(lambda: len(attempts) == 4)
+            await consumer.close()
+            await processing
+
+    asyncio.run(scene())
+    assert attempts == [1, 1, 2, 2]
+    logbook.expect("retry topic %s was deleted" % retry)
+    logbook.allow("retry")

@@ -1,7 +1,7 @@
 """A consumer with manually assigned partitions and offsets, used for retry topics."""
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, Optional, Tuple
+from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple
 
 from kiel.clients.consumer import BaseConsumer
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -24,6 +24,12 @@ class AssignedConsumer(BaseConsumer):
     @property
     def is_connected(self) -> bool:
         return bool(self._is_connected)
+
+    @property
+    def on_topic_recreated(self) -> List[Callable[[str], Any]]:
+        """Callbacks that receive the name of a topic whose id has changed."""
+        callbacks: List[Callable[[str], Any]] = self._assignment.on_topic_recreated
+        return callbacks
 
     async def determine_offsets(self, topic: str, start: Any = None) -> None:  # type: ignore[override]
         """Do nothing: ``assign`` sets the offsets."""
