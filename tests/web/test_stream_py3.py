@@ -9,6 +9,7 @@ import pytest
 from tornado import httpclient, web
 
 import kiel
+from kiel import clock
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.stream import backfill
 from kiel.web.stream import topic_stream as web_stream
@@ -325,6 +326,31 @@ def test_page_far_ahead_gets_no_duplicates(monkeypatch, logbook):
 
     run(scene())
     logbook.expect("ahead of this process on topic flights")
+
+
+def test_many_pages_ahead_share_a_polling_budget(monkeypatch):
+    """Otherwise their polls and requests starve the stream that they are waiting for."""
+    monkeypatch.setattr(web_stream, "BEHIND_SECONDS", 0.5)
+    monkeypatch.setattr(web_stream, "MOST_BEHIND_SECONDS", 600)
+    pages = 1000
+
+    async def scene():
+        with ScriptedCluster() as cluster:
+            cluster.topics["flights"] = {0: 1}
+            async with TopicStream(cluster.addresses, "flights", max_wait_time=20) as stream:
+                stream.client.pause("flights")
+                cluster.append("flights", 0, batches.batch([b"0", b"1"]))
+                polls, ahead, lookups = [], stream.window.ahead, len(cluster.seen("offset"))
+                stream.window.ahead = lambda seen: polls.append(seen) or ahead(seen)
+                began = clock.now()
+                waiting = asyncio.gather(*[stream.catch_up("2") for _ in range(pages)])
+                await until(lambda: len(polls) > 6 * pages and len(cluster.seen("offset")) > lookups)
+                assert len(polls) < 4 * pages + 3 * web_stream.POLLS_PER_SECOND * (clock.now() - began)
+                stream.client.resume("flights")
+                assert await waiting == ["2"] * pages
+                assert len(cluster.seen("offset")) - lookups < pages / 10
+
+    run(scene())
 
 
 def test_page_resumes_after_transaction_marker():

@@ -27,6 +27,8 @@ RETRY_SECONDS = 1.0
 BEHIND_SECONDS = 1.0
 MOST_BEHIND_SECONDS = 30.0
 POLL_SECONDS = 0.1
+# All waiting browsers together poll at most this often. Otherwise they starve the task that they are waiting for.
+POLLS_PER_SECOND = 1000
 
 
 class TopicStream:
@@ -73,6 +75,9 @@ class TopicStream:
         self._jobs: List[asyncio.Future[None]] = []
         self._has_warned_of_ids = False
         self._rounds = 0  # incremented once all records consumed so far are in the buffer
+        self._waiting = 0  # browsers in `catch_up`
+        self._ends: Any = None
+        self._ends_asked_at = float("-inf")
         self._was_asked_to_connect, self._connecting = False, asyncio.Lock()
         self.problem: Optional[str] = None  # why the stream is stalled
         self.failure: Optional[str] = None  # why it has stopped permanently
@@ -224,15 +229,29 @@ class TopicStream:
         seen, began = event_ids.read_mark(mark) or {}, clock.now()
         while self.window.ahead(seen) and not (self._consumer.closing or self.failure):
             if clock.now() >= began + BEHIND_SECONDS:
-                return await self._wait_on(seen, began + MOST_BEHIND_SECONDS)
-            await asyncio.sleep(POLL_SECONDS / 10)
+                return await self._wait_on(seen, began)
+            await self._until_next_poll(POLL_SECONDS / 10)
         return mark
 
-    async def _wait_on(self, seen: Dict[int, int], deadline: float) -> Optional[str]:
+    async def _until_next_poll(self, seconds: float) -> None:
+        self._waiting += 1
+        try:
+            await asyncio.sleep(max(seconds, self._waiting / POLLS_PER_SECOND))
+        finally:
+            self._waiting -= 1
+
+    def _end_offsets(self, since: float) -> Any:
+        """Return a Future of end offsets that were requested after `since`. Waiting browsers share the request."""
+        if self._ends_asked_at <= since:
+            wanted = {(self.topic, partition): self._consumer.END for partition in self.window.offsets}
+            self._ends_asked_at = clock.now()
+            self._ends = futures.keep_quiet(self._consumer._find_offsets(wanted, in_part=True))
+        return self._ends
+
+    async def _wait_on(self, seen: Dict[int, int], began: float) -> Optional[str]:
         """Continue `catch_up` after BEHIND_SECONDS, comparing the mark with the end offsets."""
         consumer, topic, ahead = self._consumer, self.topic, self.window.ahead(seen)
-        wanted = {(topic, partition): consumer.END for partition in ahead}
-        looking = futures.keep_quiet(consumer._find_offsets(wanted, in_part=True))
+        looking, deadline = self._end_offsets(began), began + MOST_BEHIND_SECONDS
         while ahead and not consumer.closing:
             error = looking.exception() if looking.done() else None
             if error is not None or clock.now() >= deadline:
@@ -240,7 +259,7 @@ class TopicStream:
                 log.warning(text, topic, error or "timed out catching up")
                 return None
             rounds, positions = self._rounds, consumer.offsets.get(topic, {})
-            await asyncio.sleep(POLL_SECONDS)
+            await self._until_next_poll(POLL_SECONDS)
             if self._rounds > rounds:
                 # Transaction markers may follow the last buffered record; they never enter the buffer.
                 passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
