@@ -1,20 +1,23 @@
 """HTTP health checks for Kubernetes and other monitors."""
 from __future__ import annotations
 
+import numbers
 import weakref
 from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Set, Tuple, Union
 
 from tornado import web
 
-from kiel import clock
+from kiel import clock, settings
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
+from kiel.exc import ConfigurationError
 from kiel.metrics.latency_histograms import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
+from kiel.web.arguments import client_list
 from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -207,7 +210,9 @@ class HealthHandler(web.RequestHandler):
     """
 
     def initialize(self, clients: Iterable[Any], stuck_ms: float = STUCK_MS, details: bool = False) -> None:
-        self._clients, self._stuck_ms, self._details = list(clients), stuck_ms, details
+        self._clients, self._stuck_ms, self._details = client_list(clients), stuck_ms, details
+        if not isinstance(stuck_ms, numbers.Real):
+            raise ConfigurationError("stuck_ms must be a number, not %s" % settings.describe(stuck_ms))
 
     def get(self, question: str = READY) -> None:
         found = [

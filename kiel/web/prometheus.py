@@ -6,9 +6,9 @@ from typing import Any, Dict, Iterable, Iterator, List, Tuple
 
 from tornado import iostream, web
 
-from kiel import clock, constants, futures, libraries, settings
-from kiel.exc import ConfigurationError
+from kiel import clock, constants, futures, libraries
 from kiel.web import metric_definitions
+from kiel.web.arguments import client_list
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
 
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}
@@ -30,11 +30,7 @@ class MetricsHandler(web.RequestHandler):
     """
 
     def initialize(self, clients: Iterable[Any], registry: Any = None, by_partition: bool = True) -> None:
-        self._clients, self._registry, self._by_partition = list(clients), registry, by_partition
-        for client in self._clients:
-            if not callable(getattr(client, "metrics", None)):
-                text = "clients must be a list of kiel clients and TopicStreams, but contains %s"
-                raise ConfigurationError(text % settings.describe(client))
+        self._clients, self._registry, self._by_partition = client_list(clients), registry, by_partition
 
     async def get(self) -> None:
         with libraries.required("prometheus-client"):

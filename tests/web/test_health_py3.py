@@ -8,7 +8,7 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel.web import HealthHandler, TopicStream, health
+from kiel.web import HealthHandler, MetricsHandler, TopicStream, health
 from tests.support import batches
 from tests.support.clients import grouped_consumer_of
 from tests.support.handling import member, sent, until
@@ -360,3 +360,19 @@ def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
                 await until(lambda: waiting.health()["is_member"])
 
     on_scripted_cluster(scene)
+
+
+@pytest.mark.parametrize("kind", [HealthHandler, MetricsHandler])
+@pytest.mark.parametrize("wrap", [lambda client: client, lambda client: filter(None, [client]), lambda _: [None]])
+def test_invalid_clients_are_refused(kind, wrap):
+    async def scene():
+        with pytest.raises(kiel.ConfigurationError, match="clients must be a list"):
+            kind.initialize(object.__new__(kind), wrap(kiel.Producer(["127.0.0.1:1"])))
+
+    asyncio.run(scene())
+
+
+def test_invalid_stuck_ms_is_refused_before_a_stall():
+    HealthHandler.initialize(object.__new__(HealthHandler), [], stuck_ms=float("inf"))
+    with pytest.raises(kiel.ConfigurationError, match="stuck_ms must be a number"):
+        HealthHandler.initialize(object.__new__(HealthHandler), [], stuck_ms="60000")
