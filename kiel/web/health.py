@@ -1,9 +1,8 @@
 """HTTP health checks for Kubernetes and other monitors."""
 from __future__ import annotations
 
-import numbers
 import weakref
-from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Set, Tuple, Union
+from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Optional, Set, Tuple, Union
 
 from tornado import web
 
@@ -195,6 +194,14 @@ def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
     }
 
 
+def _stall_limit(stuck_ms: Any) -> float:
+    """Convert `stuck_ms`, which may be a numeric string from the environment. None means no limit."""
+    try:
+        return float("inf" if stuck_ms is None else stuck_ms)
+    except (TypeError, ValueError):
+        raise ConfigurationError("stuck_ms must be a number or None, not %s" % settings.describe(stuck_ms)) from None
+
+
 class HealthHandler(web.RequestHandler):
     """Serves liveness and readiness probes: 200 or 503, with a JSON object that lists the ``problems``.
 
@@ -209,10 +216,8 @@ class HealthHandler(web.RequestHandler):
     `details` adds each group consumer's ``health()``, whose error messages may quote record contents.
     """
 
-    def initialize(self, clients: Iterable[Any], stuck_ms: float = STUCK_MS, details: bool = False) -> None:
-        self._clients, self._stuck_ms, self._details = client_list(clients), stuck_ms, details
-        if not isinstance(stuck_ms, numbers.Real):
-            raise ConfigurationError("stuck_ms must be a number, not %s" % settings.describe(stuck_ms))
+    def initialize(self, clients: Iterable[Any], stuck_ms: Optional[float] = STUCK_MS, details: bool = False) -> None:
+        self._clients, self._stuck_ms, self._details = client_list(clients), _stall_limit(stuck_ms), details
 
     def get(self, question: str = READY) -> None:
         found = [

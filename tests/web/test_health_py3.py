@@ -373,6 +373,12 @@ def test_invalid_clients_are_refused(kind, wrap):
 
 
 def test_invalid_stuck_ms_is_refused_before_a_stall():
-    HealthHandler.initialize(object.__new__(HealthHandler), [], stuck_ms=float("inf"))
     with pytest.raises(kiel.ConfigurationError, match="stuck_ms must be a number"):
-        HealthHandler.initialize(object.__new__(HealthHandler), [], stuck_ms="60000")
+        HealthHandler.initialize(object.__new__(HealthHandler), [], stuck_ms="5 minutes")
+
+
+@pytest.mark.parametrize("stuck_ms, limit", [(None, float("inf")), ("60000", 60000), (float("inf"), float("inf"))])
+def test_stuck_ms_may_be_none_or_a_numeric_string(stuck_ms, limit):
+    handler = object.__new__(HealthHandler)
+    handler.initialize([], stuck_ms=stuck_ms)
+    assert handler._stuck_ms == limit
