@@ -83,7 +83,9 @@ def number(name, value, least=0, most=None):
     wanted = "at least %s" % least if most is None else "from %s to %s" % (least, most)
     if isinstance(value, bool) or not isinstance(value, numbers.Real):
         raise ConfigurationError("%s must be a number (%s), not %s" % (name, wanted, describe(value)))
-    if not least <= value < float("inf") or (most is not None and value > most):
+    if not abs(value) < float("inf"):
+        raise ConfigurationError("%s must be a finite number (%s), not %r" % (name, wanted, value))
+    if value < least or (most is not None and value > most):
         raise ConfigurationError("%s must be %s, not %r" % (name, wanted, value))
     return value
 
