@@ -5,6 +5,7 @@ import re
 import six
 
 from kiel import settings
+from kiel.clients.client import Client
 from kiel.exc import ConfigurationError, text_of
 from kiel.properties import security
 from kiel.properties.property_file import BOOLEANS, PropertyFile
@@ -111,7 +112,7 @@ def load(path, client=None, **overrides):
     :raises ConfigurationError: the file is unreadable or invalid, requires unsupported security features, or has no
         ``bootstrap.servers`` and you passed no `brokers`
     """
-    if client is not None and not isinstance(client, type):
+    if client is not None and not (isinstance(client, type) and issubclass(client, Client)):
         raise ConfigurationError("client must be a class such as kiel.Producer, not %s" % settings.describe(client))
     try:
         source = PropertyFile(path)

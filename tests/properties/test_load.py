@@ -126,6 +126,12 @@ def test_error_names_the_problem_but_no_value(load, text, hint):
     assert found_in(str(raised.value)) == []
 
 
+@pytest.mark.parametrize("client", [dict, "Producer"])
+def test_client_must_be_a_client_class(load, client):
+    with pytest.raises(kiel.ConfigurationError, match="a class such as kiel.Producer"):
+        load(BROKERS, client)
+
+
 def test_missing_file(tmpdir):
     with pytest.raises(kiel.ConfigurationError, match="missing.properties.*No such file"):
         properties.load(str(tmpdir.join("missing.properties")))
