@@ -8,7 +8,7 @@ import ssl
 from typing import Any, List, Optional, Tuple
 from urllib.parse import urlsplit
 
-from tornado.httpclient import HTTPResponse
+from tornado.httpclient import HTTPClientError, HTTPResponse
 from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
 from tornado.simple_httpclient import SimpleAsyncHTTPClient
 
@@ -16,6 +16,8 @@ from kiel import clock, futures
 from kiel.connection import reaching
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
+# Tornado's code for a timeout or a closed connection
+NO_RESPONSE = 599
 # An aborted step ends within a few event-loop iterations, or never if asyncio.run() has cancelled its tasks.
 CLEANUP_SECONDS = 0.1
 
@@ -32,8 +34,14 @@ async def fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **o
     client.tcp_client = connector
     with contextlib.closing(client):
         await connector.open(addresses, deadline)
-        fetching = client.fetch(url, ssl_options=context, follow_redirects=False, raise_error=False, **options)
-        return await result_by(deadline, fetching, connector.close)
+        # Tornado 5 would turn connection errors into responses without a body if raise_error were False.
+        fetching = client.fetch(url, ssl_options=context, follow_redirects=False, **options)
+        try:
+            return await result_by(deadline, fetching, connector.close)
+        except HTTPClientError as error:
+            if error.code == NO_RESPONSE or error.response is None:
+                raise
+            return error.response
 
 
 async def result_by(deadline: float, future: Any, abort: Any) -> Any:

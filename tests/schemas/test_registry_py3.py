@@ -5,6 +5,7 @@ import logging
 import socket
 
 import pytest
+from tornado import gen, httpclient, simple_httpclient
 
 import kiel
 from kiel import clock
@@ -74,6 +75,21 @@ async def test_outage_is_retried_and_logged_once(kiel_registry, logbook):
     kiel_registry.push_errors([500, 503, 429, 404, 200, 302, 422])
     assert await decode(Avro(Registry(kiel_registry.url, missing_ms=0)), framed(1, b"\2")) == 1
     assert len(logbook.expect("retrying")) == 1
+
+
+@async_test
+async def test_closed_connection_is_an_outage_with_tornado_5(kiel_registry, registry, logbook, monkeypatch):
+    @gen.coroutine
+    def report_errors_as_responses(client, url, raise_error=True, **options):
+        error = simple_httpclient.HTTPStreamClosedError("Stream closed")
+        error.response = httpclient.HTTPResponse(httpclient.HTTPRequest(url), 599, error=error)
+        if raise_error:
+            raise error
+        return error.response
+
+    monkeypatch.setattr(simple_httpclient.SimpleAsyncHTTPClient, "fetch", report_errors_as_responses)
+    assert "unreachable" in await failure_after(2, Avro(registry))
+    logbook.expect("Stream closed")
 
 
 @async_test
