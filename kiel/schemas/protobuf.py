@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import base64
+import collections
 from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Type, cast
 
 from kiel import libraries
@@ -12,6 +13,11 @@ from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 
 # Every registry has these files.
 BUILT_IN_IMPORTS = ("google/protobuf/", "google/type/", "confluent/")
+# The search for an invalid field blocks the event loop, so it stops at these limits.
+MAX_SEARCH_FIELDS, MAX_SEARCH_DEPTH = 1000, 16
+# Wire types
+VARINT, LENGTH_DELIMITED = 0, 2
+FIXED_WIDTHS = {1: 8, 5: 4}
 
 
 class Protobuf(RegistryFormat[T]):
@@ -32,6 +38,7 @@ class Protobuf(RegistryFormat[T]):
         if not (isinstance(message_class, type) and issubclass(message_class, message.Message)):
             raise ConfigurationError("message_class must be a generated Protobuf class, such as order_pb2.Order")
         self._class = cast(Any, message_class)
+        self._decode_error = message.DecodeError
         self._to_dict, descriptor = json_format.MessageToDict, self._class.DESCRIPTOR
         file = descriptor_pb2.FileDescriptorProto.FromString(descriptor.file.serialized_pb)
         self._indexes = wire_format.message_indexes(_path(file, descriptor.full_name))
@@ -57,14 +64,19 @@ class Protobuf(RegistryFormat[T]):
 
         def decode(data: bytes, headers: Any = None) -> T:
             nonlocal previous, start
+            payload = data
             try:
                 if headers and not wire_format.locate(data, headers, is_key)[1]:
-                    return parse(data)
+                    return parse(payload)
                 if data[:start] != previous:
                     wire_format.parse_id(data[: wire_format.PREFIX_BYTES])
                     start = wire_format.skip_message_indexes(data, wire_format.PREFIX_BYTES)
                     previous = data[:start]
-                return parse(data[start:])
+                payload = data[start:]
+                return parse(payload)
+            except (self._decode_error, UnicodeDecodeError) as error:
+                located = model_adapters.FieldError(str(error), *_invalid_field(self._class, payload))
+                raise self._mismatch(located, topic, is_key) from None
             except Exception as error:
                 raise self._mismatch(error, topic, is_key) from None
 
@@ -76,6 +88,66 @@ class Protobuf(RegistryFormat[T]):
 
     def to_json(self, value: Any) -> bytes:
         return model_adapters.display_json(self._to_dict(value, preserving_proto_field_name=True))
+
+
+def _invalid_field(message_class: Any, payload: bytes) -> List[Any]:
+    """Return the path to the first invalid field, as far as it can be found. Protobuf's errors do not name it.
+
+    Each field is parsed alone, inside its parents, so the library decides what is valid. An unknown field is a number.
+    """
+    path: List[Any] = []
+    parent_tags: List[bytes] = []
+    counts: Dict[int, int] = collections.Counter()
+    descriptor, position = message_class.DESCRIPTOR, 0
+    for _ in range(MAX_SEARCH_FIELDS):
+        try:
+            tag, start = wire_format.read_varint(payload, position)
+        except ValueError:
+            break
+        number, wire_type = tag >> 3, tag & 7
+        if not number or wire_type not in (VARINT, LENGTH_DELIMITED, *FIXED_WIDTHS):
+            break
+        start, end = _value_bounds(payload, start, wire_type)
+        if _parses(message_class, parent_tags, payload[position:end]):
+            counts[number] += 1
+            position = end
+            continue
+        field = descriptor.fields_by_number.get(number)
+        path.append(field.name if field else number)
+        if field is None or wire_type != LENGTH_DELIMITED:
+            break
+        nested = field.message_type
+        is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+        # Packed numbers and map entries have no index.
+        if is_repeated and (not nested.GetOptions().map_entry if nested else field.type == field.TYPE_STRING):
+            path.append(counts[number])
+        if nested is None or len(parent_tags) == MAX_SEARCH_DEPTH:
+            break
+        parent_tags.append(wire_format.varint(tag))
+        descriptor, payload, position = nested, payload[start:end], 0
+        counts.clear()
+    return path
+
+
+def _value_bounds(payload: bytes, position: int, wire_type: int) -> Tuple[int, int]:
+    """Return the start and end of the value at `position`. Those of a truncated value may exceed the payload."""
+    if wire_type in FIXED_WIDTHS:
+        return position, position + FIXED_WIDTHS[wire_type]
+    try:
+        number, after = wire_format.read_varint(payload, position)
+    except ValueError:
+        return len(payload), len(payload)
+    return (position, after) if wire_type == VARINT else (after, after + number)
+
+
+def _parses(message_class: Any, parent_tags: List[bytes], data: bytes) -> bool:
+    for tag in reversed(parent_tags):
+        data = tag + wire_format.varint(len(data)) + data
+    try:
+        message_class.FromString(data)
+    except Exception:  # Each Protobuf implementation has its own errors.
+        return False
+    return True
 
 
 def _path(file: Any, full_name: str) -> List[int]:

@@ -31,26 +31,34 @@ def parse_id(encoded: bytes) -> Union[int, uuid.UUID]:
     return int.from_bytes(encoded[1:], "big")
 
 
-def read_zigzag(data: bytes, position: int) -> Tuple[int, int]:
-    """Return (a zigzag varint, the position after it), or raise ValueError."""
+def read_varint(data: bytes, position: int) -> Tuple[int, int]:
+    """Return (an unsigned varint, the position after it), or raise ValueError."""
     number = 0
     for index, byte in enumerate(data[position : position + 10]):
         number |= (byte & 0x7F) << 7 * index
         if byte < 0x80:
-            return (number >> 1) ^ -(number & 1), position + index + 1
+            return number, position + index + 1
     raise ValueError("an integer is truncated or too long")
+
+
+def read_zigzag(data: bytes, position: int) -> Tuple[int, int]:
+    """Return (a zigzag varint, the position after it), or raise ValueError."""
+    number, position = read_varint(data, position)
+    return (number >> 1) ^ -(number & 1), position
+
+
+def varint(number: int) -> bytes:
+    encoded = bytearray()
+    while number >= 0x80:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    encoded.append(number)
+    return bytes(encoded)
 
 
 def message_indexes(path: Sequence[int]) -> bytes:
     """Encode the path of a Protobuf message in its file."""
-    encoded = bytearray()
-    for number in [0] if list(path) == [0] else [len(path), *path]:
-        number <<= 1
-        while number >= 0x80:
-            encoded.append(number & 0x7F | 0x80)
-            number >>= 7
-        encoded.append(number)
-    return bytes(encoded)
+    return b"".join(varint(number << 1) for number in ([0] if list(path) == [0] else [len(path), *path]))
 
 
 def skip_message_indexes(data: bytes, position: int) -> int:

@@ -1,4 +1,5 @@
 """Models, JSON Schema, Protobuf and the formats' arguments."""
+import contextlib
 import dataclasses
 import datetime
 import enum
@@ -6,9 +7,12 @@ import sys
 import uuid
 from typing import List, Optional, Union
 
+import hypothesis
 import msgspec
 import pydantic
 import pytest
+from google.protobuf import api_pb2, struct_pb2
+from hypothesis import strategies
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry, wire_format
@@ -128,6 +132,35 @@ async def test_nested_protobuf_message(kiel_registry, registry):
             form(data)
     with pytest.raises(kiel.SchemaMismatchError, match="expected a shop.Events.Order"):
         await encode(form, {"id": 1})
+
+
+def delimited(number, data):
+    return bytes([number << 3 | 2]) + wire_format.varint(len(data)) + data
+
+
+@pytest.mark.parametrize("kind, payload, field", [
+    (api_pb2.Api, delimited(1, b"\xff"), "name"),
+    (api_pb2.Api, delimited(1, b"shop") + delimited(4, b"1.0")[:-1], "version"),
+    (api_pb2.Api, b"\x38\x80", "syntax"),
+    (api_pb2.Api, b"\x79\0", "15"),
+    (api_pb2.Api, delimited(5, delimited(1, b"\xff")), "source_context.file_name"),
+    (api_pb2.Api, delimited(5, b"\7"), "source_context"),
+    (api_pb2.Api, delimited(2, b"") + delimited(2, delimited(6, b"\x0a\5")), "methods.1.options.0.name"),
+    (struct_pb2.Struct, delimited(1, delimited(2, b"\x11\0")), "fields.value.number_value"),
+])  # fmt: skip
+def test_protobuf_error_names_field(registry, kind, payload, field):
+    header = "__value_schema_id", b"\1" + bytes(16) + b"\0"
+    for data, headers in (framed(1, b"\0" + payload), None), (payload, [header]):
+        with pytest.raises(kiel.SchemaMismatchError, match=f"subject orders-value: field {field}: "):
+            Protobuf(registry, kind).decoder("orders", False)(data, headers)
+
+
+@hypothesis.given(strategies.binary(), strategies.integers(0, 200))
+def test_any_protobuf_payload_yields_message_or_error(payload, depth):
+    for _ in range(depth):
+        payload = delimited(1, delimited(6, payload))
+    with contextlib.suppress(kiel.SchemaMismatchError):
+        Protobuf(Registry("http://127.0.0.1:1"), struct_pb2.ListValue)(framed(1, b"\0" + payload))
 
 
 @pytest.mark.parametrize("path, data", [([0], b"\0"), ([1], b"\2\2"), ([0, 64], b"\4\0\x80\1")])
