@@ -1,6 +1,7 @@
 """JSON values: typed by a model, or validated by a registered JSON Schema."""
 from __future__ import annotations
 
+import contextlib
 import json
 from typing import Any, Callable, Optional, Type, overload
 from urllib.parse import unquote
@@ -15,6 +16,7 @@ from kiel.schemas.registry import Registry, ResolvedSchema
 BASE_URI = "registry://schemas/"
 
 _encode_plain = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False).encode
+_encode_any = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=model_adapters.jsonable).encode
 
 
 class Json(Format[T]):
@@ -104,7 +106,12 @@ def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.Model]
             except (TypeError, ValueError):
                 # It contains other types than JSON's, such as datetimes, so validate its JSON form.
                 pass
-            data = json.dumps(value, separators=(",", ":"), allow_nan=False, default=model_adapters.jsonable).encode()
+            try:
+                data = _encode_any(value).encode()
+            except (TypeError, ValueError):
+                with contextlib.suppress(RecursionError):  # The value may contain itself.
+                    model_adapters.check_leaves(value, _encode_any)
+                raise
         plain = from_json(data)
         if not validator.is_valid(plain):
             raise _first_error(validator, plain)

@@ -35,6 +35,22 @@ def inside(step: Any, error: Exception) -> FieldError:
     return FieldError(str(error), step)
 
 
+def check_leaves(value: Any, check: Callable[[Any], Any], has_union_tuples: bool = False) -> None:
+    """Raise a FieldError for the first key or scalar that `check` rejects. Call it after an error without a field."""
+    if has_union_tuples and type(value) is tuple:
+        value = value[1]
+    fields = dict(enumerate(value)) if isinstance(value, (list, tuple)) else fields_of(value)
+    if fields is None:
+        check(value)
+        return
+    for step, each in fields.items():
+        try:
+            check(step)
+            check_leaves(each, check, has_union_tuples)
+        except (TypeError, ValueError) as error:
+            raise inside(step, error) from None
+
+
 def explain(error: Any) -> str:
     """Describe a codec's or model's error in one printable line."""
     if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):

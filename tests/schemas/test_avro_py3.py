@@ -67,7 +67,8 @@ def test_encoding_matches_fastavro(schema, value):
     ("boolean", "false", "x: expected boolean"), ("float", 1e300, "x: "), (STATE, "OLD", "x: expected one of NEW"),
     (MONEY, decimal.Decimal("1.234"), "x: expected a decimal"), (array("string"), "ab", "x: expected array"),
     (array(["null", ORDER]), [None, {"id": "1"}], "x.1.id: expected int"),
-    (["int", "string"], [], "x: expected int or"),
+    (["int", "string"], [], "x: expected int or"), (MONEY, decimal.Decimal("NaN"), "x: expected a decimal"),
+    (array(["null", ORDER]), [None, {"id": 1, "note": "\ud800"}], "x.1.note: 'utf-8' codec"),
 ])  # fmt: skip
 def test_invalid_value_names_field_and_subject(registry, schema, value, message):
     with pytest.raises(kiel.SchemaMismatchError, match=re.escape("subject orders-value: field " + message)):

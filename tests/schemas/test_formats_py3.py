@@ -134,6 +134,19 @@ async def test_nested_protobuf_message(kiel_registry, registry):
         await encode(form, {"id": 1})
 
 
+@pytest.mark.parametrize("invalid", [float("nan"), {1}])
+def test_value_without_json_form_names_field(registry, invalid):
+    with pytest.raises(kiel.SchemaMismatchError, match="subject orders-value: field lines.1.price: "):
+        JsonSchema(registry, JSON_ORDER).encode({"at": NOON, "lines": [None, {"price": invalid}]}, "orders", False)
+
+
+def test_circular_value_is_rejected(registry):
+    value = {"at": NOON}
+    value["parent"] = value
+    with pytest.raises(kiel.SchemaMismatchError, match="Circular reference"):
+        JsonSchema(registry, JSON_ORDER).encode(value, "orders", False)
+
+
 def delimited(number, data):
     return bytes([number << 3 | 2]) + wire_format.varint(len(data)) + data
 

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import datetime
 import decimal
 import enum
@@ -13,7 +14,7 @@ from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple
 
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, parse, short_name
 from kiel.schemas.base_format import Write
-from kiel.schemas.model_adapters import FieldError, Model, fields_of, inside
+from kiel.schemas.model_adapters import FieldError, Model, check_leaves, fields_of, inside
 
 Check = Callable[[Any], Any]
 
@@ -49,7 +50,11 @@ def type_writer(root: AvroType, model: Optional[Model], origin: str) -> Write:
     def write(value: Any) -> bytes:
         value = check(model.instance(value) if model is not None and type(value) is dict else value)
         stream = io.BytesIO()
-        encode(stream, parsed, {"value": value} if wrap else value)
+        try:
+            encode(stream, parsed, {"value": value} if wrap else value)
+        except UnicodeEncodeError:
+            check_leaves(value, lambda each: isinstance(each, str) and each.encode(), has_union_tuples=True)
+            raise
         return stream.getvalue()
 
     return write
@@ -266,7 +271,8 @@ class ValueChecks:
 
 def _decimal(value: Any, precision: int, scale: int) -> decimal.Decimal:
     context = decimal.Context(prec=precision, traps=[decimal.Inexact, decimal.InvalidOperation])
-    try:
-        return context.plus(context.quantize(decimal.Decimal(str(value)), decimal.Decimal(1).scaleb(-scale)))
-    except ArithmeticError:
-        raise FieldError(f"expected a decimal with precision {precision} and scale {scale}") from None
+    with contextlib.suppress(ArithmeticError):
+        number = decimal.Decimal(str(value))
+        if number.is_finite():
+            return context.plus(context.quantize(number, decimal.Decimal(1).scaleb(-scale)))
+    raise FieldError(f"expected a decimal with precision {precision} and scale {scale}")
