@@ -192,6 +192,10 @@ class ClusterState(object):
             )
         if name in self.topics:
             raise ApiError(codes.TOPIC_ALREADY_EXISTS, "Topic %s already exists." % name)
+        similar = name.replace(".", "_")
+        for other in self.topics if "_" in similar else ():
+            if other.replace(".", "_") == similar:
+                raise ApiError(codes.INVALID_TOPIC_EXCEPTION, "Topic %s collides with topic %s." % (name, other))
         overrides = configs.validate(overrides or {})
         self.add_partitions(name, replicas, validate_only)
         if not validate_only:

@@ -20,6 +20,16 @@ async def test_invalid_topic_changes(cluster, topic):
 
 
 @asynchronous
+async def test_periods_and_underscores_collide(cluster):
+    prefix = cluster.unique_name("orders")
+    cluster.create_topic(prefix + ".v2")
+    async with kiel.Admin(cluster.brokers) as admin:
+        assert await error_name(admin.create_topics(prefix + "_v2")) == "INVALID_TOPIC_EXCEPTION"
+    with pytest.raises(kiel.ConfigurationError, match="collides"):
+        cluster.produce(prefix + "_v2", 1)
+
+
+@asynchronous
 async def test_alter_and_restore_configs(cluster, topic):
     async with kiel.Admin(cluster.brokers) as admin:
         for value, expected in (5000, ("5000", "topic")), (None, ("1048588", "default")):
