@@ -4,7 +4,7 @@ import logging
 from tornado import gen, locks
 
 import kiel
-from kiel import clock, settings
+from kiel import clock, futures, settings
 from kiel.exc import BrokerError, DeadlineError, ProduceError, RecordTooLargeError, UnsupportedVersionError, UsageError
 from kiel.protocol import errors
 from kiel.testing.base_cluster import POLL_SECONDS, ClusterHelpers
@@ -61,6 +61,7 @@ class KafkaStore(object):
         self._producer = None  # type: Any
         self._producer_lock = locks.Lock()  # Several threads may call the helpers.
         self._created = set()  # type: Set[str]
+        self._reads, self._is_closing = set(), False  # type: Set[Any], bool
 
     @gen.coroutine
     def connect(self):
@@ -74,7 +75,10 @@ class KafkaStore(object):
     @gen.coroutine
     def close(self):
         # type: () -> Any
+        self._is_closing = True
         try:
+            # A cancelled caught_up() leaves its read running, with a consumer to close.
+            yield futures.ended(list(self._reads))
             if self._is_connected:
                 yield self._clean_up()
         finally:
@@ -186,10 +190,19 @@ class KafkaStore(object):
             found = yield self._admin.describe_transactions(ids)
             ids = [each.id for each in found.values() if each.state in COMPLETING and topic in each.partitions]
 
-    @gen.coroutine
     def read(self, topic, isolation_level, starts=None, first_only=False):
         # type: (str, Any, Optional[Dict[int, int]], bool) -> Any
         """Return the records up to the current end offsets, or up to the last stable offsets."""
+        if self._is_closing:
+            raise UsageError("the test cluster is closed")
+        reading = self._read(topic, isolation_level, starts, first_only)
+        self._reads.add(reading)
+        reading.add_done_callback(self._reads.discard)
+        return reading
+
+    @gen.coroutine
+    def _read(self, topic, isolation_level, starts, first_only):
+        # type: (str, Any, Optional[Dict[int, int]], bool) -> Any
         yield self._await_markers(topic)
         bounds = (yield _checked(self._admin.list_offsets(topic)))[topic]
         consumer = kiel.SingleConsumer(

@@ -52,3 +52,21 @@ def test_threads_can_produce_concurrently(target, cluster):
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(cluster.produce, ["events"] * 4, range(4)))
     assert sorted(target.values("events")) == [0, 1, 2, 3]
+
+
+@asynchronous
+async def test_close_ends_the_read_of_a_cancelled_wait(target, cluster, monkeypatch):
+    consumers, build = [], kiel.SingleConsumer
+
+    def build_and_remember(*args, **kwargs):
+        consumers.append(build(*args, **kwargs))
+        return consumers[-1]
+
+    monkeypatch.setattr(kiel, "SingleConsumer", build_and_remember)
+    target.produce("events", 1)
+    target.push_errors("fetch", ["NOT_LEADER_OR_FOLLOWER"] * 3)
+    waiting = cluster.caught_up("readers", "events")
+    await until(lambda: consumers)
+    waiting.cancel()
+    cluster.close()
+    assert all(each.closing for each in consumers)
