@@ -8,6 +8,7 @@ import six
 from tornado import gen, httpserver, netutil, web
 
 from kiel import settings
+from kiel.exc import ConfigurationError
 from kiel.testing.cluster_loop import LoopThread
 
 if False:  # Python 2.7 has no typing module.
@@ -225,4 +226,6 @@ class EmbeddedRegistry(object):
     def push_errors(self, codes, message="Injected error"):
         # type: (List[int], str) -> None
         """Fail the next requests, one per code: an HTTP status such as 503, or a registry code such as 40403."""
+        if not isinstance(codes, (list, tuple)):
+            raise ConfigurationError("codes must be a list, not %s" % settings.describe(codes))
         self._state.errors.extend([_error(settings.whole("an error code", code, 200), message) for code in codes])

@@ -41,7 +41,8 @@ def answer(cluster, line):
         command = json.loads(line)
         if not isinstance(command, dict) or command.get("call") not in COMMANDS:
             raise ConfigurationError(
-                'invalid command; expected JSON such as {"call": "create_topic", "args": ["events", 3]}'
+                'invalid command; expected JSON such as {"call": "create_topic", "args": ["events", 3]}, '
+                "with one of these calls: " + ", ".join(sorted(COMMANDS))
             )
         method = getattr(cluster, command["call"])
         return {"result": method(*command.get("args", []), **command.get("kwargs", {}))}
@@ -61,6 +62,8 @@ def main(arguments=None):
         with EmbeddedCluster(options.brokers) as cluster:
             for topic in options.topic:
                 name, _, partitions = topic.partition(":")
+                if partitions and not partitions.isdigit():
+                    raise ConfigurationError("--topic must have the form NAME[:PARTITIONS], not %s" % topic)
                 cluster.create_topic(name, int(partitions or 1))
             _say({"bootstrap": cluster.bootstrap, "brokers": cluster.brokers})
             for line in iter(sys.stdin.readline, ""):

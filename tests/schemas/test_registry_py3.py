@@ -92,6 +92,11 @@ async def test_closed_connection_is_an_outage_with_tornado_5(kiel_registry, regi
     logbook.expect("Stream closed")
 
 
+def test_push_errors_requires_a_list(kiel_registry):
+    with pytest.raises(kiel.ConfigurationError, match="codes must be a list"):
+        kiel_registry.push_errors(503)
+
+
 @async_test
 async def test_wrong_path_is_an_outage(kiel_registry, logbook):
     assert "check the URL" in await failure_after(2, Avro(Registry(kiel_registry.url + "/wrong", missing_ms=0)))

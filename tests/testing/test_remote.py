@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from kiel.testing import remote
 from kiel.testing.remote import spawn
 from tests.support.embedded import ROOT
 from tests.testing.wire import Wire
@@ -106,3 +107,13 @@ def test_ctrl_c_ends_it_quietly(start):
 def test_spawn_creates_the_topics():
     with spawn({"events": 2}) as brokers, Wire(brokers[0]) as wire:
         assert len(wire.metadata("events").topics[0].partitions) == 2
+
+
+def test_unknown_call_lists_the_available_ones():
+    assert "values, wait_until_caught_up" in remote.answer(None, '{"call": "records"}')["message"]
+
+
+def test_invalid_partition_count_names_the_option(capsys):
+    with pytest.raises(SystemExit):
+        remote.main(["--topic", "events:many"])
+    assert "--topic must have the form NAME[:PARTITIONS], not events:many" in capsys.readouterr().err
