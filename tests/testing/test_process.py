@@ -29,18 +29,25 @@ def run(code, status=0):
 def test_needs_no_other_client_and_leaves_no_thread_or_socket():
     out, err = run(
         """
-        import os, sys, threading
+        import os, stat, sys, threading
         sys.modules["confluent_kafka"] = None
         from kiel.testing import EmbeddedCluster
         from tests.testing.wire import Wire
 
+        def is_counted(descriptor):
+            # The C library may briefly open a regular file while a joined thread exits.
+            try:
+                return not stat.S_ISREG(os.fstat(int(descriptor)).st_mode)
+            except OSError:
+                return False
+
         EmbeddedCluster().close()
-        before = len(os.listdir("/dev/fd"))
+        before = sum(map(is_counted, os.listdir("/dev/fd")))
         with EmbeddedCluster(brokers=3) as cluster, Wire(cluster.brokers[0]) as wire:
             cluster.broker_down(2)
             wire.metadata()
             cluster.close()
-        print([threading.active_count(), len(os.listdir("/dev/fd")) - before])
+        print([threading.active_count(), sum(map(is_counted, os.listdir("/dev/fd"))) - before])
         """
     )
     assert (out, err) == ("[1, 0]", "")
