@@ -45,7 +45,7 @@ def test_a_page_with_a_topic(kiel_cluster):
                 seen.set()
 
         await site.until(is_there)
-        reading = asyncio.ensure_future(client.fetch(site.url + "/flights", streaming_callback=came, request_timeout=0))
+        reading = client.fetch(site.url + "/flights", streaming_callback=came, request_timeout=120)
         await asyncio.wait_for(seen.wait(), 60)
         # The stream ends with the application.
         code = await asyncio.get_running_loop().run_in_executor(None, site.stop)

@@ -456,9 +456,9 @@ def test_delay_fails_readiness_and_keeps_serving(logbook):
         listener, port = bind_unused_port()
         server = HTTPServer(web.Application([("/(alive|ready)", HealthHandler, {"clients": []})]))
         server.add_socket(listener)
+        fetch, url = httpclient.AsyncHTTPClient().fetch, "http://127.0.0.1:%d/" % port
 
         async def probes():
-            fetch, url = httpclient.AsyncHTTPClient().fetch, "http://127.0.0.1:%d/" % port
             return [(await fetch(url + each, raise_error=False)).code for each in ("ready", "alive")]
 
         with pytest.raises(kiel.ConfigurationError, match="delay_ms must be less than timeout_ms"):
@@ -472,7 +472,7 @@ def test_delay_fails_readiness_and_keeps_serving(logbook):
         loop.time = lambda: time.monotonic() + 100
         await running
         with pytest.raises(ConnectionRefusedError):
-            await probes()
+            await fetch(url + "ready")
 
     asyncio.run(scene())
     logbook.expect("503 GET /ready")

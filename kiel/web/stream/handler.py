@@ -98,7 +98,12 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             # Tornado reports a disconnection only once, and would still open a WebSocket.
             return
         if self.request.headers.get("Upgrade", "").lower() == "websocket":
-            await super().get(*args, **kwargs)
+            serving: Any = super().get(*args, **kwargs)
+            if serving is None:
+                # Tornado 5's handshake is synchronous, and replaces finish() after detach().
+                self.__dict__.pop("finish", None)
+            else:
+                await serving
             return
         try:
             await self._stream_events(origin)
