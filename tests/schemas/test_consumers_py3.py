@@ -1,6 +1,7 @@
 """Formats and key deserializers in consume(), process() and streams, with registry outages."""
 import asyncio
 import json
+import types
 import uuid
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 import kiel
 from kiel.schemas import Avro, Registry
 from kiel.web import TopicStream
+from kiel.web.stream import backfill
 from tests.support import stream_clients
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record, share_member
 from tests.support.waiting import until
@@ -294,3 +296,17 @@ def test_stream_outage_loses_nothing(kiel_cluster, kiel_registry, append, outage
         return page.data
 
     assert list(map(json.loads, stream_clients.run(scenario()))) == [{"at": "1970-01-01T00:00:00+00:00"}, 1, 2]
+
+
+def test_stream_connect_timeout_names_the_registry(kiel_cluster, append, outage, monkeypatch):
+    async def scenario():
+        append(LONG, 1)
+        stream = TopicStream(kiel_cluster.brokers, "orders", deserializer=outage)
+        connecting = asyncio.ensure_future(stream.connect())
+        await until(lambda: hold(stream.client)["attempts"])
+        monkeypatch.setattr(backfill, "clock", types.SimpleNamespace(now=lambda: float("inf")))
+        with pytest.raises(kiel.DeadlineError, match="deserializing the latest records of topic orders: .*schema id 2"):
+            await connecting
+        await stream.close()
+
+    stream_clients.run(scenario())

@@ -157,7 +157,7 @@ class Backfill:
                 if not older:
                     return
                 if clock.now() > deadline:
-                    raise DeadlineError("timed out fetching or deserializing the latest records of topic %s" % topic)
+                    raise self._timeout_error()
                 for each in await self._consume(min(AT_A_TIME, sum(left[number] for number in older))):
                     record = each[0]
                     added += max(1 / self._most, each[1] / self._most_bytes)
@@ -173,6 +173,12 @@ class Backfill:
             if not consumer.closing:
                 for partition in older:
                     consumer.seek(topic, partition, resume_at[partition])
+
+    def _timeout_error(self) -> DeadlineError:
+        for hold in self._consumer.health()["held"].get(self._topic, {}).values():
+            reason = hold["error"] or "the deserializer or its Schema Registry has not responded"
+            return DeadlineError("timed out deserializing the latest records of topic %s: %s" % (self._topic, reason))
+        return DeadlineError("timed out fetching the latest records of topic %s" % self._topic)
 
     async def _consume(self, most: int) -> List[SizedRecord]:
         try:
