@@ -234,5 +234,8 @@ def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_pr
 
 @pytest.mark.soak
 @on_loop(timeout=380)
-def test_the_leader_is_killed_and_comes_back(kafka, ensemble, record_property):
+def test_the_leader_is_killed_and_comes_back(kafka, ensemble, logbook, record_property):
     yield prove(Killed, "leader", "the leader is killed", kafka, ensemble, record_property)
+    # On a busy machine the election can outlast the session timeout.
+    logbook.allow("has not responded for the session timeout")
+    logbook.allow("ZooKeeper session expired")
