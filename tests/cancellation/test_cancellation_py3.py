@@ -21,6 +21,7 @@ from tornado import gen, ioloop
 
 import kiel
 import kiel.web
+from kiel.metrics import loop_delay
 from tests.cancellation.interruptions_py3 import CANCELLATIONS, SteppedLoop
 from tests.cancellation.scenarios_py3 import SCENARIOS, TOPIC
 from tests.cancellation.trial_py3 import CLOSE, Trial
@@ -39,6 +40,13 @@ SAMPLE_STRIDES = 5
 def fast_garbage_collection():
     """Keep each test's collection from scanning what earlier modules left behind."""
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def single_lag_sample(monkeypatch):
+    """The timer that samples event-loop lag belongs to the loop, not to a client. Let it end after one sample."""
+    monkeypatch.setattr(loop_delay, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(loop_delay, "FORGET_SECONDS", 0)
 
 
 @pytest.fixture(scope="module")

@@ -148,8 +148,7 @@ class Trial:
         self.cluster.changed.notify_all()  # ends the broker's long polls
         await until_empty(lambda: asyncio.all_tasks() - tasks, "tasks remain")
         await until_empty(loop.ready_callbacks, "callbacks remain")
-        # The probe for event-loop lag belongs to the loop, not to a client.
-        await until_empty(lambda: [t for t in loop.pending_timers() if "LoopDelay" not in repr(t)], "timers remain")
+        await until_empty(loop.pending_timers, "timers remain")
         await until_empty(new_threads, "threads remain")
         await until_empty(lambda: open_sockets() - sockets, "sockets remain")
         if "zookeeper" in self.servers:

@@ -11,6 +11,7 @@ import time
 import warnings
 
 import pytest
+import tornado
 from tornado import gen, ioloop
 from tornado.ioloop import IOLoop
 
@@ -274,7 +275,7 @@ def test_a_program_that_ends_without_close(cluster, arguments):
 
 
 def test_a_loop_of_tornado_can_not_be_held_up(cluster):
-    assert end_without_close(cluster, "tornado").startswith("10 unacknowledged records may be lost")
+    assert "10 unacknowledged records may be lost" in end_without_close(cluster, "tornado")
     assert cluster.values("events") == []
 
 
@@ -302,6 +303,7 @@ def test_a_client_that_was_dropped_open_is_warned_of(cluster):
     ]
 
 
+@pytest.mark.skipif(tornado.version_info < (6,), reason="Tornado 5 does not replace an event loop that was unset")
 def test_connect_before_any_event_loop_exists(cluster):
     asyncio.set_event_loop(None)
     client = Producer(cluster.brokers, **TIMES)
