@@ -35,10 +35,10 @@ test-slow: $(VENV)/test.stamp
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
 	$(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "slow and not soak"
 
-TOX_OPTIONS := $(if $(CI),--skip-missing-interpreters=false)
+TOX_OPTIONS := --parallel-no-spinner $(if $(CI),--skip-missing-interpreters=false)
 test-pythons: $(TOOLS)/stamp
 	$(TOOLS)/bin/tox run-parallel --parallel 3 --notest $(TOX_OPTIONS)
-	$(TOOLS)/bin/tox run --skip-pkg-install $(TOX_OPTIONS)
+	$(TOOLS)/bin/tox run-parallel --parallel 2 --skip-pkg-install $(TOX_OPTIONS)
 
 # The full fault trials. Run those of the subject that you changed: make soak TESTS=tests/kafka/test_group_trial.py
 soak: $(VENV)/test.stamp
@@ -80,13 +80,13 @@ $(VENV)/demo.stamp: $(SOURCES) examples/requirements.txt | $(VENV)/stamp
 	touch $@
 
 $(VENV)/test.stamp: $(SOURCES) tests/requirements.txt examples/requirements.txt | $(VENV)/stamp
-	$(INSTALL) --editable . -r tests/requirements.txt
+	$(INSTALL) --editable ".$(if $(shell command -v krb5-config),[gssapi])" -r tests/requirements.txt
 	$(INSTALL) --no-deps -r examples/requirements.txt
-	if command -v krb5-config >/dev/null; then $(INSTALL) --editable ".[gssapi]"; fi
 	touch $@
 
+# Sphinx does not need the compiled extensions. Those that are already built stay in place.
 $(VENV)/docs.stamp: $(SOURCES) | $(VENV)/stamp
-	$(INSTALL) --editable ".[docs]"
+	KIEL_PURE=1 $(INSTALL) --editable ".[docs]"
 	touch $@
 
 $(VENV)/bench.stamp: $(SOURCES) benchmarks/requirements.txt | $(VENV)/stamp
