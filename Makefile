@@ -4,7 +4,7 @@ PYTHON ?= python3
 VENV := .venv
 TOOLS := .tools
 # Without setuptools' warning that an editable install takes the sources that lie here: that is what it is for.
-INSTALL := PYTHONWARNINGS=ignore $(VENV)/bin/python -m pip install --quiet
+INSTALL := PYTHONWARNINGS=ignore $(VENV)/bin/python -m pip install --quiet --no-compile
 # A change of these means to install anew.
 SOURCES := setup.py pyproject.toml kiel/protocol/compiled.pyx $(wildcard $(addprefix kiel/protocol/records/*.,pyx pxi h))
 export KIEL_CACHE ?= $(CURDIR)/.cache
@@ -29,7 +29,9 @@ test: $(VENV)/test.stamp
 	$(VENV)/bin/pytest -n 4 --dist worksteal -m "not slow and not soak and not kafka"
 	$(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "not slow and not soak and kafka"
 
-test-all: lint docs test-slow test-pythons
+test-all:
+	$(MAKE) --jobs 2 lint docs
+	$(MAKE) test-slow test-pythons
 
 test-slow: $(VENV)/test.stamp
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
@@ -100,5 +102,5 @@ $(VENV)/dist.stamp: .ci/dist.txt | $(VENV)/stamp
 
 $(TOOLS)/stamp: .ci/tools.txt
 	$(PYTHON) -m venv --clear $(TOOLS)
-	$(TOOLS)/bin/python -m pip install --quiet -r .ci/tools.txt
+	$(TOOLS)/bin/python -m pip install --quiet --no-compile -r .ci/tools.txt
 	touch $@
