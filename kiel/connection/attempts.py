@@ -67,7 +67,10 @@ def connect(host, port, settings, alive, addresses=None):
             break
     if addresses.tell_versions:
         raise failure
-    hint = "the listener may require TLS" if settings.sasl is None else "SASL requires Kafka 0.10 or later"
+    if settings.sasl is not None:
+        hint = "SASL requires Kafka 0.10 or later"
+    else:
+        hint = "the listener may require " + ("TLS" if settings.ssl is None else "a client certificate")
     reason = "%s; %s, or this is not a Kafka port" % (failure.reason, hint)
     raise BrokerConnectionError(connection.address, "handshake", reason)
 

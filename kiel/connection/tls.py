@@ -76,17 +76,19 @@ def explain(error, host, is_secured=False):
     `is_secured` tells that there was a handshake before, so the broker does speak TLS.
     """
     text, code = str(error), getattr(error, "verify_code", None)
+    # Python omits the name of a reason that is newer than its own table, but always includes OpenSSL's description.
+    names = text.upper().replace(" ", "_")
     if code in _FOR_ANOTHER_HOST or (isinstance(error, ssl.CertificateError) and code is None):
         return "its certificate is not valid for %s; use a hostname that it lists, or reissue it" % host, True
     if code in _EXPIRED:
         return "its certificate is outside its validity period (%s); renew it" % error.verify_message, True
     if code:
         return _UNTRUSTED % error.verify_message, True
-    if "CERTIFICATE_VERIFY_FAILED" in text:
+    if "CERTIFICATE_VERIFY_FAILED" in names:
         return _UNTRUSTED % "or has expired", True
-    if is_secured and any(name in text for name in _GARBLED):
+    if is_secured and any(name in names for name in _GARBLED):
         return _REFUSED % "unreadable alert", True
-    if any(name in text for name in _NOT_TLS):
+    if any(name in names for name in _NOT_TLS):
         return NOT_TLS, True
     alert = text.partition(" alert ")[2].partition(" (")[0]
     if alert:

@@ -216,6 +216,23 @@ def test_tls_to_a_port_that_answers_something_else():
         assert error.stage == "tls" and error.permanent and "ssl_options" in error.reason
 
 
+@pytest.mark.parametrize("prefix", ["[SSL: RECORD_LAYER_FAILURE]", "[SSL]"])
+@pytest.mark.parametrize("is_secured, advice", [(False, "does not use TLS"), (True, "trusted client certificate")])
+def test_advice_does_not_depend_on_python_knowing_the_reason_name(prefix, is_secured, advice):
+    error = ssl.SSLError(1, prefix + " record layer failure (_ssl.c:2590)")
+    message, permanent = tls.explain(error, "localhost", is_secured)
+    assert advice in message and permanent
+
+
+@on_loop()
+def test_disconnect_after_the_tls_handshake_does_not_suggest_enabling_tls(authority):
+    with secured(authority.issue("server")) as broker:
+        broker.on("api_versions", HangUp())
+        broker.on("metadata", HangUp())
+        error = yield failure(connect(broker, {"ca_certs": authority.path}))
+        assert error.stage == "handshake" and "may require a client certificate" in error.reason
+
+
 @on_loop()
 def test_a_broker_that_hangs_up_during_the_tls_handshake_may_not_be_up_yet():
     with ScriptedBroker() as broker:
