@@ -275,7 +275,9 @@ def test_a_program_that_ends_without_close(cluster, arguments):
 
 
 def test_a_loop_of_tornado_can_not_be_held_up(cluster):
-    assert "10 unacknowledged records may be lost" in end_without_close(cluster, "tornado")
+    # Tornado 5 configures logging when its loop starts.
+    prefix = "WARNING:kiel.clients.producer:" if tornado.version_info < (6,) else ""
+    assert end_without_close(cluster, "tornado").startswith(prefix + "10 unacknowledged records may be lost")
     assert cluster.values("events") == []
 
 
