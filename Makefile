@@ -25,9 +25,9 @@ workers: $(VENV)/test.stamp
 # These tests also run without the compiled extensions.
 COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/test_delivery.py tests/producing/test_partitioner.py
 # Many tests wait for sockets or servers, so there are more workers than cores.
+PYTEST := $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder
 test: $(VENV)/test.stamp
-	$(VENV)/bin/pytest -n 4 --dist worksteal -m "not slow and not soak and not kafka"
-	$(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "not slow and not soak and kafka"
+	$(PYTEST) -m "not (slow or example or soak)"
 
 test-all:
 	$(MAKE) --jobs 2 lint docs
@@ -35,7 +35,7 @@ test-all:
 
 test-slow: $(VENV)/test.stamp
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
-	$(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "slow and not soak"
+	$(PYTEST) -m "(slow or example) and not soak"
 
 TOX_OPTIONS := --parallel-no-spinner $(if $(CI),--skip-missing-interpreters=false)
 test-pythons: $(TOOLS)/stamp

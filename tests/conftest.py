@@ -221,8 +221,12 @@ def pytest_collection_modifyitems(items):
         uses_servers = {"kafka", "three_brokers", "running_zookeeper"} & set(item.fixturenames)
         if uses_servers or item.nodeid.startswith("tests/kafka/"):
             item.add_marker(pytest.mark.kafka)
+        if "secured_kafka" in item.fixturenames:
+            item.add_marker(pytest.mark.slow)
         if "kiel_cluster" in item.fixturenames:
             item.add_marker(pytest.mark.embedded)
+        if item.nodeid.startswith(("tests/docs/", "tests/examples/")):
+            item.add_marker(pytest.mark.example)
 
 
 def pytest_collection():

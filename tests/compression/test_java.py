@@ -9,7 +9,7 @@ from kiel import compression
 from tests.compression import codecs
 from tests.support import java, needs, process
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.slow]
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "Codecs.java")
 LIMIT = 1000000

@@ -4,7 +4,7 @@ from tests.support import needs, secured
 from tests.support.certificates import Authority
 
 
-@pytest.fixture(scope="session", params=["4.4.0"] + [pytest.param(old, marks=pytest.mark.slow) for old in secured.OLD])
+@pytest.fixture(scope="session", params=("4.4.0",) + secured.OLD)
 def secured_kafka(request, running_zookeeper, tmpdir_factory):
     """A real broker with TLS, SASL and an authorizer, for all tests that want one: use topic names of your own."""
     needs.kafka(request.param)

@@ -733,6 +733,7 @@ def test_the_command_line_with_an_older_kafka(old, tmpdir):
 # -- beside the consoles
 
 
+@pytest.mark.slow
 def test_the_consoles_of_kafka_write_and_show_the_same(kafka, tmpdir):
     kafka.create_topic("admin-console")
     (tmpdir / "lines").write("one\ntwo words\n\u00fcber\n")

@@ -31,7 +31,7 @@ class CappedServers(KafkaServers):
         return command
 
 
-@pytest.mark.kafka
+@pytest.mark.slow
 def test_capped_topic_configs_and_commit_metadata(logbook):
     async def scene(brokers):
         release = asyncio.Event()
