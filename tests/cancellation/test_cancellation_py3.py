@@ -49,10 +49,10 @@ def single_lag_sample(monkeypatch):
     monkeypatch.setattr(loop_delay, "FORGET_SECONDS", 0)
 
 
-@pytest.fixture(scope="module")
-def kazoo(running_zookeeper):
-    running_zookeeper.heal()
-    client = KazooClient(running_zookeeper.address)
+@pytest.fixture
+def kazoo(zookeeper):
+    """One client per test: on a later test's virtual clock, it would lose its session and open another socket."""
+    client = KazooClient(zookeeper.address)
     client.start()
     yield client
     client.stop()
