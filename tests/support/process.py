@@ -100,7 +100,11 @@ class Server(object):
             )
 
     def pause(self):
+        """Return when every thread has stopped. On a busy machine, they run on for a while after the signal."""
         self._process.send_signal(signal.SIGSTOP)
+        if not self.paused:
+            _, status = os.waitpid(self.pid, os.WUNTRACED)
+            assert os.WIFSTOPPED(status), "the server exited with wait status %d:\n%s" % (status, self.log())
         self.paused = True
 
     def resume(self):

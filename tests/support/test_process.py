@@ -1,3 +1,4 @@
+import glob
 import os
 import signal
 import subprocess
@@ -49,6 +50,22 @@ def test_a_server_that_does_not_end_by_a_signal(server):
     with pytest.raises(AssertionError, match="0.2 s after signal 15"):
         server.stop(timeout=0.2)
     assert server.running
+
+
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads thread states from /proc")
+def test_pause_returns_when_every_thread_has_stopped(server):
+    script = "import threading, time\n" \
+        "for _ in range(50): threading.Thread(target=time.sleep, args=(300,)).start()\n" \
+        "print('up')"
+    server.start([sys.executable, "-u", "-c", script])
+    wait_until(lambda: server.log() == u"up\n")
+    for _ in range(20):
+        server.pause()
+        server.pause()
+        for path in glob.glob("/proc/%d/task/*/status" % server.pid):
+            with open(path) as status:
+                assert "State:\tT" in status.read()
+        server.resume()
 
 
 def test_a_paused_server_can_be_killed(server):
