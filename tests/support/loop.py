@@ -1,6 +1,7 @@
 """Runs a test's coroutine on an IOLoop of its own."""
 import functools
 
+import pytest
 import six
 from tornado import gen, ioloop
 
@@ -14,7 +15,7 @@ def on_loop(timeout=30):
     def decorate(test):
         @functools.wraps(test)
         def run(*args, **kwargs):
-            begun = []
+            begun, outcomes = [], []
 
             def begin():
                 # (What has no ``yield`` is over by that, and may want a loop too.)
@@ -25,20 +26,35 @@ def on_loop(timeout=30):
             if six.PY2:
                 # On Python 3 the loop that runs is the current one, and Tornado warns of this call.
                 loop.make_current()
+            else:
+                loop.asyncio_loop.set_exception_handler(functools.partial(_stop_on_outcome, outcomes))
             try:
                 loop.run_sync(gen.coroutine(begin), timeout=timeout)
             except ioloop.TimeoutError:
-                loop.run_sync(lambda: _fail(begun[0], "the test isn't over after %g s" % timeout))
+                if not outcomes:
+                    loop.run_sync(lambda: _fail(begun[0], "the test isn't over after %g s" % timeout))
             finally:
                 if six.PY2:
                     ioloop.IOLoop.clear_current()
                 loop.close(all_fds=True)
+                if outcomes:
+                    # This replaces the error with which run_sync() reports the stopped loop.
+                    six.raise_from(outcomes[0], None)
 
         # On Python 2.7 functools.wraps leaves this out, and pytest finds a test's arguments by it.
         run.__wrapped__ = test
         return run
 
     return decorate
+
+
+def _stop_on_outcome(outcomes, loop, context):
+    """pytest's failures and skips are BaseExceptions, which bypass Tornado's Futures. asyncio would only log them."""
+    if isinstance(context.get("exception"), (pytest.fail.Exception, pytest.skip.Exception)):
+        outcomes.append(context["exception"])
+        loop.stop()
+    else:
+        loop.default_exception_handler(context)
 
 
 def _fail(steps, why):
