@@ -53,8 +53,9 @@ def pieces(data, start, end, limit):
     A frame that is damaged or cut short, anything after it, and more than ``limit`` bytes end in a ProtocolError.
     """
     stream = _library().LZ4FrameDecompressor()
-    pending, start = _header(data, start, end)
-    total = 0
+    header, start = _header(data, start, end)
+    first_chunk = data[start:min(start + _CHUNK_BYTES, end)]
+    pending, start, total = header + first_chunk, start + len(first_chunk), 0
     while not stream.eof:
         try:
             piece = stream.decompress(pending, min(_PIECE_BYTES, limit - total + 1))
@@ -111,8 +112,7 @@ def _header(data, start, end):
     if checksum >= end:
         raise exc.ProtocolError("lz4: the compressed data is truncated")
     header, given = data[start:checksum], data[checksum:checksum + 1]
-    right = _checksum(header[len(_MAGIC):])
-    return header + (right if given == _checksum(header) else given), checksum + 1
+    return header + (_checksum(header[len(_MAGIC):]) if given == _checksum(header) else given), checksum + 1
 
 
 def _checksum(data):

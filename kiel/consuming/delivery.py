@@ -179,7 +179,9 @@ class Delivery(object):
         """Take the next few records. One that yields an error or an awaitable is left in ``reader.hold``."""
         weight = piece.weight
         most = int(min(len(piece), self._records_left, 1 + self._bytes_left // weight))
-        raw_values = piece.columns.values[piece.start : piece.start + most]
+        raw_values = piece.columns.values
+        if most < len(raw_values):
+            raw_values = raw_values[piece.start : piece.start + most]
         deserializer = self._deserializer
         if deserializer.is_plain:
             function, inputs = deserializer.deserializer, raw_values

@@ -16,6 +16,7 @@ from kiel.exc import (
 from kiel.protocol import records
 from kiel.protocol.primitives import NO_UUID, Span
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
+from kiel.protocol.records.spans import CAUTIOUS_RATIO
 
 TIMESTAMP_TYPES = ("create", "append")
 
@@ -166,6 +167,7 @@ class PartitionReader(object):
         self._steps = None
         self._piece = None
         self._epochs = Epochs()
+        self._compression_ratio = CAUTIOUS_RATIO
 
     def set_paused(self, reason, paused):
         """Add or remove a reason in ``paused_by``. The partition is ``paused`` while it has any."""
@@ -320,8 +322,9 @@ class PartitionReader(object):
         cursor = span.start
         while cursor < span.end:
             batch, hidden = records.next_run(
-                span, cursor, self.position, aborted, self._max_decompressed_bytes, self._open_batches.run_budget
-            )
+                span, cursor, self.position, aborted, self._max_decompressed_bytes, self._open_batches.run_budget,
+                self._compression_ratio,
+            )  # fmt: skip
             cursor += batch.size
             for columns in () if hidden else batch.columns(max_decompressed_bytes=self._max_decompressed_bytes):
                 if batch.decompressed_size != self.open_bytes:
@@ -335,6 +338,7 @@ class PartitionReader(object):
             if batch.next_offset > self.position:
                 self._pass(batch.next_offset, batch.leader_epoch)
             if self.open_bytes:
+                self._compression_ratio = self.open_bytes / float(batch.size)
                 # Free the batch before the next one is opened.
                 batch = columns = None
                 self._open_batches.resize(self, 0)

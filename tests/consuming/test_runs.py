@@ -16,6 +16,8 @@ from tests.support.batches import APPEND_TIME, CONTROL, TRANSACTIONAL, flipped, 
 
 pytestmark = pytest.mark.skipif(records.implementation != "compiled", reason="only the compiled decoder reads runs")
 
+COMPRESSED = [codec for codec in craft.codecs() if codec != compression.NONE]
+
 
 def encoded(content):
     return varints.encode(-1) if content is None else varints.encode(len(content)) + content
@@ -110,6 +112,44 @@ def test_run_is_bounded_after_decompression(codec, size):
     fed(reader, b"".join(batch(offset, b"x" * size, codec=codec) for offset in range(10)))
     assert taken(reader, 1) and reader.open_bytes < 512 * 1024
     assert taken(reader) == [(offset, b"x" * size) for offset in range(1, 10)]
+
+
+def compressed_log(codec, value):
+    """Return four batches that are too large for a run until their compression ratio is known."""
+    batches = [batch(offset, value, codec=codec) for offset in range(4)]
+    assert 16 * 1024 < len(batches[0]) < 64 * 1024
+    return batches
+
+
+def random_bytes(size):
+    chance = random.Random(size)
+    return bytes(bytearray(chance.getrandbits(8) for _ in range(size)))
+
+
+@pytest.mark.parametrize("codec", COMPRESSED)
+def test_known_compression_ratio_admits_larger_batches_to_a_run(codec):
+    reader, value = reader_at(0), random_bytes(20000) + b"x" * 40000
+    batches = compressed_log(codec, value)
+    fed(reader, batches[0])
+    assert taken(reader) == [(0, value)]
+    fed(reader, b"".join(batches[1:]))
+    assert reader.peek().columns.values == [value] * 3
+
+
+@pytest.mark.parametrize("codec", COMPRESSED)
+def test_batches_too_large_for_a_run_are_decompressed_once(codec, monkeypatch):
+    monkeypatch.setattr(compression, "decompressor", lambda *_: pytest.fail("a run tried to decompress a batch"))
+    reader, value = reader_at(0), random_bytes(20000) + b"x" * 300000
+    fed(reader, b"".join(compressed_log(codec, value)))
+    assert taken(reader) == [(offset, value) for offset in range(4)]
+
+
+@pytest.mark.parametrize("codec", COMPRESSED)
+def test_batch_that_exceeds_the_expected_ratio_is_read_whole(codec):
+    values = [random_bytes(20000), random_bytes(20000), b"x" * 600000, random_bytes(20000), b"last"]
+    reader = reader_at(0)
+    fed(reader, b"".join(batch(offset, value, codec=codec) for offset, value in enumerate(values)))
+    assert taken(reader) == list(enumerate(values))
 
 
 def test_checksums_are_verified_without_the_crc_instruction(monkeypatch):

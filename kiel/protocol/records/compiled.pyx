@@ -419,13 +419,16 @@ cdef inline int64_t _unzigzag(uint64_t raw) noexcept:
 
 cdef inline Py_ssize_t _size(uint64_t raw, Py_ssize_t left, str negative) except -2:
     """The length that was read, or -1 for null."""
-    if raw & 1:
-        if raw > 1:
-            raise exc.ProtocolError(negative)
+    if raw == 1:
         return -1
-    if <Py_ssize_t>(raw >> 1) > left:
-        raise exc.ProtocolError("a record extends past the end of the batch")
+    if raw & 1 or <Py_ssize_t>(raw >> 1) > left:
+        return _raise_protocol_error(negative if raw & 1 else "a record extends past the end of the batch")
     return <Py_ssize_t>(raw >> 1)
+
+
+cdef int _raise_protocol_error(str reason) except -1:
+    """A ``raise`` statement would make the caller too large for the C compiler to inline."""
+    raise exc.ProtocolError(reason)
 
 
 cdef inline Py_ssize_t _read(

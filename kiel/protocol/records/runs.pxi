@@ -20,7 +20,7 @@ cdef enum:
     # These limits keep a call below about a millisecond. RUN_BYTES applies before and after decompression.
     RUN_BYTES = 256 * 1024
     RUN_DECOMPRESSIONS = 100
-    SMALL_COMPRESSED_BYTES = 16 * 1024
+    COMPRESSED_BATCH_BYTES = 64 * 1024
     MEASURED_BATCHES = 10000
 
 cdef bint _has_crc32c = kiel_crc32c_init()
@@ -82,11 +82,12 @@ def measure_run(bytes data not None, Py_ssize_t position, Py_ssize_t end):
 
 
 def decode_run(
-    bytes data not None, Py_ssize_t position, Py_ssize_t end, int64_t offset, aborted, limit, double budget, crc32c
+    bytes data not None, Py_ssize_t position, Py_ssize_t end, int64_t offset, aborted, limit, double budget,
+    double ratio, crc32c,
 ):
     """Return the Run at `position`, or None. See ``spans.next_run`` for the arguments."""
     cdef Header header
-    cdef Run run = Run(data, offset, aborted, min(limit, RUN_BYTES), crc32c)
+    cdef Run run = Run(data, offset, aborted, min(limit, RUN_BYTES), ratio, crc32c)
     while not run._is_full(budget) and _read_header(data, position, end, &header) and run._add(&header, position):
         position += header.size
     return run if run.size else None
@@ -105,13 +106,14 @@ cdef class Run:
     cdef bytes _data
     cdef Columns _columns
     cdef Py_ssize_t _plain_size, _decompressions
+    cdef double _ratio
     cdef list _pending_aborts
     cdef set _aborted_producers
     cdef dict _decompressors
     cdef object _limit, _crc32c
 
-    def __cinit__(self, bytes data not None, int64_t offset, aborted, limit, crc32c):
-        self._data, self.next_offset, self._limit = data, offset, limit
+    def __cinit__(self, bytes data not None, int64_t offset, aborted, limit, double ratio, crc32c):
+        self._data, self.next_offset, self._limit, self._ratio = data, offset, limit, ratio
         self._pending_aborts, self._aborted_producers = aborted.pending, aborted.producers
         self._crc32c = None if _has_crc32c and crc32c is hardware_crc32c else crc32c
         self._columns, self._decompressors = Columns(data), {}
@@ -172,7 +174,10 @@ cdef class Run:
         cdef int codec = header.attributes & CODEC_BITS
         cdef Py_ssize_t start = position + HEADER_BYTES, end = position + header.size
         cdef bytes data = self._data
-        if header.count > STEP_RECORDS - self.count or header.size > (SMALL_COMPRESSED_BYTES if codec else RUN_BYTES):
+        if header.count > STEP_RECORDS - self.count or header.size > RUN_BYTES:
+            return False
+        # ``Batch`` would have to repeat the work on a batch that turns out to be too large.
+        if codec and (header.size > COMPRESSED_BATCH_BYTES or header.size * self._ratio > RUN_BYTES):
             return False
         if self._checksum(position + CRC_FROM, end) != header.crc:
             return False

@@ -14,6 +14,9 @@ _START = struct.Struct(">qiib")
 # ``ends`` reads so many messages at once, and so many batches or groups of messages in one step.
 _MESSAGES_AN_END, _ENDS_A_STEP = 20, 500
 
+# The compression ratio to expect until one is known. Few batches exceed it.
+CAUTIOUS_RATIO = 16
+
 
 def batches(span):
     """Yields a Batch for each whole record batch in a ``primitives.Span`` (None holds none), and MessageSets.
@@ -33,16 +36,17 @@ def batches(span):
         yield found
 
 
-def next_run(span, position, offset, aborted, limit, budget):
+def next_run(span, position, offset, aborted, limit, budget, ratio=CAUTIOUS_RATIO):
     """Return (batch, is_hidden) for the complete batch at byte `position` of the span's data.
 
     The compiled decoder returns a run of small batches as one. The application must not see a hidden batch: it ends
     before `offset`, is a control batch, or belongs to the AbortedTransactions `aborted`.
 
     No batch in a run exceeds `limit` decompressed bytes, and a run ends once it has decompressed `budget` bytes.
+    The expected compression `ratio` decides which compressed batches are small.
     """
     if chosen.decode_run is not None:
-        run = chosen.decode_run(span.data, position, span.end, offset, aborted, limit, budget, crc32c.crc32c)
+        run = chosen.decode_run(span.data, position, span.end, offset, aborted, limit, budget, ratio, crc32c.crc32c)
         if run is not None:
             return run, not run.count
     found = _batch_at(span.data, position, span.end)
