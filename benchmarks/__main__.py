@@ -1,6 +1,6 @@
 """Benchmark kiel against other Kafka clients.
 
-    python -m benchmarks                                   everything, within 12 minutes
+    python -m benchmarks                                   everything, in about 12 minutes
     python -m benchmarks --only consume-6 --rounds 1       one scenario, or all whose names have a prefix
     python -m benchmarks --only json --clients kiel,aiokafka
 
