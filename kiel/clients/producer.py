@@ -77,7 +77,7 @@ class Producer(Client):
     :param ack_timeout: milliseconds that the broker may wait for replicas, capped at ``request_timeout_ms``
     :param delivery_timeout_ms: time limit for each record, including queueing and retries
     :param buffer_bytes: limit on unacknowledged bytes; further records wait for buffer space
-    :param max_request_bytes: maximum size of a request and of a record
+    :param max_request_bytes: maximum size of a record, and of the batches in a request
     :param enable_idempotence: prevents duplicates from retries (KIP-98). True requires ``required_acks="all"`` and
         Kafka 0.11; None enables it when both hold
     :param metadata_max_idle_ms: how long a topic's metadata is refreshed after its last record
@@ -154,7 +154,7 @@ class Producer(Client):
         self._codec = codecs.number(compression)
         codecs.check(self._codec, compression_level)
         self._accumulator = batching.Accumulator(
-            self._new_builder, self.batch_size, self.batch_bytes, self.linger_ms / 1000.0,
+            self._new_builder, self.batch_size, min(self.batch_bytes, self.max_request_bytes), self.linger_ms / 1000.0,
             min(self.max_request_bytes, _SHARED_REQUEST_BYTES), self._tasks.backoff,
             self._numbering(), self.max_in_flight_requests,
         )  # fmt: skip
@@ -221,6 +221,7 @@ class Producer(Client):
         yield super(Producer, self)._connect()
         self.cluster.auto_create, self.cluster.needed = True, self._accumulator.topics
         self.cluster.on_change.append(self._intake.metadata_changed)
+        self.cluster.on_replaced.append(self._sender.replaced)
         if self._transactor is not None:
             try:
                 yield self._transactor.prepare()

@@ -56,7 +56,8 @@ class Cluster(object):
     If ``auto_create`` says so, brokers may create topics that don't exist: those that a ``topic()`` waits for, and
     those in the set that the function ``needed`` gives.
     ``topics``, ``topic_errors``, ``topic_ids``, ``current_ids`` and ``topic_names`` come from the
-    TopicMetadataCache.
+    TopicMetadataCache. The functions in ``on_replaced`` are called with the set of recreated topics, or with None if
+    the whole cluster was replaced.
 
     :param addresses: [(host, port)] to start from; they are used again whenever no known broker answers
     :param settings: what each connection needs (kiel.connection.Settings)
@@ -78,7 +79,7 @@ class Cluster(object):
         self.auto_create, self.needed = False, set
         self._awaited = collections.Counter()  # {topic: number of calls of topic() that wait for it}
         self.wants, self.has_listed_all = None, False
-        self.on_change = []
+        self.on_change, self.on_replaced = [], []
         self._addresses = addresses
         self._settings = settings
         self._retry_delay = retry_delay
@@ -272,6 +273,21 @@ class Cluster(object):
             log.debug("metadata request for %s failed: %s", ", ".join(sorted(names)), error)
 
     @gen.coroutine
+    def refresh_from(self, broker_id, names):
+        """Refresh these topics from one broker, and return its Connection. Raises if it belongs to another cluster."""
+        answer, failure = yield self._ask(broker_id, sorted(names), False)
+        if not isinstance(answer, _Answer):
+            raise failure
+        if answer.response.error_code == REBOOTSTRAP:
+            raise BrokerConnectionError(answer.connection.address, "read", "it asked this client to bootstrap again")
+        yield futures.in_slices(read_partitions(answer.response, self._is_followed))
+        if answer.connection.cause is not None:
+            raise answer.connection.cause
+        self._take(answer, False)
+        self._tell_change()
+        raise gen.Return(answer.connection)
+
+    @gen.coroutine
     def _refresh(self, chosen=None):
         """(`chosen` are the topics to ask about; all that count if there are none.)"""
         if len(self._refreshes) == REFRESHES_PER_SECOND and not self.stopped:
@@ -381,6 +397,12 @@ class Cluster(object):
     def _take(self, answer, starts_over):
         """Go by an _Answer from now on; if it `starts_over` nothing counts that was known before."""
         response, version = answer.response, answer.response.decoded_version
+        is_foreign = self._is_foreign(response)
+        if is_foreign:
+            # The same address may now lead to the new cluster, while an open connection still reaches the old one.
+            for used in list(self._connections.values()):
+                if used is not answer.connection:
+                    used.close()
         if starts_over:
             self._topics.start_over()
             self.brokers = {}
@@ -414,6 +436,10 @@ class Cluster(object):
             known = self.brokers.get(broker_id)
             if (known.host, known.port) != (used.host, used.port) if known is not None else starts_over:
                 used.close()
+        recreated = self._topics.take_recreated()
+        if is_foreign or recreated:
+            for callback in list(self.on_replaced):
+                callback(None if is_foreign else recreated)
 
     def _forget_missed(self):
         """Keep nothing for good of topics that were there once, and that nobody asked for by name."""

@@ -53,12 +53,14 @@ class TopicMetadataCache(object):
         self._replaced = {}  # type: Dict[str, Set[bytes]]  # {topic: previous ids}
         # {topic: (claim that contradicts the cache, brokers that report it, time of the first report)}
         self._claims = {}  # type: Dict[str, Tuple[Claim, FrozenSet[str], float]]
+        self._recreated = set()  # type: Set[str]
 
     def forget(self, name):
         # type: (str) -> None
         self.names.pop(self.ids.get(name, NO_UUID), None)
         for each in (self.known, self.errors, self.ids, self.current_ids, self._latest, self._replaced, self._claims):
             each.pop(name, None)
+        self._recreated.discard(name)
 
     def start_over(self):
         # type: () -> None
@@ -94,6 +96,7 @@ class TopicMetadataCache(object):
             # A topic never loses partitions, unless it is restored from a backup.
             reported.update((number, each) for number, each in latest.items() if number not in reported)
         if is_other:
+            self._recreated.add(name)
             self._replaced.setdefault(name, set()).add(before)
             self._replaced[name].discard(topic.topic_id)
         if has_id:
@@ -102,6 +105,12 @@ class TopicMetadataCache(object):
         self.current_ids[name] = topic.topic_id
         self.errors.pop(name, None)
         self.known[name] = self._latest[name] = reported
+
+    def take_recreated(self):
+        # type: () -> Set[str]
+        """Return the topics whose id has changed since the last call."""
+        recreated, self._recreated = self._recreated, set()
+        return recreated
 
     def miss(self, name):
         # type: (str) -> None

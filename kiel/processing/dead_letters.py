@@ -110,7 +110,8 @@ class DeadLetters:
                 headers = headers_of(record, self._names, attempts, error, is_short)
                 return await self._topics.put(name, record, headers, origin=origin)
             except ProduceError as failure:
-                if is_short or not is_too_large(failure.cause):
+                # If the broker disconnected instead of rejecting it, the size is the cause of an unknown outcome.
+                if is_short or not is_too_large(getattr(failure.cause, "cause", None) or failure.cause):
                     raise
 
 

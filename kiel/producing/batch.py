@@ -46,14 +46,17 @@ class Batch(object):
     partitioner has accounted for.
 
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
-    followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended. completion.py explains
-    ``is_pinned``. A batch with a ``search_range`` of (first offset, end offset) is searched for there instead of sent.
+    followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be. Unless it
+    ``is_unconfirmed``, a broker has answered each such attempt with NOT_LEADER_OR_FOLLOWER. ``is_overtaken`` means that
+    a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end offset) is searched for there
+    instead of sent. oversized.py explains ``is_oversized`` and ``disconnects``.
     """
 
     __slots__ = (
         "topic", "partition", "builder", "waiters", "timestamps", "cost", "generation", "created", "deadline",
         "most_bytes", "is_full", "sent_bytes", "sent_at", "broker_id", "attempts", "retry_at", "failure", "identity",
-        "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_pinned", "search_range",
+        "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_overtaken", "search_range",
+        "is_unconfirmed", "is_oversized", "disconnects",
     )  # fmt: skip
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -66,7 +69,8 @@ class Batch(object):
         self.broker_id, self.failure = None, None  # type: Optional[int], Optional[KielError]
         self.attempts, self.retry_at = 0, 0  # type: int, float
         self.identity, self.sequence, self.in_doubt = NO_IDENTITY, NO_SEQUENCE, False
-        self.was_sent = self.is_pipelined = self.is_pinned = False
+        self.was_sent = self.is_pipelined = self.is_overtaken = self.is_unconfirmed = self.is_oversized = False
+        self.disconnects = 0
         self.result, self.search_range = None, None  # type: Any, Any
 
     def __repr__(self):
@@ -77,6 +81,12 @@ class Batch(object):
     def partition_name(self):
         # type: () -> str
         return "%s[%d]" % (self.topic, self.partition)
+
+    @property
+    def is_pinned(self):
+        # type: () -> bool
+        """Whether a new sequence number could duplicate or reorder the batch. It succeeds under its own, or fails."""
+        return self.is_overtaken or self.in_doubt and self.sequence != NO_SEQUENCE
 
     def prepare(self, magic=2):
         # type: (int) -> Iterator[None]
@@ -130,14 +140,13 @@ class Batch(object):
         # Rounded so that the costs of all records add up to the batch's.
         cost, count = self.cost, self.builder.count
         part.cost = sum(cost * (index + 1) // count - cost * index // count for index in indexes)
-        part.is_full, part.failure = True, self.failure
+        part.is_full, part.failure, part.in_doubt = True, self.failure, self.in_doubt
         return part
 
     def clear_sequence(self):
         # type: () -> None
-        """Make the next attempt take a new producer id and sequence number."""
+        """Make the next attempt take a new sequence number."""
         self.identity, self.sequence = NO_IDENTITY, NO_SEQUENCE
-        self.in_doubt = False
 
     def build(self, is_transactional=False):
         # type: (bool) -> bytes
@@ -158,12 +167,13 @@ class Queue(object):
 
     ``sequence`` is the next sequence number for ``identity``. The last acknowledged batch ended before ``end_offset``.
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
-    reach the broker before ``delayed_until``.
+    reach the broker before ``delayed_until``. ``is_replaced`` means that the topic or cluster was replaced, and the
+    queue starts over once nothing is in flight.
     """
 
     __slots__ = (
         "topic", "partition", "waiting", "in_flight", "unresolved", "identity", "sequence", "was_sent_to",
-        "supports_sequences", "confirmed", "confirmed_at", "end_offset", "delayed_until",
+        "supports_sequences", "confirmed", "confirmed_at", "end_offset", "delayed_until", "is_replaced",
     )  # fmt: skip
 
     def __init__(self, topic, partition):
@@ -172,9 +182,15 @@ class Queue(object):
         self.waiting = collections.deque()  # type: Deque[Batch]
         self.in_flight, self.unresolved = [], []  # type: List[Batch], List[Batch]
         self.identity, self.sequence = None, 0  # type: Optional[Identity], int
-        self.was_sent_to, self.supports_sequences = False, True
+        self.was_sent_to, self.supports_sequences, self.is_replaced = False, True, False
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
         self.confirmed_at, self.end_offset, self.delayed_until = 0.0, 0, 0.0
+
+    @property
+    def has_sequence(self):
+        # type: () -> bool
+        """Whether the queue or one of its batches depends on a producer id."""
+        return self.identity is not None or any(batch.sequence != NO_SEQUENCE for batch in self.batches())
 
     def batches(self):
         # type: () -> Iterator[Batch]

@@ -9,8 +9,15 @@ import itertools
 
 import six
 
-from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, NoBrokersError, ProtocolError
-from kiel.producing import completion, pipelining
+from kiel.exc import (
+    BrokerConnectionError,
+    BrokerError,
+    DeadlineError,
+    NoBrokersError,
+    ProtocolError,
+    UnsupportedVersionError,
+)
+from kiel.producing import completion, oversized, pipelining
 from kiel.producing.batch import Batch, Queue, needed
 from kiel.producing.batch_size_estimator import SizeLimit
 from kiel.protocol import errors, records
@@ -37,8 +44,8 @@ class Accumulator(object):
     :param max_in_flight: the maximum number of in-flight requests per broker
 
     ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` says whether batches
-    wait for one. ``generation`` counts flushes. No batch lingers while ``is_buffer_full``. ``windows`` is
-    {broker id: its PipelineWindow}.
+    wait for one, and ``unconnected`` has the ids of the leaders whose connection they wait for. ``generation`` counts
+    flushes. No batch lingers while ``is_buffer_full``. ``windows`` is {broker id: its PipelineWindow}.
     """
 
     def __init__(
@@ -52,6 +59,7 @@ class Accumulator(object):
         self.used_bytes = 0
         self.generation = 0
         self.lacks_leader = self.is_buffer_full = False
+        self.unconnected = set()
         self._queues = {}
         # {topic: SizeLimit}, where a batch was too large
         self._limits = {}
@@ -90,6 +98,7 @@ class Accumulator(object):
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
         self._put(batch, timestamp, key, value, headers, cost, waiter)
         if is_new:
+            batch.is_oversized = batch.builder.size > self._batch_bytes
             self._enqueue(queue, batch)
         if self._is_filled(batch):
             batch.is_full = True
@@ -188,14 +197,14 @@ class Accumulator(object):
         """Whether any partition is sendable."""
         return bool(self._sendable)
 
-    def ready(self, now, leader):
+    def ready(self, now, leader, connection=lambda broker_id: True):
         """{broker_id: [Batch]} to be sent now, each list in a request; they count as in flight from here on.
 
-        `leader` is (topic, partition) -> broker id or None. To be called until it gives nothing: what doesn't
-        fit into a request goes into the next.
+        `leader` is (topic, partition) -> broker id or None, and `connection` is broker id -> its connection or None.
+        To be called until it gives nothing: what doesn't fit into a request goes into the next.
         """
         requests, sizes = {}, {}
-        self.lacks_leader, self._next_due = False, NEVER
+        self.lacks_leader, self.unconnected, self._next_due = False, set(), NEVER
         self.numbering.begin_round()
         for tp, queue in list(self._sendable.items()):
             batch = queue.waiting[0]
@@ -217,15 +226,20 @@ class Accumulator(object):
                 broker_id == queue.in_flight[-1].broker_id and self._may_pipeline(queue, earlier)
             ):
                 continue
-            size = sizes.get(broker_id, 0) + batch.builder.size
-            if broker_id in requests and size > self._max_request_bytes:
+            if broker_id not in requests and (broker_id in self.unconnected or not connection(broker_id)):
+                self.unconnected.add(broker_id)
+                continue
+            size, limit = sizes.get(broker_id, (0, NEVER))
+            size += batch.builder.size
+            limit = min(limit, oversized.request_bytes(batch, self._max_request_bytes))
+            if broker_id in requests and size > limit:
                 continue
             if not self.numbering.number(queue, batch):
                 continue
             if broker_id not in requests:
                 requests[broker_id] = []
                 self._in_flight[broker_id] += 1
-            sizes[broker_id] = size
+            sizes[broker_id] = size, limit
             requests[broker_id].append(self._start_attempt(queue, broker_id, now))
         return requests
 
@@ -292,7 +306,20 @@ class Accumulator(object):
 
     def unanswered(self, batch, error, now):
         """Return the Outcomes that follow when a batch's request fails without a response."""
+        if isinstance(error, UnsupportedVersionError):
+            return self.unsent(batch, error, now)
         kind = completion.UNCONFIRMED if may_pass(error) else completion.FAILED
+        if oversized.is_disconnect(error):
+            batch.disconnects += 1
+            if oversized.is_suspect(batch, now):
+                error = oversized.explain(batch, error)
+                if oversized.blocks_smaller_records(self._queues[batch.topic, batch.partition], batch):
+                    kind = completion.FAILED
+        return self.complete(batch, completion.Result(kind, error, None), now)
+
+    def unsent(self, batch, error, now):
+        """Return the Outcomes that follow when a batch's request fails before it is written."""
+        kind = completion.RETRIABLE if may_pass(error) else completion.REJECTED
         return self.complete(batch, completion.Result(kind, error, None), now)
 
     def complete(self, batch, result, now):
@@ -318,20 +345,33 @@ class Accumulator(object):
             if limit.is_over:
                 del self._limits[batch.topic]
 
-    def limit_requests(self, most_bytes):
-        """Let batches share a request only up to this size."""
-        self._max_request_bytes = min(self._max_request_bytes, most_bytes)
-
     def parts(self, batch):
         """Return how many batches a built batch must be split into for the broker to accept it."""
         limit = self._limits.get(batch.topic)
-        if limit is None or batch.in_doubt or batch.is_pinned:
+        if limit is None or batch.is_pinned:
             return 1
         return min(limit.parts(batch.sent_bytes), batch.builder.count)
 
     def topics(self):
         """A set of the topics that have batches."""
         return {topic for (topic, _), queue in six.iteritems(self._queues) if queue.in_flight or queue.waiting}
+
+    def sequenced_topics(self):
+        """Return the set of topics that have sequence numbers."""
+        return {queue.topic for queue in six.itervalues(self._queues) if queue.has_sequence}
+
+    def replace(self, topics, leader_epoch):
+        """Discard the producer id, and the sequence numbers of these replaced topics. Return the Outcomes.
+
+        `leader_epoch` is (topic, partition) -> the new partition's leader epoch.
+        """
+        outcomes = []
+        self.numbering.invalidate()
+        for tp, queue in six.iteritems(self._queues):
+            if queue.topic in topics:
+                outcomes += self._completion.replace(queue, leader_epoch(*tp) == 0)
+                self._update(queue)
+        return outcomes
 
     def forget(self, topics):
         """Drop what is known of the topics in this set, but for those that have batches: gives a set of these.

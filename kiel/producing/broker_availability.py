@@ -25,6 +25,11 @@ class Availability(object):
         self._in_flight[broker_id] = self._in_flight.get(broker_id, 0) + 1
         self._since.setdefault(broker_id, now)
 
+    def connecting(self, broker_id, now):
+        # type: (int, float) -> None
+        """Record a connection attempt. It is outstanding until the broker responds or is forgiven."""
+        self._since.setdefault(broker_id, now)
+
     def answered(self, broker_id, now):
         # type: (int, float) -> None
         """Record a response, and restart the clock for the broker's other requests."""
@@ -59,7 +64,7 @@ class Availability(object):
 
     def silent(self):
         # type: () -> List[int]
-        """Return the ids of brokers whose last request failed and that have none in flight."""
+        """Return the ids of brokers that have failed or are connecting, and have no request in flight."""
         if len(self._since) == len(self._in_flight):
             return []
         return [broker_id for broker_id in self._since if broker_id not in self._in_flight]

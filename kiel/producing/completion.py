@@ -6,17 +6,18 @@ the queue with their sequence numbers, and are retried one at a time.
 
 A restarted broker recognizes only a producer's last batch, and answers retries of the earlier ones with
 OUT_OF_ORDER_SEQUENCE_NUMBER. Renumbering those would duplicate them. They stay *unresolved* while their successors are
-retried. If the broker rejects all of these, it has none of the batches. An acknowledged successor proves nothing,
-because a broker that lost the producer's state accepts any sequence number. It only bounds the offsets that the
-unresolved batches can have, and their next attempts search the log there (log_search.py).
+retried. If the broker rejects all of these, they fail. An acknowledged successor proves nothing, because a broker that
+lost the producer's state accepts any sequence number. It only bounds the offsets that the unresolved batches can have,
+and their next attempts search the log there (log_search.py).
 
-A batch is *pinned* if a new sequence number could duplicate or reorder it: a later batch was acknowledged, or a
-delayed request could still append it. It succeeds under its own sequence number, or fails.
+A batch is *in doubt* after any attempt that may have been appended, or that a delayed request could still append. No
+later rejection removes the doubt: it describes only its own attempt. Such a batch succeeds under its own sequence
+number, or fails as uncertain.
 """
 import collections
 import logging
 
-from kiel.exc import RecordTooLargeError, UncertainError
+from kiel.exc import DeadlineError, FencedError, KielError, RecordTooLargeError, TransactionAbortedError, UncertainError
 from kiel.producing.batch import NO_SEQUENCE, split_indexes
 from kiel.protocol import errors
 from kiel.protocol.chunked_codec import finish
@@ -24,7 +25,6 @@ from kiel.protocol.chunked_codec import finish
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, List, Optional, Tuple  # noqa: F401
 
-    from kiel.exc import KielError  # noqa: F401
     from kiel.producing.batch import Batch, Queue  # noqa: F401
     from kiel.producing.sequences import Sequences  # noqa: F401
 
@@ -35,23 +35,32 @@ NO_TIMESTAMP = -1
 # The kinds of Result, and their ``detail``
 ACKNOWLEDGED = "acknowledged"  # (base offset, log append time)
 UNCONFIRMED = "unconfirmed"  # no response, or replication did not finish
-RETRIABLE = "retriable"  # any other retriable error
+REDIRECTED = "redirected"  # the broker is not the leader, or lost the leadership after appending the batch
 FAILED = "failed"  # non-retriable, and the batch may have been appended
-REJECTED = "rejected"  # non-retriable; this and the following kinds appended nothing
+RETRIABLE = "retriable"  # this and the following kinds appended nothing
+REJECTED = "rejected"  # non-retriable
 BAD_SEQUENCE = "bad sequence"
 OLD_FORMAT = "old format"  # the topic's message format has no sequence numbers
 TOO_LARGE = "too large"  # the name of the broker's setting
 SPLIT = "split"  # (groups of record indexes, their builders)
 BAD_RECORDS = "bad records"  # {record index: KielError}
 
-_MAY_HAVE_APPENDED = ACKNOWLEDGED, UNCONFIRMED, RETRIABLE, FAILED
+_MAY_HAVE_APPENDED = ACKNOWLEDGED, UNCONFIRMED, REDIRECTED, FAILED
+
+# These errors make no claim about the log, or concern a transaction that discards its records.
+_NOT_DEFINITE = DeadlineError, UncertainError, TransactionAbortedError, FencedError
 
 _KINDS = {
     "MESSAGE_TOO_LARGE": TOO_LARGE,
     "RECORD_LIST_TOO_LARGE": TOO_LARGE,
     "UNSUPPORTED_FOR_MESSAGE_FORMAT": OLD_FORMAT,
-    "REQUEST_TIMED_OUT": UNCONFIRMED,
-    "NOT_ENOUGH_REPLICAS_AFTER_APPEND": UNCONFIRMED,
+    "NOT_LEADER_OR_FOLLOWER": REDIRECTED,
+    # Any other retriable error is UNCONFIRMED.
+    "UNKNOWN_TOPIC_OR_PARTITION": RETRIABLE,
+    "LEADER_NOT_AVAILABLE": RETRIABLE,
+    "NOT_ENOUGH_REPLICAS": RETRIABLE,
+    "CORRUPT_MESSAGE": RETRIABLE,
+    "CONCURRENT_TRANSACTIONS": RETRIABLE,
     "UNKNOWN_SERVER_ERROR": FAILED,
     "UNKNOWN_CODE": FAILED,
 }
@@ -116,7 +125,7 @@ def read_result(batch, response):
     if row.reaction == errors.NEW_PRODUCER_ID:
         kind = BAD_SEQUENCE
     elif kind is None:
-        kind = RETRIABLE if row.retriable else REJECTED if row.reaction == errors.GIVE_UP else FAILED
+        kind = UNCONFIRMED if row.retriable else REJECTED if row.reaction == errors.GIVE_UP else FAILED
     return Result(kind, error, None)
 
 
@@ -145,7 +154,7 @@ class BatchCompletion(object):
             _requeue(queue)
             if queue.waiting[0].result is None:
                 outcomes += self._recover(queue, queue.waiting.popleft(), result, now)
-        return outcomes + self._advance(queue) if queue.waiting or queue.unresolved else outcomes
+        return outcomes + self._advance(queue) if queue.waiting or queue.unresolved or queue.is_replaced else outcomes
 
     def drop(self, queue, failures):
         # type: (Queue, List[Tuple[Batch, KielError]]) -> List[Outcome]
@@ -162,10 +171,37 @@ class BatchCompletion(object):
                 outcomes += self._finish(batch, error)
         return outcomes + self._advance(queue)
 
+    def replace(self, queue, has_first_leader):
+        # type: (Queue, bool) -> List[Outcome]
+        """Handle a replaced topic or cluster. `has_first_leader` means that the new partition's leader epoch is 0."""
+        queue.is_replaced = True
+        for batch in queue.waiting if has_first_leader else ():
+            # No leader of the new partition has stepped down, so a redirected attempt appended nothing to it.
+            batch.in_doubt = batch.is_unconfirmed
+        return self._advance(queue)
+
+    def _start_over(self, queue):
+        # type: (Queue) -> List[Outcome]
+        """Discard the sequence of a replaced partition. Its pinned batches fail: their producer id may be another's."""
+        batches, outcomes = queue.unresolved + list(queue.waiting), []  # type: List[Batch], List[Outcome]
+        queue.waiting.clear()
+        queue.unresolved, queue.identity, queue.confirmed = [], None, None
+        queue.end_offset, queue.is_replaced = 0, False
+        for batch in batches:
+            if _is_acknowledged(batch):
+                outcomes += self._finish(batch, None, *batch.result.detail)
+            elif batch.is_pinned or not batch.waiters:
+                text = "%s: the topic or cluster was replaced before the batch was acknowledged"
+                outcomes += self._finish(batch, KielError(text % batch.partition_name))
+            else:
+                batch.clear_sequence()
+                queue.waiting.append(batch)
+        return outcomes
+
     def _advance(self, queue):
         # type: (Queue) -> List[Outcome]
         """Bring the next batch that must be sent to the front of the queue."""
-        outcomes = []  # type: List[Outcome]
+        outcomes = self._start_over(queue) if queue.is_replaced and not queue.in_flight else []
         while not queue.in_flight:
             if queue.waiting and _is_acknowledged(queue.waiting[0]):
                 if queue.unresolved:
@@ -176,7 +212,7 @@ class BatchCompletion(object):
                 # It was overtaken, or it expired in flight.
                 batch = queue.waiting.popleft()
                 self._sequences.abandon(queue, batch, is_rejected=False)
-                outcomes += self._finish(batch, _final_error(batch))
+                outcomes += self._finish(batch, batch.failure)
             elif queue.unresolved and queue.unresolved[0].identity != queue.identity:
                 # Their sequence has ended, so no successor can resolve them.
                 queue.waiting.extendleft(reversed(queue.unresolved))
@@ -198,14 +234,14 @@ class BatchCompletion(object):
         kind, error, detail = result.kind, result.error, result.detail
         if not batch.waiters or kind in (FAILED, REJECTED):
             return self._fail(queue, batch, result)
-        if kind in (UNCONFIRMED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
+        if kind in (UNCONFIRMED, REDIRECTED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
             # A pipelined batch may have overtaken its predecessor on a new connection.
             return self._retry(queue, batch, now)
         if kind == BAD_SEQUENCE and self._sequences.may_be_duplicate(queue, batch, error.name):
             queue.unresolved.append(batch)
             return []
         if queue.unresolved:
-            # The broker has none of them. They go first, under a new producer id.
+            # No successor was acknowledged, so their sequence ends. They go first, for a last attempt.
             self._sequences.renew(queue, batch)
             return self._retry(queue, batch, now)
         if batch.is_pinned:
@@ -237,7 +273,7 @@ class BatchCompletion(object):
         self._sequences.abandon(queue, batch, is_rejected=result.kind != BAD_SEQUENCE)
         # Nothing can resolve these now.
         batches, queue.unresolved = queue.unresolved + [batch], []
-        return [outcome for each in batches for outcome in self._finish(each, _final_error(each))]
+        return [outcome for each in batches for outcome in self._finish(each, each.failure)]
 
     def _halve(self, queue, batch, error, setting):
         # type: (Queue, Batch, KielError, str) -> List[Outcome]
@@ -268,7 +304,8 @@ class BatchCompletion(object):
         self._split(queue, batch, [good], finish(batch.regroup([good])) if good else [])
         outcomes = collections.OrderedDict()  # type: Dict[int, Outcome]
         for index in sorted(bad):
-            empty = Outcome(batch.topic, batch.partition, batch.generation, [], [], -1, -1, bad[index], True)
+            error = _reported(batch, bad[index])
+            empty = Outcome(batch.topic, batch.partition, batch.generation, [], [], -1, -1, error, True)
             outcome = outcomes.setdefault(id(bad[index]), empty)
             outcome.waiters.append(batch.waiters[index])
             outcome.timestamps.append(batch.timestamps[index])
@@ -283,8 +320,9 @@ class BatchCompletion(object):
             timestamps = [NO_TIMESTAMP] * len(timestamps)
         self._release(batch.cost)
         batch.waiters, batch.timestamps, batch.cost = [], [], 0
-        topic, partition = batch.topic, batch.partition
-        return [Outcome(topic, partition, batch.generation, waiters, timestamps, offset, append_time, error, False)]
+        topic, partition, generation = batch.topic, batch.partition, batch.generation
+        cause, is_at_fault = error and _reported(batch, error), isinstance(error, RecordTooLargeError)
+        return [Outcome(topic, partition, generation, waiters, timestamps, offset, append_time, cause, is_at_fault)]
 
 
 def _is_acknowledged(batch):
@@ -292,12 +330,10 @@ def _is_acknowledged(batch):
     return batch.result is not None and batch.result.kind == ACKNOWLEDGED
 
 
-def _final_error(batch):
-    # type: (Batch) -> Optional[KielError]
-    """Return the error to report. OUT_OF_ORDER_SEQUENCE_NUMBER does not rule out that an earlier attempt succeeded."""
-    if batch.in_doubt and getattr(batch.failure, "name", None) == "OUT_OF_ORDER_SEQUENCE_NUMBER":
-        return UncertainError(batch.failure)
-    return batch.failure
+def _reported(batch, error):
+    # type: (Batch, KielError) -> KielError
+    """Return the cause to report for a failed batch."""
+    return UncertainError(error) if batch.in_doubt and not isinstance(error, _NOT_DEFINITE) else error
 
 
 def _schedule_search(queue):
@@ -306,7 +342,7 @@ def _schedule_search(queue):
     offsets = queue.end_offset, queue.waiting[0].result.detail[0]
     while queue.unresolved:
         batch = queue.unresolved.pop()
-        batch.search_range, batch.is_pinned = offsets, True
+        batch.search_range, batch.is_overtaken = offsets, True
         queue.waiting.appendleft(batch)
 
 
@@ -322,7 +358,8 @@ def _requeue(queue):
         batch = queue.in_flight.pop()
         kind = batch.result.kind
         batch.in_doubt = batch.in_doubt or kind in _MAY_HAVE_APPENDED
-        batch.is_pinned = batch.is_pinned or is_overtaken
+        batch.is_unconfirmed = batch.is_unconfirmed or kind in _MAY_HAVE_APPENDED and kind != REDIRECTED
+        batch.is_overtaken = batch.is_overtaken or is_overtaken
         if kind == UNCONFIRMED:
             queue.delayed_until = max(queue.delayed_until, batch.deadline)
         if kind == ACKNOWLEDGED:

@@ -5,7 +5,7 @@ from tornado import gen
 
 from kiel import backoff, clock
 from kiel.cluster import coordinator
-from kiel.exc import BrokerError, DeadlineError, KielError
+from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, KielError, ProtocolError
 from kiel.producing import transaction_state
 
 if False:  # type checking only: Python 2.7 has no typing module
@@ -21,11 +21,14 @@ _CONCURRENT, _CONCURRENT_MS = "CONCURRENT_TRANSACTIONS", 0.5
 class Coordinators(object):
     """:param client: whose ``send`` it uses
     :param tasks: its Tasks
+
+    ``has_lost_request`` is set when a request gets no response. It may have been applied, or may still arrive.
     """
 
     def __init__(self, client, tasks):
         # type: (Any, Any) -> None
         self._client, self._tasks = client, tasks
+        self.has_lost_request = False
         # {(kind, key): broker id}
         self._known = {}  # type: Dict[Tuple[int, str], int]
 
@@ -78,6 +81,8 @@ class Coordinators(object):
             self._known[kind, key] = broker_id
         connection = yield client.cluster.connection(broker_id, LANE)
         results = yield client.send({broker_id: make(connection)}, lane=LANE)
+        if isinstance(results[broker_id], (BrokerConnectionError, ProtocolError)):
+            self.has_lost_request = True
         raise gen.Return(results[broker_id])
 
     def _pause(self, error, attempt):

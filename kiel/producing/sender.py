@@ -10,12 +10,12 @@ import random
 from tornado import gen, locks
 
 from kiel import clock, constants
-from kiel.exc import BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
+from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
 from kiel.producing import batching, completion, log_search
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
 from kiel.producing.leader_checks import LeaderChecks
+from kiel.producing.leader_connections import LeaderConnections
 from kiel.producing.pipelining import PipelineWindow
-from kiel.producing.request_size_probe import RequestLimits
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData, newest_magic
@@ -50,7 +50,10 @@ class Sender(object):
     ):  # fmt: skip
         self._tasks = tasks
         self._client, self._accumulator, self._settle, self._tend = client, accumulator, settle, tend
-        self._turns, self._availability, self._reaching = turns, turns.availability, set()
+        self._turns, self._availability = turns, turns.availability
+        self._connections = LeaderConnections(
+            client, tasks, accumulator, self._availability, self.schedule, self._connection_failed
+        )
         self._counts = counts
         self._acks, self._ack_timeout_ms = acks, ack_timeout_ms
         self._is_idempotence_wanted = is_idempotence_wanted
@@ -59,7 +62,7 @@ class Sender(object):
         self._requests = {}
         # {broker_id: the connection that its PipelineWindow measures}
         self._measured = {}
-        self._checks, self._limits = LeaderChecks(), RequestLimits(client, tasks)
+        self._checks = LeaderChecks()
         self._loading, self._slice_started = locks.Lock(), 0
         self._is_scheduled = self._is_refreshing = self._is_asking = False
         self._timer, self._timer_at = None, None
@@ -106,7 +109,7 @@ class Sender(object):
         if self.dropping is not None:
             self._settle(self._accumulator.fail_waiting(self.dropping))
         while True:
-            ready = self._accumulator.ready(now, self._client.cluster.leader)
+            ready = self._accumulator.ready(now, self._client.cluster.leader, self._connections.get)
             for broker_id, batches in ready.items():
                 self._availability.sent(broker_id, now)
                 self._send(broker_id, batches)
@@ -121,9 +124,7 @@ class Sender(object):
                 self._tasks.spawn(self._ask_identity())
             else:
                 wake_at = min(wake_at, self._ask_identity_at)
-        for broker_id in self._availability.silent():
-            if broker_id not in self._reaching and not self._accumulator.has_retry_for(broker_id):
-                self._tasks.spawn(self._reach(broker_id))
+        self._connections.open_needed()
         self._wake(min(wake_at, self._accumulator.wake_at(), self._turns.end_some(now)))
 
     def _wake(self, when):
@@ -143,49 +144,42 @@ class Sender(object):
     # -- produce requests
 
     def _send(self, broker_id, batches):
-        """Send one request: at once if there is a connection and little to be done for it, as nearly always."""
+        """Send one request: at once if there is little to be done for it, as nearly always."""
         request = ProduceRequest(transactional_id=None, acks=self._acks, timeout_ms=self._ack_timeout_ms, topic_data=[])
         if self.transactions is not None:
             self.transactions.mark(request)
         self._requests[id(request)] = broker_id, batches, None
-        connection, steps = self._client.cluster.connected(broker_id), None
+        connection = self._connections.get(broker_id)
         try:
-            if connection is not None:
-                steps = self._load(request, batches, self._magic_of(connection))
-                for _ in steps:
-                    if self._is_slice_over():
-                        break
-                else:
-                    self._transmit(request)
+            steps = self._load(request, batches, self._magic_of(connection))
+            for _ in steps:
+                if self._is_slice_over():
+                    self._tasks.spawn(self._send_later(request, steps, connection))
                     return
+            self._transmit(request, connection)
         except Exception as error:
             self._send_failed(request, error)
-            return
-        self._tasks.spawn(self._send_later(request, steps))
 
     @gen.coroutine
-    def _send_later(self, request, steps):
-        """What `_send` has begun; `steps` are those that are left, None if there was no connection."""
-        broker_id, batches, _ = self._requests[id(request)]
+    def _send_later(self, request, steps, connection):
+        """What `_send` has begun; `steps` are those that are left."""
         try:
-            if steps is None:
-                connection = yield self._connection(broker_id)
-                steps = self._load(request, batches, self._magic_of(connection))
             yield self._finish_loading(steps)
-            self._transmit(request)
+            self._transmit(request, connection)
         except Exception as error:
             self._send_failed(request, error)
         if self._accumulator.are_waiting:
             self.schedule()
 
-    def _transmit(self, request):
+    def _transmit(self, request, connection):
         broker_id, batches, _ = self._requests[id(request)]
-        if not batches or self.is_over:
-            self._end_without_response(request, _NO_ANSWER)
+        if not batches or self.is_over or self._connections.get(broker_id) is not connection:
+            # A new connection might lead to another cluster, so the batches return to their queues.
+            self._end_without_response(request, connection.cause or _NO_ANSWER)
             return
         if self._acks == 0:
             tps = [(batch.topic, batch.partition) for batch in batches]
-            request.acks = self._checks.acks(broker_id, self._client.cluster.connected(broker_id), tps)
+            request.acks = self._checks.acks(broker_id, connection, tps)
         now = clock.now()
         self._requests[id(request)] = broker_id, batches, now
         self._counts.sent(batches, now)
@@ -215,36 +209,22 @@ class Sender(object):
             failure = _NO_ANSWER
         self._end_without_response(request, failure)
 
-    @gen.coroutine
-    def _connection(self, broker_id):
-        cluster = self._client.cluster
-        try:
-            connection = yield cluster.connection(broker_id)
-        except KielError as error:
-            yield cluster.heal()
-            raise error
-        raise gen.Return(connection)
-
     def _end_without_response(self, request, failure):
         """There will be no response for this request: `failure` says why, or is None where Kafka sends none."""
         if id(request) not in self._requests:
             return
-        broker_id, batches, _ = self._requests.pop(id(request))
+        broker_id, batches, sent_at = self._requests.pop(id(request))
         self._accumulator.request_ended(broker_id)
         now = clock.now()
         if failure is None:
             self._availability.answered(broker_id, now)
         else:
             self._availability.failed(broker_id)
-        is_retry = not self.is_over and any(batch.attempts > 1 for batch in batches)
-        is_oversized = self._limits.is_oversized(broker_id, request, failure, is_retry)
-        if is_oversized:
-            self._accumulator.limit_requests(sum(batch.sent_bytes for batch in batches) // 2)
         for batch in batches:
             if failure is None:
                 self._complete(batch, completion.ACKNOWLEDGED, None, (-1, -1))
-            elif is_oversized and len(batches) == 1 and batch.waiters:
-                self._complete(batch, completion.TOO_LARGE, failure, "socket.request.max.bytes")
+            elif sent_at is None:
+                self._settle(self._accumulator.unsent(batch, failure, now))
             else:
                 self._settle(self._accumulator.unanswered(batch, failure, now))
         self.schedule()
@@ -392,21 +372,32 @@ class Sender(object):
             self._settle(self._accumulator.fail_waiting(error, [(topic, partition)]))
         self.schedule()
 
-    @gen.coroutine
-    def _reach(self, broker_id):
-        """Find out when a broker is back that has failed and that no batch waits for: none is to be risked for that."""
-        self._reaching.add(broker_id)
-        cluster, attempt = self._client.cluster, 0
-        while broker_id in cluster.brokers and not self.is_over:
-            try:
-                yield cluster.connection(broker_id)
-                break
-            except KielError as error:
-                log.debug("broker %d is still unreachable: %s", broker_id, error)
-            yield self._tasks.sleep_unless_closing(self._tasks.backoff(attempt))
-            attempt += 1
-        self._reaching.remove(broker_id)
-        self._availability.forgive(broker_id)
+    def replaced(self, topics):
+        """Discard the producer id because these topics were recreated, or the cluster was replaced if that is None."""
+        cluster, accumulator = self._client.cluster, self._accumulator
+        sequenced = accumulator.sequenced_topics()
+        self._connections.reset()
+        if topics is None:
+            topics, what = sequenced, "the Kafka cluster was replaced by cluster %s" % cluster.cluster_id
+        elif topics & sequenced:
+            what = "topic %s was recreated" % ", ".join(sorted(topics & sequenced)[:MOST_NAMED])
+        else:
+            accumulator.numbering.distrust()
+            return
+        if sequenced or accumulator.numbering.identity is not None:
+            log.warning("%s, so earlier records may be gone; the producer continues under a new id or epoch", what)
+        self._settle(accumulator.replace(topics, cluster.leader_epoch))
+
+    def _connection_failed(self, broker_id, error):
+        """Fail the batches that wait for the broker if the error is permanent, or else make it their last failure."""
+        leader = self._client.cluster.leader
+        tps = [waiting[:2] for waiting in self._accumulator.waiting_tps() if leader(*waiting[:2]) == broker_id]
+        if not batching.may_pass(error):
+            self._settle(self._accumulator.fail_waiting(error, tps))
+            self.schedule()
+            return
+        for tp in tps:
+            self._accumulator.note_failure(error, *tp)
 
     @gen.coroutine
     def _find_leaders(self):
@@ -429,7 +420,10 @@ class Sender(object):
         able = [each for each in known if cluster.api_versions(each, request.key)]
         broker_id = random.choice(able or known)
         try:
+            yield self._connections.open(broker_id)
             results = yield self._client.send({broker_id: request})
+        except KielError as error:
+            results = {broker_id: error}
         finally:
             self._is_asking = False
         if results[broker_id] is None:
@@ -456,4 +450,6 @@ class Sender(object):
         """Have batches numbered under the producer id; gives the BrokerError if there is none."""
         if response.error_code:
             return errors.exception(response.error_code, about="a producer id")
-        self._accumulator.numbering.identity = Identity(response.producer_id, response.producer_epoch)
+        # After a replacement, the id may be the old cluster's. The next pump requests another.
+        if self._connections.get(response.broker_id) is not None:
+            self._accumulator.numbering.identity = Identity(response.producer_id, response.producer_epoch)

@@ -1,7 +1,8 @@
 """Sequence numbers for idempotence (KIP-98), which let brokers detect duplicate and missing batches.
 
-A batch keeps its sequence number and producer id while an earlier attempt may have been appended. If the broker
-rejected it without appending anything, the next batch reuses its numbers.
+A batch keeps its producer id, epoch and sequence number while an earlier attempt may have been appended. If the broker
+rejected it without appending anything, the next batch reuses its numbers. After any other failure, the partition
+continues under a higher epoch (KIP-360), and the broker then rejects delayed requests of the old one.
 """
 from kiel.producing.batch import NO_SEQUENCE
 
@@ -11,6 +12,7 @@ if False:  # type checking only: Python 2.7 has no typing module
     from kiel.producing.batch import Batch, Identity, Queue  # noqa: F401
 
 _MASK = 0x7FFFFFFF
+_MAX_EPOCH = 0x7FFF
 
 # The broker has no state for the producer, and appended nothing.
 _FORGOTTEN = "UNKNOWN_PRODUCER_ID"
@@ -18,7 +20,9 @@ _OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
 
 
 class Sequences(object):
-    """Assigns sequence numbers under ``identity``, which is None until the producer has an id.
+    """Assigns sequence numbers. A partition starts under ``identity``, which is None until the producer has an id.
+
+    Brokers track an idempotent producer's epoch per partition, so each partition bumps its own without a request.
 
     :param is_on: whether idempotence is enabled
     :param is_needed: whether batches fail if idempotence is unavailable
@@ -30,6 +34,8 @@ class Sequences(object):
         # type: (bool, bool) -> None
         self.is_on, self.is_needed, self.lacks_identity = is_on, is_needed, False
         self.identity = None  # type: Optional[Identity]
+        # {(topic, partition): (identity, next number)} of queues that were dropped
+        self._dropped = {}  # type: Dict[Tuple[str, int], Tuple[Identity, int]]
 
     def begin_round(self):
         # type: () -> None
@@ -41,6 +47,8 @@ class Sequences(object):
         """Assign a sequence number unless the batch has one. Return False if it must wait."""
         if not self.is_on or batch.sequence != NO_SEQUENCE or not queue.supports_sequences:
             return True
+        if queue.identity is None and (queue.topic, queue.partition) in self._dropped:
+            queue.identity, queue.sequence = self._dropped.pop((queue.topic, queue.partition))
         if not self._is_current(queue):
             if self.identity is None:
                 self.lacks_identity = True
@@ -83,11 +91,9 @@ class Sequences(object):
         """Handle a permanent failure. `is_rejected` means that it was a result other than a sequence error."""
         if batch.sequence == NO_SEQUENCE:
             return
-        if batch.in_doubt:
-            # Delayed requests could still append this batch and then its successors.
-            for each in queue.unresolved + queue.in_flight + queue.successors(batch):
-                each.is_pinned = each.is_pinned or each.in_doubt
-        self.renew(queue, batch)
+        # Keep the epoch if possible: transactional producers cannot bump it before Kafka 2.5.
+        if not is_rejected or queue.unresolved or not self._rewind(queue, batch, batch.sequence):
+            self.renew(queue, batch)
 
     def may_be_duplicate(self, queue, batch, name):
         # type: (Queue, Batch, str) -> bool
@@ -98,6 +104,10 @@ class Sequences(object):
     def restart(self, queue, batch, name, now):
         # type: (Queue, Batch, str, float) -> bool
         """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
+        # A new epoch mends only a gap in the sequence. Any other error means that the broker refuses the producer id.
+        is_gap = name in (_FORGOTTEN, _OUT_OF_ORDER) and batch.sequence > 0
+        if not is_gap and batch.identity == queue.identity:
+            self._discard_id(queue)
         self.renew(queue, batch)
         batch.clear_sequence()
         return True
@@ -106,22 +116,44 @@ class Sequences(object):
         # type: (Queue, Batch) -> None
         """End the sequence that `batch` belongs to. Successors that may have been appended keep their numbers."""
         for each in queue.successors(batch):
-            if not (each.in_doubt or each.is_pinned):
+            if not each.is_pinned:
                 each.clear_sequence()
         if batch.identity == queue.identity:
-            self._retire(queue)
+            self._bump_epoch(queue)
 
-    def _retire(self, queue):
+    def _bump_epoch(self, queue):
+        # type: (Queue) -> None
+        """Restart the partition's new batches at sequence 0, under a higher epoch."""
+        assert queue.identity is not None
+        if queue.identity.epoch < _MAX_EPOCH:
+            queue.identity, queue.sequence = queue.identity._replace(epoch=queue.identity.epoch + 1), 0
+        else:
+            self._discard_id(queue)
+
+    def _discard_id(self, queue):
         # type: (Queue) -> None
         """Restart the partition's new batches at sequence 0, under a producer id that it has not used."""
-        if queue.identity == self.identity:
+        if queue.identity and self.identity and queue.identity.producer_id == self.identity.producer_id:
             self.identity = None
         queue.identity = None
 
     def forget(self, queue):
         # type: (Queue) -> None
-        """Handle the removal of an idle queue."""
-        self._retire(queue)
+        """Handle the removal of an idle queue. Keep an unused epoch, which has yet to fence delayed requests."""
+        if queue.identity is not None and queue.identity.epoch > 0 and queue.sequence == 0:
+            self._dropped[queue.topic, queue.partition] = queue.identity, 0
+        self._discard_id(queue)
+
+    def distrust(self):
+        # type: () -> None
+        """Start no more partitions under the producer id: a topic is missing, so the cluster may have been wiped."""
+        self.identity = None
+
+    def invalidate(self):
+        # type: () -> None
+        """Discard the producer id, because the cluster or a topic was replaced."""
+        self.identity = None
+        self._dropped.clear()
 
 
 class TransactionalSequences(Sequences):
@@ -137,8 +169,6 @@ class TransactionalSequences(Sequences):
         super(TransactionalSequences, self).__init__(is_needed=True)
         self.partitions = None  # type: Optional[Set[Tuple[str, int]]]
         self.unknown, self.is_held = set(), False  # type: Set[Tuple[str, int]], bool
-        # {(topic, partition): (identity, next number)} of queues that were dropped
-        self._dropped = {}  # type: Dict[Tuple[str, int], Tuple[Identity, int]]
 
     def begin(self, adds_partitions, is_held):
         # type: (bool, bool) -> None
@@ -156,8 +186,6 @@ class TransactionalSequences(Sequences):
         if self.is_held or self.partitions is not None and tp not in self.partitions:
             self.unknown.add(tp)
             return False
-        if queue.identity is None and tp in self._dropped:
-            queue.identity, queue.sequence = self._dropped.pop(tp)
         return super(TransactionalSequences, self).number(queue, batch)
 
     def _is_current(self, queue):
@@ -169,11 +197,16 @@ class TransactionalSequences(Sequences):
         if queue.identity is not None and queue.identity == self.identity:
             self._dropped[queue.topic, queue.partition] = queue.identity, queue.sequence
 
-    def abandon(self, queue, batch, is_rejected):
-        # type: (Queue, Batch, bool) -> None
-        # Keep the epoch if possible: Kafka before 2.5 cannot bump it.
-        if not is_rejected or queue.unresolved or not self._rewind(queue, batch, batch.sequence):
-            super(TransactionalSequences, self).abandon(queue, batch, is_rejected)
+    def distrust(self):
+        # type: () -> None
+        """Keep the producer id: the coordinator commits nothing under one that it did not issue."""
+
+    def _bump_epoch(self, queue):
+        # type: (Queue) -> None
+        # Only the coordinator can, after the transaction has been aborted.
+        if queue.identity == self.identity:
+            self.identity = None
+        queue.identity = None
 
     def restart(self, queue, batch, name, now):
         # type: (Queue, Batch, str, float) -> bool

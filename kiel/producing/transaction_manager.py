@@ -115,7 +115,7 @@ class TransactionManager(object):
             if machine.state == "abortable":
                 text = "transactional id %s: the coordinator has not confirmed the previous abort; retry later"
                 raise DeadlineError(text % self._id)
-        if machine.state == "ready" and (self._sequences.identity is None or self._has_new_version()):
+        if machine.state == "ready" and self._needs_new_epoch():
             machine.move("epoch of no use")
         if machine.state == "new":
             yield self._get_epoch()
@@ -123,8 +123,13 @@ class TransactionManager(object):
         if machine.state == "fenced" and error is not None:
             raise error
 
-    def _has_new_version(self):
+    def _needs_new_epoch(self):
         # type: () -> bool
+        if self._sequences.identity is None:
+            return True
+        if self._coordinators.has_lost_request and self._requests.can_bump_epoch:
+            # A delayed EndTxn would end the next transaction, and a delayed TxnOffsetCommit would join it.
+            return True
         connection = self._coordinators.connected(TRANSACTION, self._id)
         return connection is not None and self._requests.is_outdated(connection)
 
@@ -148,6 +153,7 @@ class TransactionManager(object):
     def _take_identity(self, response):
         # type: (Any) -> None
         self._requests.identity = self._sequences.identity = Identity(response.producer_id, response.producer_epoch)
+        self._coordinators.has_lost_request = False
 
     @gen.coroutine
     def begin(self):
@@ -159,7 +165,7 @@ class TransactionManager(object):
             self._client.check_usable()
             self.machine.move("begun")
             self._is_known, self._is_timed, self._groups = False, False, set()
-            self._end_attempts = 0
+            self._end_attempts, self._coordinators.has_lost_request = 0, False
             may_be_completing = clock.now() < self._ended_at + COMPLETION_SECONDS
             is_explicit = self._requests.adds_partitions
             self._sequences.begin(is_explicit, may_be_completing and not is_explicit)
@@ -230,7 +236,8 @@ class TransactionManager(object):
         # type: () -> None
         """Unblock waiting batches: add their partitions, or wait for the previous transaction to complete."""
         if self._sequences.lacks_identity and self._may_send():
-            self.fail(KielError("a batch with an unknown outcome was rejected on retry; retry the transaction"))
+            text = "a batch has an unknown outcome, or a topic or the cluster was replaced; retry the transaction"
+            self.fail(KielError(text))
         if self._sequences.unknown and self._adding is None and self._may_send():
             is_held = self._sequences.is_held
             self._adding = self.note(self._await_completion() if is_held else self._add_partitions())
@@ -294,11 +301,8 @@ class TransactionManager(object):
         """Add partitions or a group. Unless the coordinator rejects the request, it now knows the transaction."""
         try:
             yield self._ask(make, self._may_send)
-        except BrokerError:
-            raise
-        except KielError as error:
-            was_refused = isinstance(error, DeadlineError) and isinstance(error.cause, BrokerError)
-            self._is_known = self._is_known or not was_refused
+        except KielError:
+            self._is_known = self._is_known or self._coordinators.has_lost_request
             raise
         self._is_known = True
 

@@ -51,12 +51,14 @@ class EpochBumpUnsupportedError(UnsupportedVersionError):
 class TransactionRequests(object):
     """Builds requests with the producer's latest ``identity``.
 
-    ``version`` is the cluster's transaction.version when the producer obtained its epoch.
+    ``version`` is the cluster's transaction.version when the producer obtained its epoch, and ``can_bump_epoch``
+    whether its coordinator supported KIP-360.
     """
 
     def __init__(self, transactional_id, timeout_ms):
         # type: (str, int) -> None
         self.identity, self.version = None, 0  # type: Optional[Identity], int
+        self.can_bump_epoch = False
         self._id, self._timeout_ms = transactional_id, timeout_ms
         # The only (group, topic, partition) that this producer may commit if Kafka cannot fence group members
         self._one_partition = None  # type: Optional[Tuple[str, str, int]]
@@ -85,8 +87,9 @@ class TransactionRequests(object):
         request = InitProducerIdRequest(
             transactional_id=self._id, transaction_timeout_ms=self._timeout_ms
         )  # type: Any
+        self.can_bump_epoch = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_EPOCH
         if self.identity is not None:
-            if connection.versions.get(request.key, (0, 0))[1] < KNOWS_EPOCH:
+            if not self.can_bump_epoch:
                 raise EpochBumpUnsupportedError(
                     "the outcome of some records is unknown, and Kafka before 2.5 cannot bump the producer epoch "
                     "without fencing a newer producer"

@@ -30,7 +30,7 @@ def with_topics(*names):
 
 
 @on_loop(timeout=10)
-def test_a_deleted_topic_comes_back_only_if_something_is_produced_to_it():
+def test_a_deleted_topic_comes_back_only_if_something_is_produced_to_it(logbook):
     with with_topics("kept", "gone") as cluster:
         producer = yield connected(cluster)
         yield [producer.produce(topic, b"1") for topic in ("kept", "gone")]
@@ -41,6 +41,7 @@ def test_a_deleted_topic_comes_back_only_if_something_is_produced_to_it():
         assert set(cluster.topics) == {"kept"}
         yield [producer.produce("new", b"3"), producer.produce("gone", b"3")]
         assert set(cluster.topics) == {"kept", "gone", "new"}
+        logbook.expect("topic gone was recreated")
         yield producer.close()
 
 
@@ -95,6 +96,8 @@ def test_records_for_a_partition_that_is_gone_fail_at_once(logbook, versions):
         assert (yield producer.produce_many("t", [b"more"] * 100)) == 100
         keyed = yield [producer.produce("t", b"x", key="%d" % key) for key in range(20)]
         assert {each.partition for each in keyed} == {0, 1}
+        if versions is KAFKA_4_4:
+            logbook.expect("topic t was recreated")
         logbook.expect("the topic's partitions are [0, 1]")
         yield producer.close()
 
@@ -133,5 +136,6 @@ def test_a_transaction_fails_at_once_for_a_partition_that_is_gone(logbook):
         transaction = yield begun(producer)
         assert (yield producer.produce_many("t", [b"newer"] * 100)) == 100
         yield transaction.commit()
+        logbook.expect("topic t was recreated")
         logbook.expect("the topic's partitions are [0, 1]")
         yield producer.close()

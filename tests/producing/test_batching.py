@@ -2,10 +2,10 @@ import pytest
 
 from kiel.exc import (
     BrokerConnectionError,
-    BrokerError,
     DeadlineError,
     ProtocolError,
     RecordTooLargeError,
+    UncertainError,
     UnsupportedVersionError,
 )
 from kiel.producing.batch import Identity
@@ -321,7 +321,7 @@ def test_a_batch_that_the_broker_knows_already_is_acknowledged():
     assert (outcome.waiters, outcome.offset, outcome.error) == ([b"a"], -1, None)
 
 
-def test_an_error_for_good_fails_the_batch_and_renews_the_producer_id():
+def test_rejected_batch_fails_and_leaves_its_sequence_to_the_next():
     box = accumulator()
     put(box, b"a")
     batch = only_batch(box)
@@ -330,9 +330,7 @@ def test_an_error_for_good_fails_the_batch_and_renews_the_producer_id():
     assert outcome.waiters == [b"a"] and outcome.offset == -1
     assert outcome.error.name == "TOPIC_AUTHORIZATION_FAILED" and "t[0]" in str(outcome.error)
     assert "not you" in str(outcome.error)
-    assert box.numbering.identity is None and box.ready(0, leader_is(1)) == {}
-    box.numbering.identity = Identity(8, 0)
-    assert content(only_batch(box)) == ((8, 0, 0), [b"b"])
+    assert content(only_batch(box)) == ((7, 0, 0), [b"b"])
 
 
 def test_a_code_that_is_not_in_the_table_fails_the_batch():
@@ -341,7 +339,7 @@ def test_a_code_that_is_not_in_the_table_fails_the_batch():
     batch = only_batch(box)
     box.request_ended(1)
     (outcome,) = box.answered(batch, PartitionProduceResponse(error_code=999), 0)
-    assert isinstance(outcome.error, BrokerError) and outcome.error.code == 999
+    assert isinstance(outcome.error, UncertainError) and outcome.error.cause.code == 999
 
 
 def test_what_cannot_be_sent_at_all_fails_at_once():
@@ -352,7 +350,7 @@ def test_what_cannot_be_sent_at_all_fails_at_once():
 
 
 @pytest.mark.parametrize("name", [row.name for row in errors.ROWS if row.reaction == errors.NEW_PRODUCER_ID])
-def test_a_lost_producer_id_is_replaced_and_the_sequence_starts_anew(name):
+def test_sequence_error_restarts_the_sequence_under_a_new_epoch_or_id(name):
     box = accumulator()
     put(box, b"a", b"b")
     answered(box, only_batch(box), "NONE")
@@ -361,12 +359,14 @@ def test_a_lost_producer_id_is_replaced_and_the_sequence_starts_anew(name):
     assert content(batch)[0] == (7, 0, 2)
     put(box, b"d")
     assert answered(box, batch, name) == []
-    assert box.numbering.identity is None and box.ready(1, leader_is(1)) == {}
-    box.numbering.identity = Identity(8, 0)
+    identity = (7, 1) if name in ("OUT_OF_ORDER_SEQUENCE_NUMBER", "UNKNOWN_PRODUCER_ID") else (8, 0)
+    if identity == (8, 0):
+        assert box.numbering.identity is None and box.ready(1, leader_is(1)) == {}
+        box.numbering.identity = Identity(8, 0)
     batch = only_batch(box, now=1)
-    assert content(batch) == ((8, 0, 0), [b"c"])
+    assert content(batch) == (identity + (0,), [b"c"])
     answered(box, batch, "NONE")
-    assert content(only_batch(box)) == ((8, 0, 1), [b"d"])
+    assert content(only_batch(box)) == (identity + (1,), [b"d"])
 
 
 def test_other_partitions_keep_the_producer_id_that_they_began_with():
@@ -440,17 +440,6 @@ def test_only_the_record_that_is_too_large_fails_and_the_sequence_has_no_gap(nam
     assert box.used_bytes == 0 and box.numbering.identity == Identity(7, 0)
 
 
-def test_a_batch_in_doubt_that_is_then_too_large_does_not_reuse_its_numbers():
-    box = accumulator()
-    put(box, b"a", b"b")
-    batch = only_batch(box)
-    hung_up(box, batch)
-    answered(box, only_batch(box, now=1), "MESSAGE_TOO_LARGE")
-    assert box.numbering.identity is None
-    box.numbering.identity = Identity(8, 0)
-    assert content(only_batch(box)) == ((8, 0, 0), [b"a"])
-
-
 def test_the_records_that_the_broker_names_fail_and_the_others_go_again():
     box = accumulator()
     put(box, b"a", b"bad", b"c", b"worse", b"e")
@@ -500,7 +489,9 @@ def test_a_batch_fails_at_its_deadline_with_the_last_failure():
     assert outcome.waiters == [b"a"] and isinstance(outcome.error, DeadlineError)
     assert outcome.error.cause is HUNG_UP and "hung up" in str(outcome.error)
     # It may be in the log, so the next batch can't go on with its number.
-    assert box.numbering.identity is None and box.used_bytes == 0
+    assert box.used_bytes == 0
+    put(box, b"b")
+    assert content(only_batch(box, now=11)) == ((7, 1, 0), [b"b"])
 
 
 def test_a_batch_that_was_never_sent_leaves_the_sequence_alone():
@@ -523,9 +514,7 @@ def test_a_batch_in_flight_at_its_deadline_holds_its_partition_until_its_request
     assert outcome.waiters == [b"a"] and box.expire(10) == []
     assert box.ready(10, leader_is(1)) == {}
     assert answered(box, batch, name, now=11) == []
-    assert (box.numbering.identity is None) == renews
-    box.numbering.identity = Identity(8, 0)
-    assert content(only_batch(box, now=12)) == ((8, 0, 0) if renews else (7, 0, 1), [b"b"])
+    assert content(only_batch(box, now=12)) == ((7, 1, 0) if renews else (7, 0, 1), [b"b"])
 
 
 def test_everything_can_be_failed_at_once():

@@ -185,7 +185,8 @@ def test_a_new_leader_that_the_old_one_tells_gets_the_batch_at_once():
         cluster.move("t", 0, 2)
         asked = len(cluster.seen("metadata"))
         assert (yield gen.with_timeout(datetime.timedelta(seconds=2), producer.produce("t", b"2"))).offset == 1
-        assert len(cluster.seen("metadata")) == asked
+        # The only metadata request verifies the new connection.
+        assert cluster.seen("metadata")[asked:] == cluster.brokers[1].seen("metadata")[-1:]
         yield producer.close()
 
 
@@ -212,8 +213,7 @@ def test_a_batch_is_given_up_after_the_delivery_time_out_and_the_sequence_starts
         cluster.brokers[0]._next["produce"].clear()
         yield producer.produce("t", b"1")
         assert values_in(cluster.log("t")) == [b"0", b"1"]
-        (first, _, _, _), (second, _, sequence, _) = numbers_in(cluster.log("t"))
-        assert first != second and sequence == 0
+        assert [numbers[:3] for numbers in numbers_in(cluster.log("t"))] == [(1001, 0, 0), (1001, 1, 0)]
         logbook.expect("t[0]")
         yield producer.close()
 
@@ -233,7 +233,7 @@ def test_a_batch_in_flight_is_given_up_in_time_too(logbook):
 
 @pytest.mark.parametrize("code", [UNKNOWN_PRODUCER_ID, OUT_OF_ORDER])
 @on_loop(timeout=10)
-def test_a_producer_id_that_the_broker_has_forgotten_is_replaced(code):
+def test_epoch_is_bumped_when_the_broker_has_lost_the_sequence(code):
     with one_topic() as cluster:
         producer = yield connected(cluster)
         yield producer.produce("t", b"0")
@@ -241,9 +241,7 @@ def test_a_producer_id_that_the_broker_has_forgotten_is_replaced(code):
         results = yield [producer.produce("t", b"%d" % number) for number in (1, 2)]
         assert [each.offset for each in results] == [1, 2]
         yield producer.produce("t", b"3")
-        first, second, third = numbers_in(cluster.log("t"))
-        assert first[0] != second[0] and second[2:] == (0, 2)
-        assert third[0] == second[0] and third[2:] == (2, 1)
+        assert numbers_in(cluster.log("t")) == [(1001, 0, 0, 1), (1001, 1, 0, 2), (1001, 1, 2, 1)]
         yield producer.close()
 
 
@@ -393,18 +391,23 @@ def test_halfway_through_an_upgrade_nothing_is_lost_doubled_or_out_of_order(logb
             if number % 50 == 0:
                 yield gen.sleep(0.002)
                 cluster.move("t", chance.randrange(4), chance.randrange(3) + 1)
-        sent, refused = set(), 0
+        sent, uncertain, refused = set(), set(), 0
         for number, future in enumerate(futures):
             try:
                 yield future
                 sent.add(number)
             except exc.ProduceError as error:
+                if isinstance(error.cause, exc.UncertainError):
+                    # Its batch was rejected after a disconnect or a leader change.
+                    uncertain.add(number)
+                    continue
                 assert "headers" in str(error) or isinstance(error.cause, exc.RecordTooLargeError)
                 refused += 1
         for partition in range(4):
             values = [int(value) for value in values_in(cluster.log("t", partition))]
-            assert values == [number for number in range(partition, 3000, 4) if number in sent]
-        assert refused < 100 and producer.unsent_count == 0
+            stored = sent | uncertain.intersection(values)
+            assert values == [number for number in range(partition, 3000, 4) if number in stored]
+        assert refused < 100 and len(sent) > 2000 and producer.unsent_count == 0
         logbook.allow("t[")
         yield producer.close()
 

@@ -115,7 +115,7 @@ def test_a_batch_that_may_be_in_a_log_that_has_forgotten_its_producer_fails():
     put(box, b"b")
     hung_up(box, only_batch(box))
     (outcome,) = answered(box, only_batch(box, now=1), "UNKNOWN_PRODUCER_ID")
-    assert outcome.waiters == [b"b"] and outcome.error.name == "UNKNOWN_PRODUCER_ID"
+    assert outcome.waiters == [b"b"] and outcome.error.cause.name == "UNKNOWN_PRODUCER_ID"
     assert box.numbering.identity is None
 
 

@@ -1,6 +1,7 @@
 """Invariant: every record finishes once, none is written twice, and acknowledged ones are in the log in order."""
 import pytest
 
+from kiel.exc import DeadlineError, UncertainError
 from kiel.producing.sequences import Sequences
 from tests.producing.simulation import INVALID, OVERSIZED, Simulation, TransactionSimulation
 
@@ -13,7 +14,7 @@ SCENARIOS = {
     "restarts": (["restart", "other_producer"], False),
     "transient faults": (TRANSIENT, False),
     "splitting": (["bad_records"], False),
-    "splitting with transient faults": (TRANSIENT + ["bad_records"] * 2, False),
+    "splitting with transient faults": (TRANSIENT + ["bad_records"] * 2, True),
     "idle producer expires": (["lose_idle_state", "reject", "reject", "move_leader"], False),
     "busy producer expires": (["lose_state", "reject", "bad_records", "other_producer"], True),
     "lost state and lost rejection": (["lose_state_and_rejection"], True),
@@ -22,13 +23,17 @@ SCENARIOS = {
 }
 
 
-def check(simulation, may_fail):
+def check(simulation, may_fail, may_lose_state=False):
     assert sorted(sum(simulation.acknowledged, list(simulation.failed))) == simulation.produced
     assert simulation.accumulator.used_bytes == 0
     for log, acknowledged in zip(simulation.logs, simulation.acknowledged):
         values = [value for value in log.values if value]
         assert len(set(values)) == len(values)
+        assert may_lose_state or values == sorted(values)
         assert [value for value in values if value not in simulation.failed] == acknowledged == sorted(acknowledged)
+    uncertain = (DeadlineError, UncertainError)
+    definite = {value for value, error in simulation.failed.items() if not isinstance(error, uncertain)}
+    assert not any(definite.intersection(log.values) for log in simulation.logs)
     assert may_fail or all(value.endswith((OVERSIZED, INVALID)) for value in simulation.failed)
 
 
@@ -43,7 +48,7 @@ def test_idempotent_producer(name, seeds):
     for seed in seeds:
         print("seed %d" % seed)
         simulation = Simulation(seed, faults, max_in_flight=8 if seed % 2 else 5).run()
-        check(simulation, may_fail)
+        check(simulation, may_fail, any("lose" in fault for fault in faults))
         deepest = max(deepest, simulation.deepest)
     assert deepest == 5
 

@@ -1,0 +1,107 @@
+"""Opens the connections that carry batches, and verifies each before its first batch.
+
+Every cluster issues producer ids from 0. If the cluster behind an address has been replaced, another producer there can
+have this producer's id, and the broker would acknowledge new batches as its duplicates without storing them. Reaching
+another cluster takes a new connection, so an idempotent producer first requests metadata on each one. The cluster id
+reveals a replacement. So do the topic ids, if a broker was wiped and formatted with the same cluster id.
+"""
+
+import logging
+
+from tornado import gen
+
+from kiel import clock
+from kiel.exc import KielError
+
+if False:  # type checking only: Python 2.7 has no typing module
+    from typing import Any, Callable, Dict, Set  # noqa: F401
+
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.producing.batching import Accumulator  # noqa: F401
+    from kiel.producing.broker_availability import Availability  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+
+class LeaderConnections(object):
+    """:param client: the producer
+    :param on_ready: called when waiting batches should be considered again
+    :param on_failure: called with a broker id and the error when a connection attempt fails
+    """
+
+    def __init__(self, client, tasks, accumulator, availability, on_ready, on_failure):
+        # type: (Any, Tasks, Accumulator, Availability, Callable[[], None], Callable[[int, KielError], None]) -> None
+        self._client = client
+        self._tasks = tasks
+        self._accumulator = accumulator
+        self._availability = availability
+        self._on_ready = on_ready
+        self._on_failure = on_failure
+        self._verified = {}  # type: Dict[int, Connection]
+        self._opening = set()  # type: Set[int]
+
+    def get(self, broker_id):
+        # type: (int) -> Any
+        """Return the broker's Connection if it may carry batches now, otherwise None."""
+        cluster, sequences = self._client.cluster, self._accumulator.numbering
+        connection = cluster.connected(broker_id)
+        if connection is None or connection is self._verified.get(broker_id) or not sequences.is_on:
+            return connection
+        is_source = connection is cluster.metadata_source
+        if is_source and sequences.identity is None and not self._accumulator.sequenced_topics():
+            # It has reported the cluster id, and the producer has no state that could be stale.
+            self._verified[broker_id] = connection
+            return connection
+        return None
+
+    def reset(self):
+        # type: () -> None
+        """Verify every connection again before it is used."""
+        self._verified.clear()
+
+    def open_needed(self):
+        # type: () -> None
+        """Connect to the leaders that batches wait for, and to failed brokers, which the partitioner avoids."""
+        failed = [each for each in self._availability.silent() if not self._accumulator.has_retry_for(each)]
+        for broker_id in self._accumulator.unconnected.union(failed) - self._opening:
+            self._tasks.spawn(self._open_with_retries(broker_id))
+
+    @gen.coroutine
+    def open(self, broker_id):
+        # type: (int) -> Any
+        """Connect to the broker and verify the connection, or raise KielError."""
+        cluster = self._client.cluster
+        yield cluster.connection(broker_id)
+        if self.get(broker_id) is None:
+            topics = self._accumulator.sequenced_topics()
+            self._verified[broker_id] = yield cluster.refresh_from(broker_id, topics)
+            if any(topic not in cluster.topics for topic in topics):
+                self._accumulator.numbering.distrust()
+
+    @gen.coroutine
+    def _open_with_retries(self, broker_id):
+        # type: (int) -> Any
+        cluster, attempt = self._client.cluster, 0
+        self._opening.add(broker_id)
+        self._availability.connecting(broker_id, clock.now())
+        try:
+            while not cluster.stopped:
+                try:
+                    yield self.open(broker_id)
+                    break
+                except KielError as error:
+                    log.debug("broker %d is unreachable: %s", broker_id, error)
+                    self._on_failure(broker_id, error)
+                if broker_id in self._accumulator.unconnected:
+                    # Its partitions may have another leader.
+                    yield cluster.heal()
+                yield self._tasks.sleep_unless_closed(self._tasks.backoff(attempt))
+                if broker_id not in cluster.brokers:
+                    break
+                attempt += 1
+        finally:
+            self._opening.remove(broker_id)
+        if not self._accumulator.has_retry_for(broker_id):
+            self._availability.forgive(broker_id)
+        self._on_ready()

@@ -1,0 +1,61 @@
+"""A coordinator request that arrives after its own retry must not affect the next transaction."""
+
+import pytest
+
+from tests.support.loop import on_loop
+from tests.support.scripted import Error, HangUp
+from tests.support.transactional import KAFKA_2_4, PROTOCOLS, begun, connected, ended, scripted, sent
+
+COORDINATOR_LOAD_IN_PROGRESS = 14
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("first, second", [("commit", "abort"), ("abort", "commit")])
+@on_loop()
+def test_delayed_end_txn_does_not_end_the_next_transaction(protocol, first, second):
+    with scripted(protocol) as cluster:
+        (broker,) = cluster.brokers
+        producer = yield connected(cluster)
+        broker.on("end_txn", [HangUp()])
+        transaction = yield begun(producer)
+        yield transaction.produce("t", b"first")
+        yield getattr(transaction, first)()
+        transaction = yield begun(producer)
+        yield transaction.produce("t", b"debit")
+        assert broker.usual(broker.seen("end_txn")[0]).error_code
+        yield transaction.produce("t", b"credit")
+        yield getattr(transaction, second)()
+        assert ended(cluster)[1:] == [("committed" if second == "commit" else "aborted", [b"debit", b"credit"])]
+        yield producer.close()
+
+
+@pytest.mark.parametrize(
+    "protocol, api, answer, bumps",
+    [
+        (1, "end_txn", HangUp(), 1),
+        (1, "add_partitions_to_txn", HangUp(), 1),
+        (1, "end_txn", Error(COORDINATOR_LOAD_IN_PROGRESS), 0),
+        (2, "end_txn", HangUp(), 0),
+    ],
+)
+@on_loop()
+def test_epoch_is_bumped_once_after_an_unanswered_request(protocol, api, answer, bumps):
+    with scripted(protocol) as cluster:
+        producer = yield connected(cluster)
+        cluster.brokers[0].on(api, [answer])
+        for _ in range(3):
+            yield sent(producer, b"value")
+        assert len(cluster.seen("init_producer_id")) == 1 + bumps
+        yield producer.close()
+
+
+@on_loop()
+def test_producer_keeps_its_epoch_before_kafka_2_5():
+    with scripted(0, KAFKA_2_4) as cluster:
+        producer = yield connected(cluster)
+        cluster.brokers[0].on("end_txn", [HangUp()])
+        yield sent(producer, b"first")
+        yield sent(producer, b"second")
+        assert ended(cluster) == [("committed", [b"first"]), ("committed", [b"second"])]
+        assert len(cluster.seen("init_producer_id")) == 1
+        yield producer.close()

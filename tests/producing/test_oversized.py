@@ -1,0 +1,148 @@
+"""A broker that closes the connection on oversized requests, and disconnects that only look like it."""
+
+import pytest
+
+from kiel import exc
+from tests.support.logs import values_in
+from tests.support.loop import on_loop
+from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, HangUp, Late
+from tests.support.transactional import PROTOCOLS, begun, connected, ended, scripted, sent
+from tests.support.waiting import failure
+
+LIMIT = 20000
+BATCH_BYTES = 10000
+LARGE = b"x" * 30000
+
+
+def limited(call):
+    size = sum(len(part.records) for topic in call.body.topic_data for part in topic.partition_data)
+    return HangUp() if size > LIMIT else None
+
+
+def idempotent(cluster, **options):
+    return connected(cluster, transactional_id=None, batch_bytes=BATCH_BYTES, **options)
+
+
+@pytest.mark.parametrize("versions", [KAFKA_4_4, KAFKA_0_10], ids=["4.4", "0.10"])
+@on_loop()
+def test_oversized_record_fails_alone_as_uncertain(versions, logbook):
+    with scripted(versions=versions) as cluster:
+        cluster.brokers[0].on("produce", limited)
+        producer = yield idempotent(cluster)
+        before, large, after = [producer.produce("t", value) for value in (b"before", LARGE, b"after")]
+        error = yield failure(large)
+        assert isinstance(error.cause, exc.UncertainError)
+        assert "a record of 300" in str(error) and "max_request_bytes" in str(error)
+        yield [before, after]
+        assert values_in(cluster.log("t")) == [b"before", b"after"]
+        logbook.expect("socket.request.max.bytes")
+        yield producer.close()
+
+
+@on_loop()
+def test_small_records_are_not_pipelined_behind_an_oversized_one(logbook):
+    with scripted() as cluster:
+        cluster.brokers[0].on("produce", lambda call: Late(0.01, limited(call)))
+        producer = yield idempotent(cluster, batch_size=1)
+        yield producer.produce("t", b"first")
+        large = producer.produce("t", LARGE)
+        yield [producer.produce("t", b"%d" % number) for number in range(3)]
+        assert isinstance((yield failure(large)).cause, exc.UncertainError)
+        assert values_in(cluster.log("t")) == [b"first", b"0", b"1", b"2"]
+        logbook.expect("socket.request.max.bytes")
+        yield producer.close()
+
+
+@on_loop(timeout=30)
+def test_many_oversized_records_do_not_make_small_ones_expire(logbook):
+    with scripted() as cluster:
+        cluster.brokers[0].on("produce", limited)
+        producer = yield idempotent(cluster, delivery_timeout_ms=4000, retry_backoff_ms=200, retry_backoff_max_ms=200)
+        error = yield failure(producer.produce_many("t", [LARGE] * 20 + [b"small"]))
+        assert (error.acknowledged, error.failed) == (1, 20)
+        logbook.expect("socket.request.max.bytes")
+        yield producer.close()
+
+
+@pytest.mark.parametrize("values, size", [([LARGE], "a record of 300"), ([b"x" * 3000] * 10, "a batch of 30")])
+@on_loop()
+def test_batch_that_blocks_no_smaller_record_is_retried_until_its_delivery_timeout(values, size, logbook):
+    with scripted() as cluster:
+        cluster.brokers[0].on("produce", limited)
+        producer = yield connected(cluster, transactional_id=None, delivery_timeout_ms=1000)
+        error = yield failure(producer.produce_many("t", values))
+        assert isinstance(error.cause, exc.DeadlineError) and size in str(error)
+        logbook.expect("set max_request_bytes below that limit")
+        yield producer.close()
+
+
+@on_loop()
+def test_batches_share_smaller_requests_after_disconnects():
+    with scripted(partitions=8) as cluster:
+        cluster.brokers[0].on("produce", limited)
+        producer = yield idempotent(cluster)
+        values = [b"%3000d" % number for number in range(16)]
+        yield [producer.produce("t", value, partition=number % 8) for number, value in enumerate(values)]
+        for partition in range(8):
+            assert values_in(cluster.log("t", partition)) == values[partition::8]
+        yield producer.close()
+
+
+@on_loop()
+def test_max_request_bytes_limits_batches():
+    with scripted() as cluster:
+        cluster.brokers[0].on("produce", limited)
+        producer = yield connected(cluster, transactional_id=None, max_request_bytes=LIMIT)
+        values = [b"%3000d" % number for number in range(16)]
+        yield [producer.produce("t", value) for value in values]
+        assert values_in(cluster.log("t")) == values and cluster.brokers[0].accepted == 1
+        yield producer.close()
+
+
+@pytest.mark.parametrize("values", [[LARGE], [LARGE, LARGE + b"!"], [b"small"] * 2], ids=["one", "two", "small"])
+@on_loop()
+def test_repeated_disconnects_neither_fail_nor_duplicate_records(values):
+    def append_and_disconnect(call):
+        cluster.brokers[0].usual(call)
+        return HangUp()
+
+    with scripted() as cluster:
+        cluster.brokers[0].on("produce", append_and_disconnect, times=8)
+        producer = yield idempotent(cluster)
+        yield [producer.produce("t", value) for value in values]
+        assert values_in(cluster.log("t")) == values
+        yield producer.close()
+
+
+@on_loop()
+def test_wrongly_suspected_record_does_not_take_the_next_one_with_it(logbook):
+    def append_and_disconnect(call):
+        cluster.brokers[0].usual(call)
+        return limited(call)
+
+    with scripted() as cluster:
+        cluster.brokers[0].on("produce", append_and_disconnect)
+        producer = yield idempotent(cluster)
+        large = producer.produce("t", LARGE)
+        assert (yield producer.produce("t", b"next")).offset == 1
+        assert isinstance((yield failure(large)).cause, exc.UncertainError)
+        assert values_in(cluster.log("t")) == [LARGE, b"next"]
+        logbook.expect("the outcome is unknown")
+        yield producer.close()
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@on_loop()
+def test_oversized_record_aborts_only_its_transaction(protocol, logbook):
+    with scripted(protocol) as cluster:
+        cluster.brokers[0].on("produce", limited)
+        producer = yield connected(cluster, batch_bytes=BATCH_BYTES)
+        transaction = yield begun(producer)
+        transaction.produce("t", LARGE)
+        transaction.produce("t", b"small")
+        error = yield failure(transaction.commit())
+        assert isinstance(error, exc.TransactionAbortedError) and "a record of 300" in str(error)
+        logbook.expect("socket.request.max.bytes")
+        yield sent(producer, b"next")
+        assert ended(cluster)[-1] == ("committed", [b"next"])
+        yield producer.close()
