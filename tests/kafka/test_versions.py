@@ -11,6 +11,7 @@ import time
 from contextlib import closing
 
 import pytest
+import six
 from kazoo.client import KazooClient
 from tornado import gen
 
@@ -392,6 +393,17 @@ def test_transactions(kafka, note):
         assert (yield needed(producer.connect())) == "0.11"
         note("transactions", "0.11")
     yield producer.close()
+
+
+@on_loop(timeout=100)
+def test_delayed_requests_are_fenced(kafka, logbook):
+    if six.PY2 or kafka.number < (2, 8):
+        pytest.skip("the intercepting proxy needs Python 3 and flexible versions")
+    from tests.support import delayed_requests
+
+    yield delayed_requests.check_failed_record_is_fenced(kafka.bootstrap[0], "delayed-produce")
+    yield delayed_requests.check_delayed_commit_is_fenced(kafka.bootstrap[0], "delayed-commit")
+    logbook.expect("the outcome is unknown")
 
 
 def test_all_of_them_are_there():
