@@ -60,7 +60,7 @@ class SingleConsumer(BaseConsumer):
     @gen.coroutine
     def _connect(self):
         yield super(SingleConsumer, self)._connect()
-        self.cluster.on_change.append(self._add_new_partitions)
+        self.cluster.on_change.append(lambda: self._add_new_partitions(self.cluster.updated_topics))
 
     def consume(self, topic, start=None, max_records=None):
         _check_start(start)
@@ -102,7 +102,7 @@ class SingleConsumer(BaseConsumer):
             except (UnknownTopicError, DeadlineError, NoBrokersError):
                 return
             self.synced_offsets.add(topic)
-            self._add_new_partitions()
+            self._add_new_partitions([topic])
 
     @gen.coroutine
     def _begin(self, topic, start, deadline):
@@ -151,7 +151,7 @@ class SingleConsumer(BaseConsumer):
         offsets.update({partition: result.offset for (_, partition), result in found.items() if result is not None})
         self._fetcher.add_partitions(topic, offsets, timestamp)
         self.synced_offsets.add(topic)
-        self._add_new_partitions()
+        self._add_new_partitions([topic])
 
     @gen.coroutine
     def _partitions(self, topic, since):
@@ -177,8 +177,8 @@ class SingleConsumer(BaseConsumer):
             raise UsageError("topic %s has no partitions %r; choose from %r" % (topic, missing, sorted(partitions)))
         return self.partitions[topic]
 
-    def _add_new_partitions(self):
-        for topic in self.synced_offsets:
+    def _add_new_partitions(self, topics=None):
+        for topic in self.synced_offsets if topics is None else self.synced_offsets.intersection(topics):
             new = set(self.cluster.topics.get(topic, ())) - set(self._fetcher.readers.get(topic, ()))
             if self.partitions is not None:
                 new.intersection_update(self.partitions[topic])

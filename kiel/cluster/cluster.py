@@ -7,6 +7,7 @@ from tornado import gen, ioloop
 
 from kiel import clock, futures
 from kiel.cluster.broker_rotation import BrokerRotation
+from kiel.cluster.lookup_queue import LookupQueue
 from kiel.cluster.reconnect_backoff import Reachability, no_brokers
 from kiel.cluster.topic_metadata import API, TopicMetadataCache, read_partitions
 from kiel.connection.attempts import Attempts
@@ -32,7 +33,7 @@ STAGGER, PATIENCE = 1.0, 3.0
 # So many known brokers are tried before the addresses that the application gave.
 KNOWN_FIRST = 3
 
-# How often metadata may be asked for in any one second, however many retries want it.
+# The rate limit for metadata refreshes. Repeated topic lookups have their own, so that they never delay a refresh.
 REFRESHES_PER_SECOND = 10
 
 # What was told of a topic is kept for so long after it has gone, in case that it comes back.
@@ -56,8 +57,9 @@ class Cluster(object):
     If ``auto_create`` says so, brokers may create topics that don't exist: those that a ``topic()`` waits for, and
     those in the set that the function ``needed`` gives.
     ``topics``, ``topic_errors``, ``topic_ids``, ``current_ids`` and ``topic_names`` come from the
-    TopicMetadataCache. The functions in ``on_replaced`` are called with the set of recreated topics, or with None if
-    the whole cluster was replaced.
+    TopicMetadataCache. The callbacks in ``on_change`` run after each update; ``updated_topics`` then lists the topics
+    that it covered, or is None after a full refresh. Those in ``on_replaced`` run first, with the set of recreated
+    topics, or with None if the whole cluster was replaced.
 
     :param addresses: [(host, port)] to start from; they are used again whenever no known broker answers
     :param settings: what each connection needs (kiel.connection.Settings)
@@ -79,7 +81,7 @@ class Cluster(object):
         self.auto_create, self.needed = False, set
         self._awaited = collections.Counter()  # {topic: number of calls of topic() that wait for it}
         self.wants, self.has_listed_all = None, False
-        self.on_change, self.on_replaced = [], []
+        self.on_change, self.on_replaced, self.updated_topics = [], [], None
         self._addresses = addresses
         self._settings = settings
         self._retry_delay = retry_delay
@@ -99,6 +101,9 @@ class Cluster(object):
         self.stopped = False
         self._stopping = futures.Bell()
         self._unreachable = False
+        self._failure = None  # the error of the latest Metadata request, if no broker responded
+        self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
+        self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
 
     @gen.coroutine
     def start(self):
@@ -111,7 +116,7 @@ class Cluster(object):
         self._stopping.ring()
         if self._aging is not None:
             self._loop.remove_timeout(self._aging)
-        under_way = list(self._opening.values())
+        under_way = list(self._opening.values()) + [self._first_lookups.running, self._repeated_lookups.running]
         self._attempts.alive.is_over = True
         for each in list(self._attempts.alive):
             each.close()
@@ -192,37 +197,64 @@ class Cluster(object):
         doesn't exist, or isn't ready, after `timeout_ms` (UnknownTopicError, or DeadlineError with the last failure).
         """
         _check_name(name)
+        is_first = name not in self._tracked or name in self._first_lookups
         self._tracked.add(name)
         self._awaited[name] += 1
         try:
-            found = yield self._await_topic(name, timeout_ms)
+            found = yield self._await_topic(name, timeout_ms, is_first)
         finally:
-            self._awaited -= collections.Counter([name])
+            self._awaited[name] -= 1
+            if not self._awaited[name]:
+                del self._awaited[name]
         raise gen.Return(found)
 
     @gen.coroutine
-    def _await_topic(self, name, timeout_ms):
+    def _await_topic(self, name, timeout_ms, is_first):
         deadline = clock.now() + timeout_ms / 1000.0
         attempt, cause = 0, None
         while name not in self.topics:
+            self._check_running()
+            if attempt and clock.now() >= deadline:
+                raise self._not_ready(name, timeout_ms, cause)
+            lookups = self._first_lookups if is_first and not attempt else self._repeated_lookups
             # A refusal from before isn't raised unasked: it may have been lifted since.
             try:
-                yield futures.within(deadline - clock.now(), self.refresh())
+                yield futures.within(deadline - clock.now(), lookups.add(name))
                 cause = self.topic_errors.get(name)
             except gen.TimeoutError:
-                raise self._not_ready(name, timeout_ms, cause)
+                raise self._not_ready(name, timeout_ms, cause or self._retriable_error(name))
             except NoBrokersError as failure:
                 cause = failure
             if name in self.topics:
                 break
             if isinstance(cause, BrokerError) and not cause.retriable:
                 raise cause
-            pause = self._retry_delay(attempt)
+            yield self._sleep(min(self._retry_delay(attempt), deadline - clock.now()))
             attempt += 1
-            if clock.now() + pause > deadline:
-                raise self._not_ready(name, timeout_ms, cause)
-            yield self._stopping.wait(pause)
         raise gen.Return(self.topics[name])
+
+    @gen.coroutine
+    def _look_up(self, names):
+        """Request the metadata of these topics only. Brokers may create those that a call still waits for."""
+        self._check_running()
+        creatable = {name for name in names if self.auto_create and name in self._awaited}
+        for group, creates in (sorted(creatable), True), ([name for name in names if name not in creatable], False):
+            if group:
+                yield self._learn(group, creates=creates)
+
+    def _sleep(self, seconds):
+        return futures.resolved(None) if self.stopped else self._stopping.wait(seconds)
+
+    def timeout_error(self, name, timeout_ms):
+        """Return the error for a caller that has waited `timeout_ms` for the topic, and stops waiting."""
+        return self._not_ready(name, timeout_ms, self._retriable_error(name))
+
+    def _retriable_error(self, name):
+        """Return the latest reason why the topic has no metadata, if a retry can resolve it."""
+        if isinstance(self._failure, NoBrokersError):
+            return self._failure
+        error = self.topic_errors.get(name)
+        return error if error is not None and error.retriable else None
 
     def _not_ready(self, name, timeout_ms, cause):
         if isinstance(cause, (UnknownTopicError, NoBrokersError)):
@@ -284,7 +316,7 @@ class Cluster(object):
         if answer.connection.cause is not None:
             raise answer.connection.cause
         self._take(answer, False)
-        self._tell_change()
+        self._tell_change(names)
         raise gen.Return(answer.connection)
 
     @gen.coroutine
@@ -293,12 +325,17 @@ class Cluster(object):
         if len(self._refreshes) == REFRESHES_PER_SECOND and not self.stopped:
             yield self._stopping.wait(max(0, self._refreshes[0] + 1 - clock.now()))
         self._check_running()
-        names = sorted(self._tracked)
-        asked = chosen or (names if self.wants is None else None)
-        yield self._learn(asked, names, is_about_all=not chosen)
+        asked = chosen or self._all_topics()
+        self._refreshes.append(clock.now())
+        yield self._learn(asked, is_about_all=not chosen)
         missing = self._to_create(asked) if self.auto_create and asked and not self.stopped else ()
         if missing:
-            yield self._learn(missing, names, creates=True)
+            self._refreshes.append(clock.now())
+            yield self._learn(missing, creates=True)
+
+    def _all_topics(self):
+        """Return the topics of a full refresh; None means every topic in the cluster."""
+        return sorted(self._tracked) if self.wants is None else None
 
     def _to_create(self, asked):
         """Which of the topics that don't exist are to be: one that was deleted isn't brought back by being known."""
@@ -306,26 +343,29 @@ class Cluster(object):
         return sorted(missing & self.needed().union(self._awaited)) if missing else ()
 
     @gen.coroutine
-    def _learn(self, asked, names, is_about_all=False, creates=False):
+    def _learn(self, asked, is_about_all=False, creates=False):
         """Take in an answer about the topics `asked` for (None: all), which brokers may create if it `creates` them."""
-        self._refreshes.append(clock.now())
-        answer = yield self._ask_anyone(asked, self._candidates(names), creates)
+        answer = yield self._ask_anyone(asked, self._candidates(), creates)
         starts_over = answer.response.error_code == REBOOTSTRAP
         if starts_over:
             log.info("broker at %s asked this client to bootstrap again", answer.connection.address)
+        if starts_over or (not is_about_all and self._is_foreign(answer.response)):
+            # All cached metadata is about to be discarded, so the response must cover every topic.
             answer.connection.close()
-            answer = yield self._ask_anyone(asked, self._addresses, creates)
+            asked, is_about_all = self._all_topics(), True
+            answer = yield self._ask_anyone(asked, self._addresses, False)
         yield futures.in_slices(read_partitions(answer.response, self._is_followed))
         self._check_running(answer.connection if answer.broker_id is None else None)
         self._take(answer, starts_over or self._is_foreign(answer.response))
         self.answers += is_about_all
         # At once: nothing is to be sent by the ids of new topics for what was read of the old ones.
-        self._tell_change()
+        self._tell_change(None if is_about_all else asked)
 
-    def _candidates(self, names):
+    def _candidates(self):
         """Whom to ask for metadata, in order: ids of brokers, and the addresses that the application gave."""
+        # A request for a new topic is not a repetition, so a change in the topic count resets the rotation.
         known = [
-            each for each in self.in_turn(API, tuple(names))
+            each for each in self.in_turn(API, len(self._tracked))
             if (each, None) in self._connections or self._reach.pause(each) <= 0
         ]  # fmt: skip
         count = len([each for each in known if (each, None) in self._connections]) + KNOWN_FIRST
@@ -343,6 +383,7 @@ class Cluster(object):
         self._check_running(answer and answer.connection)
         if answer is None:
             error, told = no_brokers(failures)
+            self._failure = told
             if not self._unreachable:
                 self._unreachable = True
                 log.warning("%s", error)
@@ -407,7 +448,7 @@ class Cluster(object):
             self._topics.start_over()
             self.brokers = {}
         if self._unreachable:
-            self._unreachable = False
+            self._unreachable, self._failure = False, None
             log.info("brokers are reachable again")
         self._source, self.metadata_source = answer.connection.address, answer.connection
         self.controller_id, self.cluster_id = response.controller_id, response.cluster_id
@@ -425,7 +466,8 @@ class Cluster(object):
             self._forget_missed()
         if response.brokers:
             # A broker that lags may not know another one that leads something by now.
-            kept = self._topics.leaders().intersection(self.brokers)
+            unlisted = set(self.brokers).difference(each.node_id for each in response.brokers)
+            kept = unlisted & self._topics.leaders() if unlisted else ()
             self.brokers = {each: self.brokers[each] for each in kept}
             for each in response.brokers:
                 self.brokers[each.node_id] = Broker(each.node_id, each.host, each.port, each.rack)
@@ -478,9 +520,10 @@ class Cluster(object):
         for each in endpoints:
             self.brokers[each.node_id] = Broker(each.node_id, each.host, each.port, each.rack)
         if self._topics.follow(leaders, self.brokers):
-            self._tell_change()
+            self._tell_change({topic for topic, _ in leaders})
 
-    def _tell_change(self):
+    def _tell_change(self, topics):
+        self.updated_topics = topics
         for callback in list(self.on_change):
             callback()
 

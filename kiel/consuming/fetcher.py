@@ -325,6 +325,8 @@ class Fetcher(object):
 
     def _metadata_changed(self):
         cluster = self._client.cluster
+        if cluster.updated_topics is not None and not any(topic in self.readers for topic in cluster.updated_topics):
+            return
         unknown = {
             topic for topic in self.readers
             if topic not in cluster.topics and isinstance(cluster.topic_errors.get(topic), UnknownTopicError)

@@ -264,7 +264,7 @@ def test_only_the_topics_in_use_are_asked_for():
         yield cluster.topic("a", 1000)
         cluster.forget("a")
         yield cluster.refresh()
-        assert [asked(call) for call in broker.seen("metadata")] == [[], ["a"], ["a", "b"], ["b"]]
+        assert [asked(call) for call in broker.seen("metadata")] == [[], ["a"], ["b"], ["b"]]
         assert set(cluster.topics) == {"b"}
         yield cluster.stop()
 
