@@ -45,6 +45,9 @@ class Batch(object):
     attempt, and ``was_sent`` is whether any attempt reached a connection. ``counted_bytes`` is how much the sticky
     partitioner has accounted for.
 
+    ``deadline`` is that of the newest record, so that no record expires early. The batch accepts no record whose
+    deadline is after ``max_deadline``. ``is_deadline_stale`` means that ``deadline`` omits the latest records.
+
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be. Unless it
     ``is_unconfirmed``, a broker has answered each such attempt with NOT_LEADER_OR_FOLLOWER. ``is_overtaken`` means that
@@ -56,7 +59,7 @@ class Batch(object):
         "topic", "partition", "builder", "waiters", "timestamps", "cost", "generation", "created", "deadline",
         "most_bytes", "is_full", "sent_bytes", "sent_at", "broker_id", "attempts", "retry_at", "failure", "identity",
         "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_overtaken", "search_range",
-        "is_unconfirmed", "is_oversized", "disconnects",
+        "is_unconfirmed", "is_oversized", "disconnects", "max_deadline", "is_deadline_stale",
     )  # fmt: skip
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -64,6 +67,7 @@ class Batch(object):
         self.topic, self.partition, self.builder = topic, partition, builder
         self.waiters, self.timestamps, self.cost = [], [], 0  # type: List[Any], List[int], int
         self.generation, self.created, self.deadline = generation, created, deadline
+        self.max_deadline, self.is_deadline_stale = deadline, False
         self.most_bytes, self.is_full, self.sent_bytes, self.counted_bytes = most_bytes, False, 0, 0
         self.sent_at = None  # type: Optional[float]
         self.broker_id, self.failure = None, None  # type: Optional[int], Optional[KielError]

@@ -25,6 +25,10 @@ from kiel.protocol import errors, records
 # When nothing is due.
 NEVER = float("inf")
 
+# A batch accepts records for this long after its first one, or for this part of the delivery timeout if that is less.
+# Its records expire together, so this limits how late the first one fails.
+MAX_OPEN_SECONDS, MAX_OPEN_FRACTION = 1.0, 0.1
+
 _NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
 
 # After these a batch may be in the log or not; whatever else ends a request did so before it was sent.
@@ -42,6 +46,7 @@ class Accumulator(object):
     :param backoff: attempt (from 0) -> seconds until a batch is sent again to the same broker
     :param numbering: the producer's Sequences
     :param max_in_flight: the maximum number of in-flight requests per broker
+    :param delivery_timeout: returns the delivery timeout in seconds
 
     ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` says whether batches
     wait for one, and ``unconnected`` has the ids of the leaders whose connection they wait for. ``generation`` counts
@@ -50,7 +55,7 @@ class Accumulator(object):
 
     def __init__(
         self, new_builder, batch_size, batch_bytes, linger, max_request_bytes, backoff, numbering,
-        max_in_flight=pipelining.MAX_IN_FLIGHT
+        max_in_flight=pipelining.MAX_IN_FLIGHT, delivery_timeout=lambda: 0.0
     ):  # fmt: skip
         self._new_builder, self._batch_size, self._batch_bytes = new_builder, batch_size, batch_bytes
         self._linger, self._max_request_bytes, self._max_in_flight = linger, max_request_bytes, max_in_flight
@@ -67,6 +72,9 @@ class Accumulator(object):
         self._sendable = collections.OrderedDict()
         self._in_flight = collections.defaultdict(int)
         self._next_due = self._next_deadline = NEVER
+        self._delivery_timeout = delivery_timeout
+        # The batches that `join` has appended to since the last call of `expire`
+        self._stale_deadlines = []
 
     # -- records come in
 
@@ -92,14 +100,17 @@ class Accumulator(object):
         """
         queue = self._queues.get((topic, partition)) or self._new_queue(topic, partition)
         batch = queue.waiting[-1] if queue.waiting else None
-        is_new = batch is None or not batch.takes(size, generation)
+        is_new = batch is None or not batch.takes(size, generation) or deadline > batch.max_deadline
         if is_new:
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
         self._put(batch, timestamp, key, value, headers, cost, waiter)
         if is_new:
             batch.is_oversized = batch.builder.size > self._batch_bytes
+            batch.max_deadline += max(self._linger, min(MAX_OPEN_SECONDS, MAX_OPEN_FRACTION * self._delivery_timeout()))
             self._enqueue(queue, batch)
+        elif deadline > batch.deadline:
+            batch.deadline = deadline
         if self._is_filled(batch):
             batch.is_full = True
         elif not is_new:
@@ -111,6 +122,7 @@ class Accumulator(object):
         """Do what `append` does where a record of nothing but a value neither begins a batch nor fills it.
 
         False if it would, with nothing changed. `batch` is what `last_batch` gave for the partition.
+        To save reading the clock per record, the next call of `expire` sets the deadline.
         """
         builder = batch.builder
         if (
@@ -119,6 +131,9 @@ class Accumulator(object):
         ):  # fmt: skip
             return False
         self._put(batch, timestamp, None, value, None, cost, waiter)
+        if not batch.is_deadline_stale:
+            batch.is_deadline_stale = True
+            self._stale_deadlines.append(batch)
         return True
 
     def _put(self, batch, timestamp, key, value, headers, cost, waiter):
@@ -391,6 +406,9 @@ class Accumulator(object):
 
     def expire(self, now):
         """[Outcome] of all whose deadline has come, in flight or not."""
+        while self._stale_deadlines:
+            batch = self._stale_deadlines.pop()
+            batch.deadline, batch.is_deadline_stale = max(batch.deadline, now + self._delivery_timeout()), False
         if now < self._next_deadline:
             return []
         outcomes = []
