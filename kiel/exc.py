@@ -365,7 +365,10 @@ class RecordError(KielError):
 
 
 class BufferFullError(KielError):
-    """The producer's buffer is full, because brokers are unavailable or slower than the application."""
+    """The producer's buffer is full, because brokers are unavailable or slower than the application.
+
+    If the records wait for a missing topic or a schema id instead, the message names the topic.
+    """
 
     def __init__(self, buffer_bytes, unsent_count):
         text = "the producer's buffer is full (buffer_bytes=%d, %d records unacknowledged); retry later"

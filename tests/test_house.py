@@ -12,7 +12,7 @@ ROOT = os.path.dirname(os.path.abspath(kiel.__file__))
 PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_counts.py")) + tuple(
     os.path.join("producing", name + ".py")
     for name in (
-        "broker_availability", "batch", "batching", "leader_checks", "sequences", "partitioner",
+        "broker_availability", "batch", "batching", "producer_buffer", "leader_checks", "sequences", "partitioner",
         "sticky_partitioner", "transaction_protocol", "transaction_state", "completion", "pipelining",
         "batch_size_estimator",
     )  # fmt: skip

@@ -75,8 +75,9 @@ class Producer(Client):
     :param required_acks: "all" or -1 (all in-sync replicas), 1 (the leader) or 0. With 0, offsets are reported as -1,
         and the broker acknowledges only a connection's first batch for each partition
     :param ack_timeout: milliseconds that the broker may wait for replicas, capped at ``request_timeout_ms``
-    :param delivery_timeout_ms: time limit for each record, including queueing and retries
-    :param buffer_bytes: limit on unacknowledged bytes; further records wait for buffer space
+    :param delivery_timeout_ms: how long each record may wait and be retried
+    :param buffer_bytes: limit on unacknowledged bytes; further records wait for buffer space. Records that wait for a
+        missing topic or a schema id are counted separately
     :param max_request_bytes: maximum size of a record, and of the batches in a request
     :param enable_idempotence: prevents duplicates from retries (KIP-98). True requires ``required_acks="all"`` and
         Kafka 0.11; None enables it when both hold
@@ -208,7 +209,7 @@ class Producer(Client):
             produced=self._sent_counts.snapshot(),
             refused=dict(self._sent_counts.refused),
             unsent_records=self.unsent_count,
-            buffered_bytes=self._accumulator.used_bytes + self._intake.waiting_bytes,
+            buffered_bytes=self._accumulator.used_bytes + self._intake.buffer.waiting_bytes,
         )
 
     @property
@@ -252,10 +253,16 @@ class Producer(Client):
         return future
 
     def try_produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
-        """Like ``produce``, but raise BufferFullError instead of waiting for buffer space."""
+        """Like ``produce``, but raise BufferFullError instead of waiting for buffer space.
+
+        Records for missing topics have their own buffer, so they do not cause this error for other topics.
+        """
         self.check_usable()
-        if self._intake.is_full:
+        reason = self._intake.refusal(topic)
+        if reason is not None or self._intake.is_full:
             error = BufferFullError(self.buffer_bytes, self.unsent_count)
+            if reason is not None:
+                error.args = ("%s; %s" % (error.args[0], reason),)
             self._outcomes.count_refused(1, error)
             raise error
         return self.produce(topic, message, key, partition, timestamp, headers)

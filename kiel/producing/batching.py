@@ -48,9 +48,11 @@ class Accumulator(object):
     :param max_in_flight: the maximum number of in-flight requests per broker
     :param delivery_timeout: returns the delivery timeout in seconds
 
-    ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` says whether batches
-    wait for one, and ``unconnected`` has the ids of the leaders whose connection they wait for. ``generation`` counts
-    flushes. No batch lingers while ``is_buffer_full``. ``windows`` is {broker id: its PipelineWindow}.
+    ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` is the set of topics
+    whose batches wait for one, and ``unconnected`` has the ids of the leaders whose connection they wait for.
+    ``generation`` counts flushes. No batch lingers while ``is_buffer_full``. ``windows`` is {broker id: its
+    PipelineWindow}. ``stranded`` is {topic that has lost its metadata: bytes of its batches}, and ``stranded_bytes`` is
+    their sum.
     """
 
     def __init__(
@@ -61,10 +63,10 @@ class Accumulator(object):
         self._linger, self._max_request_bytes, self._max_in_flight = linger, max_request_bytes, max_in_flight
         self.numbering, self.windows = numbering, collections.defaultdict(lambda: pipelining.PipelineWindow(0))
         self._completion = completion.BatchCompletion(numbering, backoff, self._release)
-        self.used_bytes = 0
+        self.used_bytes = self.stranded_bytes = 0
+        self.stranded = {}
         self.generation = 0
-        self.lacks_leader = self.is_buffer_full = False
-        self.unconnected = set()
+        self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
         self._queues = {}
         # {topic: SizeLimit}, where a batch was too large
         self._limits = {}
@@ -173,6 +175,19 @@ class Accumulator(object):
         queue = self._queues.get((topic, partition))
         return queue.unacknowledged() if queue is not None else (None, 0)
 
+    def strand(self, topics):
+        """Count the batches of a set of topics that have lost their metadata. Append nothing until `unstrand`."""
+        self.stranded.update(dict.fromkeys(topics, 0))
+        for queue in six.itervalues(self._queues):
+            if queue.topic in topics:
+                cost = sum(batch.cost for batch in queue.batches())
+                self.stranded[queue.topic] += cost
+                self.stranded_bytes += cost
+
+    def unstrand(self, topic):
+        """Count the topic's batches like all others again."""
+        self.stranded_bytes -= self.stranded.pop(topic, 0)
+
     def _new_queue(self, topic, partition):
         queue = self._queues[topic, partition] = Queue(topic, partition)
         return queue
@@ -219,7 +234,7 @@ class Accumulator(object):
         To be called until it gives nothing: what doesn't fit into a request goes into the next.
         """
         requests, sizes = {}, {}
-        self.lacks_leader, self.unconnected, self._next_due = False, set(), NEVER
+        self.lacks_leader, self.unconnected, self._next_due = set(), set(), NEVER
         self.numbering.begin_round()
         for tp, queue in list(self._sendable.items()):
             batch = queue.waiting[0]
@@ -269,7 +284,7 @@ class Accumulator(object):
         return max(batch.created + self._linger, paced)
 
     def _note_no_leader(self, batch):
-        self.lacks_leader = True
+        self.lacks_leader.add(batch.topic)
         if batch.failure is None:
             batch.failure = errors.exception(_NO_LEADER, about=batch.partition_name)
 
@@ -346,8 +361,11 @@ class Accumulator(object):
         self._update(queue)
         return outcomes
 
-    def _release(self, cost):
+    def _release(self, topic, cost):
         self.used_bytes -= cost
+        if topic in self.stranded:
+            self.stranded[topic] -= cost
+            self.stranded_bytes -= cost
 
     def _update_size_limit(self, batch, kind, now):
         # In an uncompressed message set, the limit applies to each message.

@@ -133,11 +133,11 @@ class BatchCompletion(object):
     """Applies results to partition queues. Its methods return the Outcomes of the records that finished.
 
     :param backoff: returns the seconds to wait after an attempt, counted from 0
-    :param release: called with the number of buffer bytes that finished records free
+    :param release: called with the topic and the number of buffer bytes that finished records free
     """
 
     def __init__(self, sequences, backoff, release):
-        # type: (Sequences, Callable[[int], float], Callable[[int], None]) -> None
+        # type: (Sequences, Callable[[int], float], Callable[[str, int], None]) -> None
         self._sequences, self._backoff, self._release = sequences, backoff, release
 
     def complete(self, queue, batch, result, now):
@@ -294,7 +294,7 @@ class BatchCompletion(object):
         self._sequences.release(queue, batch)
         parts = [batch.part(indexes, builder) for indexes, builder in zip(groups, builders)]
         queue.waiting.extendleft(reversed(parts))
-        self._release(batch.cost - sum(part.cost for part in parts))
+        self._release(batch.topic, batch.cost - sum(part.cost for part in parts))
         return []
 
     def _fail_records(self, queue, batch, bad):
@@ -318,7 +318,7 @@ class BatchCompletion(object):
             return []
         if batch.builder.magic == 0:
             timestamps = [NO_TIMESTAMP] * len(timestamps)
-        self._release(batch.cost)
+        self._release(batch.topic, batch.cost)
         batch.waiters, batch.timestamps, batch.cost = [], [], 0
         topic, partition, generation = batch.topic, batch.partition, batch.generation
         cause, is_at_fault = error and _reported(batch, error), isinstance(error, RecordTooLargeError)

@@ -5,8 +5,10 @@ import six
 from tornado import gen
 
 from kiel import callbacks, clock, constants, futures
-from kiel.exc import DeadlineError, KielError, RecordTooLargeError, SchemaError, SchemaMismatchError
+from kiel.exc import DeadlineError, KielError, RecordTooLargeError, SchemaError, SchemaMismatchError, UnknownTopicError
 from kiel.producing import batching
+from kiel.producing.missing_topic_log import MissingTopicLog
+from kiel.producing.producer_buffer import ProducerBuffer
 from kiel.producing.sticky_partitioner import StickyState
 from kiel.protocol import records
 from kiel.serde import Deferred, NotReady, encoded
@@ -16,15 +18,15 @@ class TopicState(object):
     """A topic's sorted ``partitions`` (None until they are known), and in ``line`` who waits for them.
 
     ``led`` are those with a leader, ``turn`` says which one gets records without a key, and ``used_at`` is when any
-    record came that didn't join others.
+    record came that didn't join others. ``partitions`` is None again while the topic is deleted or refused.
     """
 
-    __slots__ = ("name", "partitions", "led", "turn", "line", "used_at")
+    __slots__ = ("name", "partitions", "led", "turn", "line", "line_bytes", "has_lookup", "used_at")
 
     def __init__(self, name):
         self.name, self.partitions, self.turn, self.used_at = name, None, StickyState(), 0
         self.led = []
-        self.line = collections.deque()
+        self.line, self.line_bytes, self.has_lookup = collections.deque(), 0, False
 
     def note(self, found):
         """Take over the partitions that are in the cluster's metadata."""
@@ -46,7 +48,7 @@ class Intake(object):
 
     Else it waits in a line: its topic's until that is known, then the one for room, so that the order of calls is kept.
     A record without its schema id waits in its topic's line too, and later ones wait behind it.
-    ``sender`` is the producer's Sender. ``topics`` is {name: TopicState}, and ``waiting_bytes`` the size of the queue.
+    ``sender`` is the producer's Sender. ``topics`` is {name: TopicState}, and ``buffer`` is the ProducerBuffer.
 
     :param client: the producer
     :param tasks: its Tasks
@@ -57,7 +59,8 @@ class Intake(object):
     """
 
     def __init__(self, client, tasks, accumulator, turns, outcomes, by_key):
-        self.topics, self.sender, self.waiting_bytes = {}, None, 0
+        self.topics, self.sender, self.buffer = {}, None, ProducerBuffer(client, accumulator)
+        self._missing = MissingTopicLog(self.buffer.is_blocked)
         self._client, self._tasks, self._accumulator = client, tasks, accumulator
         self._turns, self._outcomes, self._by_key = turns, outcomes, by_key
         self._line = collections.deque()
@@ -98,14 +101,29 @@ class Intake(object):
         entry = _Entry(
             known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
         )  # fmt: skip
-        self.waiting_bytes += cost
-        if not must_look_up:
-            self._line.append(entry)
+        if must_look_up:
+            self._wait_for_topic(entry)
         else:
-            known.line.append(entry)
-            if len(known.line) == 1:
-                self._tasks.spawn(self._look_up(known))
+            self._wait_for_space(entry)
         self.sender.schedule()
+
+    def _wait_for_topic(self, entry):
+        topic = entry.topic
+        topic.line.append(entry)
+        self.buffer.count_in_line(topic, entry.cost)
+        self._start_lookup(topic)
+
+    def _wait_for_space(self, entry):
+        self._line.append(entry)
+        self.buffer.waiting_bytes += entry.cost
+
+    def _pop(self, line):
+        entry = line.popleft()
+        if line is self._line:
+            self.buffer.waiting_bytes -= entry.cost
+        else:
+            self.buffer.count_in_line(entry.topic, -entry.cost)
+        return entry
 
     def _too_large(self, size, cost):
         if size > self._client.max_request_bytes:
@@ -116,7 +134,8 @@ class Intake(object):
         )
 
     def _has_room(self, cost):
-        return self._accumulator.used_bytes + cost <= self._client.buffer_bytes
+        # The first test saves a call for most records.
+        return self._accumulator.used_bytes + cost <= self._client.buffer_bytes or cost <= self.buffer.free_bytes
 
     def _admit(
         self, now, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
@@ -169,7 +188,7 @@ class Intake(object):
         generation = accumulator.generation
         chosen = self._turns.choose(topic, 0, generation, clock.now()) if partition is None else partition
         most, room = accumulator.room(topic.name, chosen, generation)
-        room = min(room, client.buffer_bytes - accumulator.used_bytes, client.max_request_bytes)
+        room = min(room, self.buffer.free_bytes, client.max_request_bytes)
         return chosen, generation, most, room
 
     def _custom_partition(self, topic, key):
@@ -179,32 +198,62 @@ class Intake(object):
             raise ValueError("partitioner chose %r; it must return one of %r" % (partition, topic.partitions))
         return partition
 
+    def _start_lookup(self, topic):
+        if not topic.has_lookup:
+            topic.has_lookup = True
+            self._tasks.spawn(self._look_up(topic))
+
     @gen.coroutine
     def _look_up(self, topic):
         """Find the topic's partitions, and then the schema ids, for the records in its line."""
-        while topic.line and not self.sender.is_over:
-            deadline = topic.line[0].deadline
-            try:
-                if topic.partitions is None:
-                    topic.note((yield self._client.cluster.topic(topic.name, max(0, deadline - clock.now()) * 1000)))
-                self._release(topic)
-            except NotReady as error:
-                yield self._wait_for_schema(topic, error)
-            except KielError as error:
-                # Those who came later may have more time left.
-                self._fail_line(topic.line, error, deadline if batching.may_pass(error) else None)
-            else:
-                if topic.line:
-                    yield gen.moment
+        try:
+            while topic.line and not self.sender.is_over:
+                try:
+                    if topic.partitions is None:
+                        yield self._wait_for_metadata(topic)
+                    else:
+                        self._release(topic)
+                        if topic.line:
+                            yield gen.moment
+                except NotReady as error:
+                    yield self._wait_for_schema(topic, error)
+                except KielError as error:
+                    if batching.may_pass(error) and not self._client.cluster.stopped:
+                        self._expire_line(topic, error)
+                    else:
+                        self._fail_line(topic.line, error)
+        finally:
+            topic.has_lookup = False
         self._outcomes.progress.ring()
+
+    @gen.coroutine
+    def _wait_for_metadata(self, topic):
+        """Look up the topic, and fail its records as they expire. One lookup serves them all, so its backoff grows."""
+        cluster, line = self._client.cluster, topic.line
+        lookup = futures.keep_quiet(cluster.topic(topic.name, max(0, line[-1].deadline - clock.now()) * 1000))
+        while line and not lookup.done():
+            try:
+                yield futures.within(line[0].deadline - clock.now(), lookup)
+            except gen.TimeoutError:
+                self._expire_line(topic, cluster.timeout_error(topic.name, self._client.delivery_timeout_ms))
+        if lookup.done():
+            lookup.result()
+            self._update_topic(topic)
+
+    def _expire_line(self, topic, error):
+        """Fail the overdue records. Those of a deleted topic get the same error as its batches."""
+        if topic.name in self._accumulator.stranded and not isinstance(error, DeadlineError):
+            error = DeadlineError("delivery_timeout_ms expired; the last failure was: %s" % error, error)
+        self._fail_line(topic.line, error, clock.now())
 
     def _release(self, topic):
         """Move records from the topic's line towards the accumulator for one slice, or until one raises NotReady."""
         line, end = topic.line, clock.now() + constants.SLICE_SECONDS / 2
+        self.buffer.unblock(topic)
         try:
             while line:
                 if type(line[0].value) is not Deferred and type(line[0].key) is not Deferred:
-                    self._line.append(line.popleft())
+                    self._wait_for_space(self._pop(line))
                 elif clock.now() < end:
                     self._encode_first(line)
                 else:
@@ -222,19 +271,19 @@ class Intake(object):
             if size > self._client.max_request_bytes or cost > self._client.buffer_bytes:
                 raise self._too_large(size, cost)
         except (SchemaError, SchemaMismatchError, RecordTooLargeError) as error:
-            line.popleft()
-            self.waiting_bytes -= entry.cost
+            self._pop(line)
             self._outcomes.reduce_unsent(entry.generation, 1)
             is_record_at_fault = not isinstance(error, SchemaError)
             self._outcomes.refuse([entry.waiter], entry.topic.name, entry.partition, error, is_record_at_fault)
             self._outcomes.progress.ring()
             return
-        self.waiting_bytes += cost - entry.cost
+        self.buffer.count_in_line(entry.topic, cost - entry.cost)
         partitioner_key = entry.partitioner_key if key is entry.key else key
         line[0] = entry._replace(key=key, value=value, size=size, cost=cost, partitioner_key=partitioner_key)
 
     def _wait_for_schema(self, topic, error):
         """Fail overdue records, and return a Future that resolves when the others should try again."""
+        self.buffer.block(topic, error)
         self._fail_line(topic.line, DeadlineError("delivery_timeout_ms expired while %s" % error), clock.now())
         self._tasks.cancel_on_close(error.requests)
         error.future.remove_done_callback(self._wake_lookups)
@@ -254,14 +303,18 @@ class Intake(object):
             if now > end:
                 self.sender.schedule()
                 break
-            entry = self._line.popleft()
-            self.waiting_bytes -= entry.cost
-            self._admit(now, *entry)
+            self._admit(now, *self._pop(self._line))
 
     @property
     def is_full(self):
-        """Whether the next record would wait for room."""
-        return bool(self._line) or self._accumulator.used_bytes + self.waiting_bytes >= self._client.buffer_bytes
+        """Whether the next record for a healthy topic would wait for buffer space."""
+        return bool(self._line) or self.buffer.free_bytes <= 0
+
+    def refusal(self, name):
+        """Explain why no further record may wait for this topic's metadata or schema ids, or return None."""
+        if not (self.buffer.waiting_bytes or self._accumulator.stranded_bytes):
+            return None
+        return self.buffer.refusal(self.topics.get(name) if isinstance(name, six.string_types) else None)
 
     def _may_admit(self):
         return bool(self._line) and self._has_room(self._line[0].cost)
@@ -270,8 +323,7 @@ class Intake(object):
         """Fail those who wait in a line; if `overdue` is a time, only those with a deadline up to then."""
         tps = collections.Counter()
         while line and (overdue is None or line[0].deadline <= overdue):
-            entry = line.popleft()
-            self.waiting_bytes -= entry.cost
+            entry = self._pop(line)
             self._outcomes.reduce_unsent(entry.generation, 1)
             self._outcomes.reject([entry.waiter], entry.topic.name, entry.partition, error, False)
             tps[entry.topic.name, entry.partition] += 1
@@ -297,12 +349,47 @@ class Intake(object):
 
     def metadata_changed(self):
         """There may be other topics, partitions or leaders."""
-        self._forget_idle_topics()
-        for topic in six.itervalues(self.topics):
-            known = self._client.cluster.topics.get(topic.name)
-            if known and topic.partitions is not None:
-                topic.note(known)
+        names = self._client.cluster.updated_topics
+        if names is None:
+            self._forget_idle_topics()
+            names = self.topics
+        lost = {name for name in names if name in self.topics and self._update_topic(self.topics[name])}
+        if lost:
+            self._set_aside(lost)
+        self._missing.warn(clock.now())
         self.sender.metadata_changed()
+
+    def _update_topic(self, topic):
+        """Apply the cluster's metadata. Return whether the topic has just lost its partitions."""
+        cluster, had_partitions = self._client.cluster, topic.partitions is not None
+        found, error = cluster.topics.get(topic.name), cluster.topic_errors.get(topic.name)
+        if found or (found is not None and not had_partitions):
+            topic.note(found)
+            self._accumulator.unstrand(topic.name)
+            self._missing.discard(topic)
+        elif found is None and error is not None:
+            topic.partitions = None
+            self.buffer.block(topic, error)
+            if isinstance(error, UnknownTopicError):
+                self._missing.add(topic, clock.now())
+        return had_partitions and topic.partitions is None
+
+    def _set_aside(self, names):
+        """Stop the records of deleted or refused topics from using the other topics' buffer space."""
+        self._accumulator.strand(names)
+        entries, self._line = self._line, collections.deque(each for each in self._line if each.topic.name not in names)
+        for entry in reversed(entries):
+            if entry.topic.name in names:
+                # These are older than the records in the topic's line.
+                self.buffer.waiting_bytes -= entry.cost
+                entry.topic.line.appendleft(entry)
+                self.buffer.count_in_line(entry.topic, entry.cost)
+        for name in names:
+            topic = self.topics[name]
+            topic.turn.end()
+            if topic.line:
+                self._start_lookup(topic)
+        self._outcomes.progress.ring()
 
     def _forget_idle_topics(self):
         """Ask no more for topics that aren't used: asking creates one again that was deleted, where brokers do that."""
@@ -312,7 +399,10 @@ class Intake(object):
         idle = {topic.name for topic in six.itervalues(self.topics) if topic.used_at < before and not topic.line}
         if idle:
             for name in idle - self.sender.forget(idle):
-                del self.topics[name]
+                topic = self.topics.pop(name)
+                self.buffer.unblock(topic)
+                self._missing.discard(topic)
+                self._accumulator.unstrand(name)
                 self._client.cluster.forget(name)
 
     def has_backlog(self, topic):

@@ -76,11 +76,11 @@ class ProduceMany(object):
 
     def _read_each(self, tally, topic, messages, partition, key_maker, end):
         """Take messages one at a time, until `end` or until one must wait. Return whether there may be more."""
-        take, intake, now = self._take, self._intake, clock.now
+        take, intake, buffer, now = self._take, self._intake, self._intake.buffer, clock.now
         for message in messages:
             tally.taken += 1
             take(tally, topic, message, None, partition, None, None, key_maker, 0)
-            if intake.waiting_bytes or tally.is_over or now() > end:
+            if (buffer.waiting_bytes and intake.has_backlog(topic)) or tally.is_over or now() > end:
                 return True
         return False
 

@@ -403,7 +403,7 @@ class Sender(object):
     def _find_leaders(self):
         self._is_refreshing = True
         try:
-            yield self._client.cluster.heal()
+            yield self._client.cluster.learn_of(self._accumulator.lacks_leader)
             yield self._tasks.sleep_unless_closing(self._tasks.backoff(self._refresh_attempt))
             self._refresh_attempt = self._refresh_attempt + 1 if self._accumulator.lacks_leader else 0
         finally:

@@ -560,9 +560,11 @@ def test_a_topic_that_is_no_longer_used_is_not_asked_for():
         def names():
             return {topic.name for topic in cluster.seen("metadata")[-1].body.topics}
 
-        while "idle" in names() or "t" not in names():
+        while "idle" in producer.cluster.topics:
             yield producer.produce("t", b"x")
             yield gen.sleep(0.1)
+        yield producer.cluster.refresh()
+        assert names() == {"t"}
         kept = vars(producer.cluster)
         assert [name for name in kept if isinstance(kept[name], (dict, set)) and "idle" in kept[name]] == []
         assert (yield producer.produce("idle", b"2")).offset == 1
@@ -631,7 +633,7 @@ def test_many_that_waited_for_their_topic_do_not_hold_the_loop():
         futures = [producer.produce("t", b"%d" % number) for number in range(20000)]
         while not producer._accumulator.used_bytes:
             yield gen.moment
-        assert producer._intake.waiting_bytes
+        assert producer._intake.buffer.waiting_bytes
         yield futures
         assert values_in(cluster.log("t")) == [b"%d" % number for number in range(20000)]
         yield producer.close()

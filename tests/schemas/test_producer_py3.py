@@ -134,3 +134,16 @@ async def test_key_schema_id_determines_partition(kiel_cluster, registry):
             chosen += [(await producer.produce("orders", "value", key=1)).partition for _ in range(2)]
     assert chosen == [partitioner.keyed(framed(each, b"\2"), range(50)) for each in (1, 1, 2, 2)]
     assert chosen[0] != chosen[2]
+
+
+@async_test
+async def test_outage_leaves_the_buffer_to_other_topics(kiel_cluster, kiel_registry, registry, outage):
+    async with kiel.Producer(kiel_cluster.brokers, Avro(registry, ORDER), buffer_bytes=4096) as producer:
+        await producer.produce("orders", None)
+        await producer.produce("other", None)
+        with pytest.raises(kiel.BufferFullError, match="topic orders cannot be sent yet"):
+            for number in range(20):
+                producer.try_produce("orders", {"id": number})
+        await outage()
+        await producer.try_produce("other", None)
+        kiel_registry.up()

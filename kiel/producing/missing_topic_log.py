@@ -1,0 +1,61 @@
+"""Warns about records that wait for a topic that does not exist."""
+import collections
+import logging
+
+from kiel.producing.outcomes import LOG_INTERVAL_SECONDS
+from kiel.producing.producer_buffer import list_topics
+
+if False:  # type checking only: Python 2.7 has no typing module
+    from typing import Any, Callable, Dict, Set  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+# Brokers also report a topic as unknown while they auto-create it, so only its duration shows that it is missing.
+CREATION_SECONDS = 5.0
+
+
+class MissingTopicLog(object):
+    """Reports each absence of a topic (an intake.TopicState) once. Topics that are due together share a warning.
+
+    :param has_records: returns whether records still wait for a topic
+    """
+
+    def __init__(self, has_records):
+        # type: (Callable[[Any], bool]) -> None
+        self._has_records = has_records
+        # {topic: when to report it}, the earliest first
+        self._due = collections.OrderedDict()  # type: Dict[Any, float]
+        self._reported = set()  # type: Set[Any]
+        self._next_warning_at = 0.0
+
+    def add(self, topic, now):
+        # type: (Any, float) -> None
+        """Note that a broker reports the topic as unknown."""
+        if topic not in self._reported and self._has_records(topic):
+            self._due.setdefault(topic, now + CREATION_SECONDS)
+
+    def discard(self, topic):
+        # type: (Any) -> None
+        """Note that the topic exists, or is no longer used."""
+        self._due.pop(topic, None)
+        self._reported.discard(topic)
+
+    def warn(self, now):
+        # type: (float) -> None
+        """Log the topics that are due, unless the previous warning is too recent."""
+        names = []
+        while self._due and now >= self._next_warning_at:
+            topic = next(iter(self._due))
+            if self._due[topic] > now:
+                break
+            del self._due[topic]
+            if self._has_records(topic):
+                self._reported.add(topic)
+                names.append(topic.name)
+        if names:
+            self._next_warning_at = now + LOG_INTERVAL_SECONDS
+            subject = "Topic %s does" if len(names) == 1 else "%d topics (%%s) do" % len(names)
+            log.warning(
+                "%s not exist; records wait for up to delivery_timeout_ms and then fail. "
+                "Create the topic, or correct its name.", subject % list_topics(names),
+            )  # fmt: skip

@@ -1,0 +1,101 @@
+"""Accounts for the producer's buffer, so that a blocked topic takes no space from the others. It has no I/O or clock.
+
+A topic is *blocked* while it has records that wait for the topic to exist, or for a schema id. No record may fail
+before its delivery timeout, so the only way to bound memory is to refuse further ones. Each of these has its own limit
+of ``buffer_bytes``:
+
+- the accumulator, which holds the records of healthy topics;
+- the records of blocked topics, including the batches that deleted topics have left in the accumulator;
+- the records that wait for a topic's first lookup.
+
+Records move to the blocked topics' share even if it is full. Two further limits bound that: new topics are refused
+once the topics' lines hold twice ``buffer_bytes``, and the accumulator discounts at most ``buffer_bytes``.
+"""
+import itertools
+
+from kiel.exc import MOST_NAMED, partition_name, text_of
+
+if False:  # type checking only: Python 2.7 has no typing module
+    from typing import Any, Dict, List, Optional  # noqa: F401
+
+    from kiel.producing.batching import Accumulator  # noqa: F401
+
+
+class ProducerBuffer(object):
+    """The buffer usage of topics (intake.TopicState).
+
+    :param client: the producer
+    :param accumulator: its Accumulator
+
+    ``waiting_bytes`` is the size of all records that are not in the accumulator yet.
+    """
+
+    def __init__(self, client, accumulator):
+        # type: (Any, Accumulator) -> None
+        self._client, self._accumulator = client, accumulator
+        self.waiting_bytes = 0
+        # The bytes in all topics' lines, and in those of blocked topics
+        self._line_bytes = self._blocked_bytes = 0
+        # {topic: why its records cannot be sent}. An entry may outlive the records.
+        self._causes = {}  # type: Dict[Any, str]
+
+    def count_in_line(self, topic, cost):
+        # type: (Any, int) -> None
+        """Count bytes that enter the topic's line, or leave it if `cost` is negative."""
+        topic.line_bytes += cost
+        self.waiting_bytes += cost
+        self._line_bytes += cost
+        if topic in self._causes:
+            self._blocked_bytes += cost
+
+    def block(self, topic, cause):
+        # type: (Any, Any) -> None
+        """Count the topic's line as blocked, because of the error `cause`."""
+        if topic not in self._causes:
+            self._blocked_bytes += topic.line_bytes
+        self._causes[topic] = text_of(cause)
+
+    def unblock(self, topic):
+        # type: (Any) -> None
+        if self._causes.pop(topic, None) is not None:
+            self._blocked_bytes -= topic.line_bytes
+
+    def is_blocked(self, topic):
+        # type: (Any) -> bool
+        return topic in self._causes and bool(topic.line or self._accumulator.stranded.get(topic.name))
+
+    @property
+    def free_bytes(self):
+        # type: () -> int
+        """The number of bytes that the accumulator can still accept."""
+        limit = self._client.buffer_bytes  # type: int
+        return limit - self._accumulator.used_bytes + min(self._accumulator.stranded_bytes, limit)
+
+    def refusal(self, topic):
+        # type: (Any) -> Optional[str]
+        """Explain why no further record may wait for `topic`, or return None. An unused topic is None."""
+        limit = self._client.buffer_bytes
+        if self.is_blocked(topic):
+            if self._blocked_bytes + self._accumulator.stranded_bytes >= limit:
+                return "records for topic %s cannot be sent yet: %s" % (partition_name(topic.name), self._causes[topic])
+        elif topic is None or topic.partitions is None or topic.line:
+            if self._line_bytes - self._blocked_bytes >= limit:
+                is_waiting = topic is not None and topic.line
+                subject = "topic %s" % partition_name(topic.name) if is_waiting else "new topics"
+                return "records are waiting for the metadata of %s" % subject
+            if self._line_bytes >= 2 * limit:
+                return self._describe_blocked()
+        return None
+
+    def _describe_blocked(self):
+        # type: () -> str
+        blocked = (topic.name for topic in self._causes if self.is_blocked(topic))
+        names = list_topics(list(itertools.islice(blocked, MOST_NAMED + 1)))
+        return "records are waiting for missing topics or schema ids: %s" % names
+
+
+def list_topics(names):
+    # type: (List[str]) -> str
+    """Return the first few topic names for a message."""
+    listed = ", ".join(sorted(partition_name(name) for name in names[:MOST_NAMED]))
+    return listed + " and others" if len(names) > MOST_NAMED else listed
