@@ -66,7 +66,7 @@ class Tasks(object):
     def sleep_unless_closed(self, seconds):
         # type: (float) -> Any
         """Return a Future that resolves after `seconds`, or when close() has finished its other work."""
-        return self._closed.wait(seconds)
+        return self._closed.wait(0 if self._has_closed else seconds)
 
     def backoff(self, attempt):
         # type: (int) -> float

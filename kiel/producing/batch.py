@@ -49,17 +49,16 @@ class Batch(object):
     deadline is after ``max_deadline``. ``is_deadline_stale`` means that ``deadline`` omits the latest records.
 
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
-    followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be. Unless it
-    ``is_unconfirmed``, a broker has answered each such attempt with NOT_LEADER_OR_FOLLOWER. ``is_overtaken`` means that
-    a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end offset) is searched for there
-    instead of sent. oversized.py explains ``is_oversized`` and ``disconnects``.
+    followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be.
+    ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
+    offset) is searched for there instead of sent. oversized.py explains ``is_oversized`` and ``disconnects``.
     """
 
     __slots__ = (
         "topic", "partition", "builder", "waiters", "timestamps", "cost", "generation", "created", "deadline",
         "most_bytes", "is_full", "sent_bytes", "sent_at", "broker_id", "attempts", "retry_at", "failure", "identity",
         "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_overtaken", "search_range",
-        "is_unconfirmed", "is_oversized", "disconnects", "max_deadline", "is_deadline_stale",
+        "is_oversized", "disconnects", "max_deadline", "is_deadline_stale",
     )  # fmt: skip
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -73,7 +72,7 @@ class Batch(object):
         self.broker_id, self.failure = None, None  # type: Optional[int], Optional[KielError]
         self.attempts, self.retry_at = 0, 0  # type: int, float
         self.identity, self.sequence, self.in_doubt = NO_IDENTITY, NO_SEQUENCE, False
-        self.was_sent = self.is_pipelined = self.is_overtaken = self.is_unconfirmed = self.is_oversized = False
+        self.was_sent = self.is_pipelined = self.is_overtaken = self.is_oversized = False
         self.disconnects = 0
         self.result, self.search_range = None, None  # type: Any, Any
 

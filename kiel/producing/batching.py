@@ -393,16 +393,12 @@ class Accumulator(object):
         """Return the set of topics that have sequence numbers."""
         return {queue.topic for queue in six.itervalues(self._queues) if queue.has_sequence}
 
-    def replace(self, topics, leader_epoch):
-        """Discard the producer id, and the sequence numbers of these replaced topics. Return the Outcomes.
-
-        `leader_epoch` is (topic, partition) -> the new partition's leader epoch.
-        """
+    def replace(self, topics):
+        """Discard the sequence numbers of these replaced topics. Return the Outcomes."""
         outcomes = []
-        self.numbering.invalidate()
-        for tp, queue in six.iteritems(self._queues):
+        for queue in six.itervalues(self._queues):
             if queue.topic in topics:
-                outcomes += self._completion.replace(queue, leader_epoch(*tp) == 0)
+                outcomes += self._completion.replace(queue)
                 self._update(queue)
         return outcomes
 

@@ -34,8 +34,7 @@ NO_TIMESTAMP = -1
 
 # The kinds of Result, and their ``detail``
 ACKNOWLEDGED = "acknowledged"  # (base offset, log append time)
-UNCONFIRMED = "unconfirmed"  # no response, or replication did not finish
-REDIRECTED = "redirected"  # the broker is not the leader, or lost the leadership after appending the batch
+UNCONFIRMED = "unconfirmed"  # no response, or a retriable error that can follow an append
 FAILED = "failed"  # non-retriable, and the batch may have been appended
 RETRIABLE = "retriable"  # this and the following kinds appended nothing
 REJECTED = "rejected"  # non-retriable
@@ -45,7 +44,7 @@ TOO_LARGE = "too large"  # the name of the broker's setting
 SPLIT = "split"  # (groups of record indexes, their builders)
 BAD_RECORDS = "bad records"  # {record index: KielError}
 
-_MAY_HAVE_APPENDED = ACKNOWLEDGED, UNCONFIRMED, REDIRECTED, FAILED
+_MAY_HAVE_APPENDED = ACKNOWLEDGED, UNCONFIRMED, FAILED
 
 # These errors make no claim about the log, or concern a transaction that discards its records.
 _NOT_DEFINITE = DeadlineError, UncertainError, TransactionAbortedError, FencedError
@@ -54,7 +53,6 @@ _KINDS = {
     "MESSAGE_TOO_LARGE": TOO_LARGE,
     "RECORD_LIST_TOO_LARGE": TOO_LARGE,
     "UNSUPPORTED_FOR_MESSAGE_FORMAT": OLD_FORMAT,
-    "NOT_LEADER_OR_FOLLOWER": REDIRECTED,
     # Any other retriable error is UNCONFIRMED.
     "UNKNOWN_TOPIC_OR_PARTITION": RETRIABLE,
     "LEADER_NOT_AVAILABLE": RETRIABLE,
@@ -124,9 +122,20 @@ def read_result(batch, response):
         return Result(BAD_RECORDS, error, bad)
     if row.reaction == errors.NEW_PRODUCER_ID:
         kind = BAD_SEQUENCE
+    elif row.name == "NOT_LEADER_OR_FOLLOWER" and _has_never_led(batch.broker_id, response.current_leader):
+        kind = RETRIABLE
     elif kind is None:
         kind = UNCONFIRMED if row.retriable else REJECTED if row.reaction == errors.GIVE_UP else FAILED
     return Result(kind, error, None)
+
+
+def _has_never_led(broker_id, leader):
+    # type: (Optional[int], Any) -> bool
+    """Whether the broker names another as the partition's first leader (KIP-951), as after the topic was recreated.
+
+    Otherwise it may have appended the batch before it lost the leadership.
+    """
+    return leader is not None and leader.leader_epoch == 0 and leader.leader_id not in (-1, broker_id)
 
 
 class BatchCompletion(object):
@@ -171,13 +180,10 @@ class BatchCompletion(object):
                 outcomes += self._finish(batch, error)
         return outcomes + self._advance(queue)
 
-    def replace(self, queue, has_first_leader):
-        # type: (Queue, bool) -> List[Outcome]
-        """Handle a replaced topic or cluster. `has_first_leader` means that the new partition's leader epoch is 0."""
+    def replace(self, queue):
+        # type: (Queue) -> List[Outcome]
+        """Handle a replaced topic or cluster."""
         queue.is_replaced = True
-        for batch in queue.waiting if has_first_leader else ():
-            # No leader of the new partition has stepped down, so a redirected attempt appended nothing to it.
-            batch.in_doubt = batch.is_unconfirmed
         return self._advance(queue)
 
     def _start_over(self, queue):
@@ -234,7 +240,7 @@ class BatchCompletion(object):
         kind, error, detail = result.kind, result.error, result.detail
         if not batch.waiters or kind in (FAILED, REJECTED):
             return self._fail(queue, batch, result)
-        if kind in (UNCONFIRMED, REDIRECTED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
+        if kind in (UNCONFIRMED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
             # A pipelined batch may have overtaken its predecessor on a new connection.
             return self._retry(queue, batch, now)
         if kind == BAD_SEQUENCE and self._sequences.may_be_duplicate(queue, batch, error.name):
@@ -245,6 +251,8 @@ class BatchCompletion(object):
             self._sequences.renew(queue, batch)
             return self._retry(queue, batch, now)
         if batch.is_pinned:
+            if kind == TOO_LARGE and batch.builder.count == 1:
+                batch.failure = _record_too_large(batch, error, detail)
             return self._fail(queue, batch, result)
         if kind == TOO_LARGE:
             return self._halve(queue, batch, error, detail)
@@ -281,12 +289,7 @@ class BatchCompletion(object):
         if batch.builder.count > 1:
             groups = split_indexes(batch.builder.count, 2)
             return self._split(queue, batch, groups, finish(batch.regroup(groups)))
-        size = "%d bytes" % batch.builder.size
-        if batch.builder.codec:
-            size += " (%d compressed)" % batch.sent_bytes
-        text = "a record of %s for %s exceeds the broker's size limit (%s): %s"
-        error = RecordTooLargeError(text % (size, batch.partition_name, setting, error))
-        return self._fail_records(queue, batch, {0: error})
+        return self._fail_records(queue, batch, {0: _record_too_large(batch, error, setting)})
 
     def _split(self, queue, batch, groups, builders):
         # type: (Queue, Batch, List[List[int]], List[Any]) -> List[Outcome]
@@ -330,6 +333,15 @@ def _is_acknowledged(batch):
     return batch.result is not None and batch.result.kind == ACKNOWLEDGED
 
 
+def _record_too_large(batch, error, setting):
+    # type: (Batch, KielError, str) -> KielError
+    size = "%d bytes" % batch.builder.size
+    if batch.builder.codec:
+        size += " (%d compressed)" % batch.sent_bytes
+    text = "a record of %s for %s exceeds the broker's size limit (%s): %s"
+    return RecordTooLargeError(text % (size, batch.partition_name, setting, error))
+
+
 def _reported(batch, error):
     # type: (Batch, KielError) -> KielError
     """Return the cause to report for a failed batch."""
@@ -358,7 +370,6 @@ def _requeue(queue):
         batch = queue.in_flight.pop()
         kind = batch.result.kind
         batch.in_doubt = batch.in_doubt or kind in _MAY_HAVE_APPENDED
-        batch.is_unconfirmed = batch.is_unconfirmed or kind in _MAY_HAVE_APPENDED and kind != REDIRECTED
         batch.is_overtaken = batch.is_overtaken or is_overtaken
         if kind == UNCONFIRMED:
             queue.delayed_until = max(queue.delayed_until, batch.deadline)

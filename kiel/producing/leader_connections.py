@@ -77,7 +77,8 @@ class LeaderConnections(object):
             topics = self._accumulator.sequenced_topics()
             self._verified[broker_id] = yield cluster.refresh_from(broker_id, topics)
             if any(topic not in cluster.topics for topic in topics):
-                self._accumulator.numbering.distrust()
+                # The cluster may have been wiped, and the topic not yet recreated.
+                self._accumulator.numbering.invalidate(set())
 
     @gen.coroutine
     def _open_with_retries(self, broker_id):

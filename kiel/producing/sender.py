@@ -118,7 +118,7 @@ class Sender(object):
         if self._accumulator.lacks_leader and not self._is_refreshing:
             self._tasks.spawn(self._find_leaders())
         if self.transactions is not None:
-            self.transactions.tend()
+            self.transactions.tend(bool(self._accumulator.unconnected))
         elif self._accumulator.numbering.lacks_identity and not self._is_asking:
             if self._ask_identity_at <= now:
                 self._tasks.spawn(self._ask_identity())
@@ -374,19 +374,17 @@ class Sender(object):
 
     def replaced(self, topics):
         """Discard the producer id because these topics were recreated, or the cluster was replaced if that is None."""
-        cluster, accumulator = self._client.cluster, self._accumulator
-        sequenced = accumulator.sequenced_topics()
-        self._connections.reset()
+        numbering, sequenced = self._accumulator.numbering, self._accumulator.sequenced_topics()
+        affected = sequenced if topics is None else sequenced & topics
         if topics is None:
-            topics, what = sequenced, "the Kafka cluster was replaced by cluster %s" % cluster.cluster_id
-        elif topics & sequenced:
-            what = "topic %s was recreated" % ", ".join(sorted(topics & sequenced)[:MOST_NAMED])
+            what = "the Kafka cluster was replaced by cluster %s" % self._client.cluster.cluster_id
         else:
-            accumulator.numbering.distrust()
-            return
-        if sequenced or accumulator.numbering.identity is not None:
+            what = "topic %s was recreated" % ", ".join(sorted(affected)[:MOST_NAMED])
+        if affected or topics is None and numbering.identity is not None:
             log.warning("%s, so earlier records may be gone; the producer continues under a new id or epoch", what)
-        self._settle(accumulator.replace(topics, cluster.leader_epoch))
+        self._connections.reset()
+        numbering.invalidate(None if topics is None else affected)
+        self._settle(self._accumulator.replace(affected))
 
     def _connection_failed(self, broker_id, error):
         """Fail the batches that wait for the broker if the error is permanent, or else make it their last failure."""

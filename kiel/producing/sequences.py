@@ -144,16 +144,15 @@ class Sequences(object):
             self._dropped[queue.topic, queue.partition] = queue.identity, 0
         self._discard_id(queue)
 
-    def distrust(self):
-        # type: () -> None
-        """Start no more partitions under the producer id: a topic is missing, so the cluster may have been wiped."""
-        self.identity = None
+    def invalidate(self, topics):
+        # type: (Optional[Set[str]]) -> None
+        """Start no more partitions under the producer id, because the cluster may have been replaced.
 
-    def invalidate(self):
-        # type: () -> None
-        """Discard the producer id, because the cluster or a topic was replaced."""
+        `topics` were recreated and have sequence numbers. It is None if the cluster id has changed.
+        """
         self.identity = None
-        self._dropped.clear()
+        if topics is None:
+            self._dropped.clear()
 
 
 class TransactionalSequences(Sequences):
@@ -161,7 +160,7 @@ class TransactionalSequences(Sequences):
 
     ``partitions`` have been added to the transaction, and ``unknown`` must be added before their batches are sent.
     ``partitions`` is None if the leaders add them (KIP-890). While ``is_held``, the previous transaction may still be
-    completing, and every partition counts as unknown.
+    completing, and every partition counts as unknown. The topics in ``recreated`` need a new epoch.
     """
 
     def __init__(self):
@@ -169,6 +168,7 @@ class TransactionalSequences(Sequences):
         super(TransactionalSequences, self).__init__(is_needed=True)
         self.partitions = None  # type: Optional[Set[Tuple[str, int]]]
         self.unknown, self.is_held = set(), False  # type: Set[Tuple[str, int]], bool
+        self.recreated = set()  # type: Set[str]
 
     def begin(self, adds_partitions, is_held):
         # type: (bool, bool) -> None
@@ -186,6 +186,8 @@ class TransactionalSequences(Sequences):
         if self.is_held or self.partitions is not None and tp not in self.partitions:
             self.unknown.add(tp)
             return False
+        if queue.topic in self.recreated:
+            self.identity = None
         return super(TransactionalSequences, self).number(queue, batch)
 
     def _is_current(self, queue):
@@ -197,9 +199,13 @@ class TransactionalSequences(Sequences):
         if queue.identity is not None and queue.identity == self.identity:
             self._dropped[queue.topic, queue.partition] = queue.identity, queue.sequence
 
-    def distrust(self):
-        # type: () -> None
-        """Keep the producer id: the coordinator commits nothing under one that it did not issue."""
+    def invalidate(self, topics):
+        # type: (Optional[Set[str]]) -> None
+        # A transaction on other topics can finish: a coordinator commits nothing under an id that it did not issue.
+        if topics is None:
+            super(TransactionalSequences, self).invalidate(None)
+        else:
+            self.recreated |= topics
 
     def _bump_epoch(self, queue):
         # type: (Queue) -> None

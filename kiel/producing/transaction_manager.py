@@ -125,7 +125,7 @@ class TransactionManager(object):
 
     def _needs_new_epoch(self):
         # type: () -> bool
-        if self._sequences.identity is None:
+        if self._sequences.identity is None or self._sequences.recreated:
             return True
         if self._coordinators.has_lost_request and self._requests.can_bump_epoch:
             # A delayed EndTxn would end the next transaction, and a delayed TxnOffsetCommit would join it.
@@ -153,7 +153,7 @@ class TransactionManager(object):
     def _take_identity(self, response):
         # type: (Any) -> None
         self._requests.identity = self._sequences.identity = Identity(response.producer_id, response.producer_epoch)
-        self._coordinators.has_lost_request = False
+        self._coordinators.has_lost_request, self._sequences.recreated = False, set()
 
     @gen.coroutine
     def begin(self):
@@ -232,9 +232,11 @@ class TransactionManager(object):
         self._is_known = True
         self._start_clock()
 
-    def tend(self):
-        # type: () -> None
+    def tend(self, lacks_connection):
+        # type: (bool) -> None
         """Unblock waiting batches: add their partitions, or wait for the previous transaction to complete."""
+        if lacks_connection and self._may_send():
+            self._start_clock()
         if self._sequences.lacks_identity and self._may_send():
             text = "a batch has an unknown outcome, or a topic or the cluster was replaced; retry the transaction"
             self.fail(KielError(text))

@@ -84,6 +84,7 @@ def test_records_fail_at_once_where_no_token_helps(logbook):
         yield producer.produce("t", 0)
         guard.refusals, guard.status = 1000, "insufficient_scope"
         broker.disconnect()
+        yield until(lambda: producer.cluster.connected(1) is None)
         began = clock.now()
         error = yield failure(producer.produce("t", 1))
         assert isinstance(error.cause, AuthenticationError) and error.cause.permanent and clock.now() - began < 10

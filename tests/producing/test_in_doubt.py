@@ -5,8 +5,9 @@ import pytest
 from kiel.exc import BrokerError, UncertainError
 from kiel.producing.batch import Identity
 from kiel.producing.sequences import Sequences
+from kiel.protocol.leaders import LeaderIdAndEpoch
 from kiel.protocol.produce import BatchIndexAndErrorMessage
-from tests.producing.test_batching import HUNG_UP, accumulator, answered, content, hung_up, only_batch, put
+from tests.producing.test_batching import HUNG_UP, accumulator, answer, answered, content, hung_up, only_batch, put
 
 REJECTIONS = [
     "MESSAGE_TOO_LARGE",
@@ -62,6 +63,24 @@ def test_attempt_that_appended_nothing_leaves_no_doubt(name):
         answered(box, batch, name)
     assert answered(box, only_batch(box, now=1), "MESSAGE_TOO_LARGE") == []
     assert content(only_batch(box, now=1)) == ((7, 0, 0), [b"a"])
+
+
+@pytest.mark.parametrize("leader_id, epoch, in_doubt", [(2, 0, False), (2, 1, True), (1, 0, True), (-1, -1, True)])
+def test_redirect_leaves_doubt_unless_the_broker_has_never_led_the_partition(leader_id, epoch, in_doubt):
+    box = accumulator()
+    put(box, b"a")
+    batch = only_batch(box)
+    response = answer("NOT_LEADER_OR_FOLLOWER")
+    response.current_leader = LeaderIdAndEpoch(leader_id=leader_id, leader_epoch=epoch)
+    assert box.answered(batch, response, 0) == [] and batch.in_doubt == in_doubt
+
+
+def test_uncertain_oversized_record_is_at_fault_so_that_produce_many_continues():
+    box = accumulator()
+    put(box, b"a")
+    hung_up(box, only_batch(box))
+    (outcome,) = answered(box, only_batch(box, now=1), "MESSAGE_TOO_LARGE")
+    assert isinstance(outcome.error, UncertainError) and outcome.is_record_at_fault
 
 
 def test_waiting_batch_fails_as_uncertain_only_if_it_is_in_doubt():

@@ -153,3 +153,21 @@ def test_wiped_cluster_aborts_one_transaction(protocol, cluster_id, logbook):
         assert ended(cluster) == [("committed", [b"after"])]
         logbook.expect("earlier records may be gone")
         yield producer.close()
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@on_loop()
+def test_recreated_topic_does_not_abort_a_transaction_on_other_topics(protocol, logbook):
+    with scripted(protocol) as cluster:
+        cluster.topics["other"] = {0: 1}
+        producer = yield connected(cluster)
+        yield sent(producer, b"before")
+        transaction = yield begun(producer)
+        recreate(cluster)
+        yield producer.cluster.refresh()
+        transaction.produce("other", b"unrelated")
+        yield transaction.commit()
+        yield sent(producer, b"after")
+        assert [values for _, values in ended(cluster)] == [[b"before"], [b"unrelated"], [b"after"]]
+        logbook.expect("topic t was recreated")
+        yield producer.close()

@@ -1,6 +1,7 @@
 """Produce: validates batches and appends them."""
 from kiel.exc import ProtocolError, UnsupportedCodecError
 from kiel.protocol import produce
+from kiel.protocol.leaders import LeaderIdAndEpoch
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import ApiError, attempt, codes
 
@@ -13,6 +14,7 @@ if False:  # Python 2.7 has no typing module.
 
 # Produce versions
 RECORD_BATCHES = 3
+NAMES_LEADER = 10  # in NOT_LEADER_OR_FOLLOWER (KIP-951)
 ADDS_PARTITIONS = 12  # to the transaction (KIP-890)
 
 # Closing the connection is the only way to report an error to a producer with acks=0.
@@ -29,11 +31,19 @@ def handle_produce(broker, call, error):
             fields = attempt(code, _produce, broker.cluster, call, topic.name, part)
             if fields["error_code"]:
                 fields["base_offset"], failed = -1, True
+            if fields["error_code"] == codes.NOT_LEADER_OR_FOLLOWER and call.version >= NAMES_LEADER:
+                fields.update(_current_leader(broker.cluster, topic.name, part.index))
             results.append(produce.PartitionProduceResponse(index=part.index, **fields))
         topics.append(produce.TopicProduceResponse(name=topic.name, partition_responses=results))
     if call.body.acks == 0:
         return CLOSE_CONNECTION if failed else None
     return produce.ProduceResponse(responses=topics)
+
+
+def _current_leader(cluster, topic, partition):
+    # type: (ClusterState, str, int) -> Dict[str, Any]
+    leader, epoch = cluster.topics.get(topic, {}).get(partition), cluster.epochs.get((topic, partition), 0)
+    return {} if leader is None else dict(current_leader=LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch))
 
 
 def _produce(cluster, call, topic, part):

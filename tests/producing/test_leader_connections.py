@@ -1,0 +1,35 @@
+"""Batches that wait for a connection to their leader."""
+
+import pytest
+
+from kiel import clock, exc
+from tests.support.loop import on_loop
+from tests.support.scripted import Never
+from tests.support.transactional import PROTOCOLS, begun, connected, scripted
+from tests.support.waiting import failure, until
+
+
+@on_loop()
+def test_close_does_not_wait_for_a_connection_backoff(logbook):
+    with scripted(brokers=2, partitions=2) as cluster:
+        cluster.brokers[1].on("connect", Never())
+        producer = yield connected(cluster, transactional_id=None, retry_backoff_ms=4000, retry_backoff_max_ms=4000)
+        waiting = producer.produce("t", b"value", partition=1)
+        yield until(lambda: cluster.brokers[1].open_connections)
+        began = clock.now()
+        assert isinstance((yield failure(producer.close(200))), exc.DeadlineError)
+        assert waiting.exception() and clock.now() - began < 1
+        logbook.expect("not acknowledged")
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@on_loop()
+def test_transaction_timeout_runs_while_the_leader_is_unreachable(protocol, logbook):
+    with scripted(protocol, brokers=2, partitions=2) as cluster:
+        cluster.brokers[1].down()
+        producer = yield connected(cluster, transaction_timeout_ms=500)
+        transaction = yield begun(producer)
+        transaction.produce("t", b"value", partition=1)
+        assert "transaction_timeout_ms=500" in str((yield failure(transaction.commit())))
+        logbook.expect("aborting")
+        yield producer.close()
