@@ -17,7 +17,7 @@ from tests.support.group_scripts import Bearing, append, code, committed, script
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, Never
 from tests.support.waiting import failure, until
-from tests.zookeeper.test_allocator import close_session
+from tests.zookeeper.test_allocator import expire
 
 # For tests that outlast a session
 SESSION_MS = 4000
@@ -320,13 +320,11 @@ def test_a_session_that_another_client_ends(zookeeper, group, logbook):
         app = yield an_app_at_work(cluster, zookeeper, group)
         link = app.consumer.allocator.link
         before = link.session_id
-        thief = threading.Thread(target=close_session, args=(zookeeper.address, link._bridge._client.client_id))
-        thief.start()
+        yield expire(zookeeper.address, app.consumer)
         yield until(lambda: link.session_id != before and are_shared(app))
         assert app.consumer.allocator.members == {app.consumer.name}
         append(cluster, 0, 6)
         yield until(lambda: app.values[5:] == [6])
-        thief.join()
         yield app.stop()
         assert app.told == []
         logbook.expect(OVER)

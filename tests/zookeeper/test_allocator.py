@@ -7,8 +7,8 @@ import threading
 import time
 
 import pytest
-from kazoo.client import KazooClient
-from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandler
+from kazoo.client import KazooClient, KazooState
+from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.security import make_digest_acl
 from tornado import gen
 
@@ -83,7 +83,7 @@ def beside(work):
 
 @contextlib.contextmanager
 def plain_client(hosts, **options):
-    client = KazooClient(hosts, **options)
+    client = KazooClient(hosts, timeout=SOON, **options)
     try:
         client.start(SOON)
         yield client
@@ -92,23 +92,33 @@ def plain_client(hosts, **options):
         client.close()
 
 
-@gen.coroutine
 def expire(address, member):
-    """End a member's session as ZooKeeper would: another client of the same id and password closes it."""
-    known = member.allocator.link._bridge._client.client_id
-    yield beside(lambda: close_session(address, known))
+    return beside(lambda: close_session(address, member.allocator.link))
 
 
-def close_session(address, client_id):
-    """(The member may come in between, since it connects again at once: then kazoo finds its connection gone.)"""
-    is_there, end = True, time.time() + SOON
-    while is_there:
-        assert time.time() < end, "the session can't be ended"
-        try:
-            with plain_client(address, client_id=client_id) as client:
-                is_there = (client.client_id or client_id)[0] == client_id[0]
-        except KazooTimeoutError:
-            continue
+def close_session(address, link):
+    """Close the link's session from another connection, and wait until kazoo has created a new session.
+
+    ZooKeeper drops the link's connection when another one attaches to its session. kazoo must not reconnect before the
+    session is closed: ZooKeeper can then accept the connection and never respond on it.
+    """
+    client, closed, reconnected = link._bridge._client, threading.Event(), threading.Event()
+    client_id = client.client_id
+
+    def delay_reconnect(state):
+        # kazoo calls listeners on its connection thread.
+        closed.wait(SOON)
+        if state == KazooState.CONNECTED:
+            reconnected.set()
+
+    client.add_listener(delay_reconnect)
+    try:
+        with plain_client(address, client_id=client_id) as other:
+            assert other.client_id == client_id
+    finally:
+        closed.set()
+    assert reconnected.wait(SOON) and client.client_id != client_id
+    client.remove_listener(delay_reconnect)
 
 
 @contextlib.contextmanager

@@ -1,6 +1,4 @@
 """Partitions that change hands: nobody gives away another's, and a thousand take hardly longer than one."""
-import time
-
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.zookeeper.test_allocator import SOON, T0, beside, close_session, joined, plain_client, stop, taken_by
@@ -14,16 +12,13 @@ def test_a_member_whose_session_ends_while_it_lets_go_leaves_its_successor_alone
     member = yield joined(zookeeper.address, group)
     assert (yield taken_by(member, T0)) == {T0}
     link, path = member.allocator.link, "/kiel/groups/%s/owners/t/0" % group
-    transact, known = link.transact, link._bridge._client.client_id
+    transact, known = link.transact, link.session_id
     with plain_client(zookeeper.address) as successor:
 
         def transact_late(operations):
             """(The loop is held meanwhile, so that it hears nothing of the end.)"""
             link.transact = transact
-            close_session(zookeeper.address, known)
-            end = time.time() + SOON
-            while successor.exists(path):
-                assert time.time() < end
+            close_session(zookeeper.address, link)
             # Even the version and the text are the same.
             successor.create(path, b"a", ephemeral=True)
             return transact(operations)
@@ -33,7 +28,7 @@ def test_a_member_whose_session_ends_while_it_lets_go_leaves_its_successor_alone
         _, stat = yield beside(lambda: successor.get(path))
         assert stat.ephemeralOwner == successor.client_id[0]
         assert link.transact is transact
-        yield until(lambda: link.session_id != known[0] and member.state == "connected", SOON)
+        yield until(lambda: link.session_id != known and member.state == "connected", SOON)
         assert (yield taken_by(member, T0)) == set()
     yield stop(member)
 
