@@ -119,16 +119,18 @@ class PartitionAllocator(object):
         self.link.start()
         self._running = futures.keep_quiet(self._run())
         deadline = clock.now() + timeout_ms / 1000.0
+        why = "no response within %d ms" % timeout_ms
         while not (self._is_ready or isinstance(self._failure, KielError)) and clock.now() < deadline:
             yield self._news.wait(min(LOOK_AGAIN_SECONDS, deadline - clock.now()))
             if self._is_stopping:
                 raise ClosedError("the allocator was stopped while connecting to ZooKeeper at %s" % self.hosts)
             if self.link.is_nobody_there:
-                self._failure = "connection refused; check zk_hosts and that ZooKeeper is running"
+                why = "connection refused; check zk_hosts and that ZooKeeper is running"
                 break
+            # Each retry clears the failure, and the deadline may pass during one.
+            why = self._failure or why
         if not self._is_ready:
             yield self.stop()
-            why = self._failure or "no response within %d ms" % timeout_ms
             # (kazoo's errors often have no text.)
             text = "ZooKeeper at %s: %s" % (self.hosts, str(why) or repr(why))
             raise why if isinstance(why, KielError) else ZooKeeperError(text)

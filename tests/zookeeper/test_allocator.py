@@ -282,6 +282,23 @@ def test_a_name_that_a_live_member_has_is_refused_in_time(zookeeper, group):
 
 
 @on_loop()
+def test_start_reports_the_name_conflict_if_it_times_out_during_a_retry(zookeeper, group, monkeypatch):
+    monkeypatch.setattr("kiel.zookeeper.link.STOP_SECONDS", 0)
+    with plain_client(zookeeper.address) as client:
+        client.create("/kiel/groups/%s/members/a" % group, makepath=True)
+    allocator = Member(zookeeper.address, group).allocator
+    starting = failure(allocator.start({"t": [0]}, NEVER_MS))
+    yield until(lambda: allocator._failure is not None, SOON)
+    zookeeper.pause()
+    # The retry has cleared the failure, and waits for its first response.
+    yield until(lambda: allocator._failure is None, SOON)
+    now = clock.now
+    monkeypatch.setattr(clock, "now", lambda: now() + NEVER_MS / 1000.0)
+    assert "already named a" in str((yield starting))
+    zookeeper.resume()
+
+
+@on_loop()
 def test_a_port_that_never_answers_times_out(group):
     with silent_port() as address:
         member, began = Member(address, group), time.time()
