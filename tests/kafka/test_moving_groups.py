@@ -108,7 +108,9 @@ def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
     logbook.expect("no broker-coordinated consumer")
     yield until(lambda: set(range(40, 80)) <= set(apps["managed"].values))
     assert set(apps["grouped"].values) | set(apps["managed"].values) == set(range(80))
-    yield apps["grouped"].consumer.close(timeout_ms=1000)
+    # The final commit is retried until its deadline. A short close() timeout would also limit the rest of the shutdown.
+    apps["grouped"].consumer._group.ownership._commit_seconds = 0.5
+    yield apps["grouped"].consumer.close()
     yield apps["managed"].stop()
     assert admin.committed(kafka.port(1), group, topic, range(4)) == dict.fromkeys(range(4), 20)
     logbook.allow("no broker-coordinated consumer")
