@@ -8,7 +8,7 @@ import kiel
 from kiel.processing import retry_consumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
-from tests.support.handling import TIMES, until
+from tests.support.handling import REAL_TIMES, until
 
 
 def replayed(home, cluster, *arguments):
@@ -35,7 +35,7 @@ def test_dead_letters_come_again_once(kafka, tmpdir, logbook, monkeypatch):
         async with kiel.Producer(kafka.bootstrap) as producer:
             for number in range(40):
                 producer.produce("baskets", number, key="k", partition=number % 3, headers={"from": "test"})
-        consumer = kiel.ManagedConsumer(kafka.bootstrap, "shop", ["baskets"], **TIMES)
+        consumer = kiel.ManagedConsumer(kafka.bootstrap, "shop", ["baskets"], **REAL_TIMES)
         processing = consumer.process(handle, max_attempts=1)
         await until(lambda: len(seen) == 40 and consumer.health()["processing"]["events"]["dead_lettered"] == 4)
         first = {record.value: record for record in seen}

@@ -14,6 +14,7 @@ from tests.support.clients import GROUP, member_of
 from tests.support.group_scripts import committed, scripted_group
 from tests.support.loop import on_loop
 from tests.support.waiting import failure, until
+from tests.support.zookeeper import LONG_SESSION_MS
 
 
 def native(function):
@@ -148,7 +149,8 @@ def test_asynchronous_allocator_is_refused(wrap):
 @pytest.mark.parametrize("wrap", [native, tornado_coroutine, in_executor, undecorated])
 @on_loop()
 def test_allocator_listener_failure_is_logged(wrap, zookeeper, logbook):
-    allocator = kiel.PartitionAllocator(zookeeper.address, wrap.__name__, "a", on_rebalance=wrap(lambda: 1 / 0))
+    options = dict(on_rebalance=wrap(lambda: 1 / 0), session_timeout_ms=LONG_SESSION_MS)
+    allocator = kiel.PartitionAllocator(zookeeper.address, wrap.__name__, "a", **options)
     yield allocator.start({"t": [0]})
     yield until(lambda: logbook.records and allocator.allocation)
     yield allocator.stop()

@@ -12,12 +12,12 @@ from tornado import gen, ioloop, netutil
 from kiel import GroupedConsumer, naive_allocator
 from kiel.exc import AllocationError, ClosedError, ConfigurationError, ZooKeeperError
 from tests.support.batches import batch
-from tests.support.clients import grouped_consumer_of, grouped_member_of
+from tests.support.clients import connected, grouped_consumer_of, grouped_member_of
 from tests.support.group_scripts import Bearing, append, code, committed, scripted_group
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, Never
 from tests.support.waiting import failure, until
-from tests.zookeeper.test_allocator import expire
+from tests.zookeeper.test_allocator import count_on_less, expire, extend_doubt
 
 # For tests that outlast a session
 SESSION_MS = 4000
@@ -289,7 +289,7 @@ def an_app_at_work(cluster, zookeeper, group, **options):
 @on_loop(timeout=60)
 def test_a_zookeeper_that_stands_still_for_a_moment_changes_nothing(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=30000)
+        app = yield an_app_at_work(cluster, zookeeper, group)
         joined = app.consumer.allocator.link.session_id
         zookeeper.pause()
         for number in range(10, 30):
@@ -306,7 +306,7 @@ def test_a_zookeeper_that_stands_still_for_a_moment_changes_nothing(zookeeper, g
 @on_loop(timeout=60)
 def test_closing_waits_no_longer_for_zookeeper_than_it_makes_sense(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=10000)
+        app = yield an_app_at_work(cluster, zookeeper, group)
         append(cluster, 0, 6)
         yield until(lambda: 6 in app.values)
         zookeeper.pause()
@@ -331,15 +331,19 @@ def test_a_session_that_another_client_ends(zookeeper, group, logbook):
 
 
 @on_loop(timeout=60)
-def test_a_loop_that_is_held_for_longer_than_the_session_loses_nothing(zookeeper, group):
+def test_a_loop_that_is_held_for_longer_than_the_session_loses_nothing(zookeeper, group, monkeypatch):
+    extend_doubt(monkeypatch)
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=SESSION_MS)
-        session_id = app.consumer.allocator.link.session_id
-        # kazoo's thread goes on meanwhile, and the session with it.
-        time.sleep(SESSION_MS / 1000.0 + 0.5)
+        app = yield an_app_at_work(cluster, zookeeper, group)
+        link = app.consumer.allocator.link
+        session_id = link.session_id
+        # With a session that is really this short, kazoo would disconnect after one slow ping.
+        count_on_less(link, 1)
+        time.sleep(1)
+        assert link.doubts() is not None
         feed(cluster, range(10, 20))
         yield until(lambda: len(app.values) == 15)
-        assert app.consumer.allocator.link.session_id == session_id and app.told == []
+        assert link.session_id == session_id and app.told == []
         yield app.stop()
         assert committed(cluster, group) == {0: 8, 1: 7}
 
@@ -365,9 +369,15 @@ def hangs(cluster):
 
 @pytest.mark.parametrize("is_away", [loads] + [pytest.param(each, marks=pytest.mark.slow) for each in (moves, hangs)])
 @on_loop()
-def test_a_coordinator_that_is_away_costs_nothing_but_a_later_commit(zookeeper, group, is_away):
+def test_a_coordinator_that_is_away_costs_nothing_but_a_later_commit(zookeeper, group, is_away, monkeypatch):
+    extend_doubt(monkeypatch)
     with scripted_group(brokers=2) as cluster:
-        first = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=SESSION_MS)
+        consumer = grouped_consumer_of(cluster, zookeeper, group)
+        # Only the consumer assumes a short session, so ZooKeeper cannot expire it on a busy machine.
+        consumer.zk_session_timeout_ms = SESSION_MS
+        first = Bearing((yield connected(consumer)))
+        count_on_less(consumer.allocator.link, SESSION_MS / 1000.0)
+        yield until(lambda: committed(cluster, group) == {0: 3, 1: 2})
         is_away(cluster)
         feed(cluster, range(10, 20))
         yield until(lambda: len(first.values) == 15)

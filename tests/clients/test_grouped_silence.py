@@ -15,7 +15,8 @@ from tests.support.group_scripts import Bearing, committed, scripted_group
 from tests.support.loop import on_loop
 from tests.support.relay import Relay
 from tests.support.waiting import failure, until
-from tests.zookeeper.test_allocator import SILENT, count_on_less
+from tests.support.zookeeper import LONG_SESSION_MS
+from tests.zookeeper.test_allocator import SILENT, count_on_less, restore_timeout
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 
@@ -62,14 +63,18 @@ def commits_after(cluster, moment):
 def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, logbook, how):
     calls = []
     with scripted_group(brokers=1) as cluster:
-        session_ms = SESSION_MS if how == "stands still" else 30000
+        session_ms = SESSION_MS if how == "stands still" else LONG_SESSION_MS
         options = dict(post_rebalance_callback=lambda _, old, new: calls.append(new), zk_session_timeout_ms=session_ms)
         app = yield an_app_at_work(cluster, zookeeper, group, **options)
         link, numbers, began = app.consumer.allocator.link, iter(range(10, 10 ** 6)), clock.now()
         joined = link.session_id
-        if how == "is killed":
-            count_on_less(link, 3)
         zookeeper.pause() if how == "stands still" else zookeeper.kill()
+        if how == "is killed":
+            yield until(lambda: link.session.state == "suspended")
+        feed(cluster, [next(numbers)])
+        yield until(lambda: len(app.values) > 5)
+        if how == "is killed":
+            count_on_less(link)
         while link.session.state != "silent":
             assert clock.now() < began + 30
             feed(cluster, [next(numbers)])
@@ -79,11 +84,12 @@ def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, 
         for _ in range(20):
             yield gen.moment
         stopped, handled = time.time(), len(app.values)
-        assert handled > 5
         feed(cluster, [next(numbers) for _ in range(10)])
         yield gen.sleep(1)
         assert len(app.values) == handled and commits_after(cluster, stopped) == []
         assert are_shared(app) and len(calls) == 1 and app.told == []
+        if how == "is killed":
+            restore_timeout(link)
         zookeeper.heal()
         last = next(numbers)
         feed(cluster, [last])
@@ -104,7 +110,7 @@ def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, 
 @on_loop()
 def test_a_topic_that_is_back_before_zookeeper_has_heard_that_it_was_gone(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=30000)
+        app = yield an_app_at_work(cluster, zookeeper, group)
         zookeeper.pause()
         cluster.topic_errors["t"] = UNKNOWN_TOPIC_OR_PARTITION
         yield app.consumer.cluster.refresh()
@@ -121,9 +127,9 @@ def test_a_topic_that_is_back_before_zookeeper_has_heard_that_it_was_gone(zookee
 
 
 @gen.coroutine
-def an_app_in_silence(cluster, zookeeper, group, logbook, **options):
+def an_app_in_silence(cluster, zookeeper, group, logbook):
     """ZooKeeper stands still, and the app counts on less of its session than there is: that survives."""
-    app = yield an_app_at_work(cluster, zookeeper, group, zk_session_timeout_ms=30000, **options)
+    app = yield an_app_at_work(cluster, zookeeper, group)
     fall_silent(app.consumer, zookeeper)
     yield until(lambda: app.consumer.allocator.link.session.state == "silent")
     logbook.expect(SILENT)
@@ -133,6 +139,11 @@ def an_app_in_silence(cluster, zookeeper, group, logbook, **options):
 def fall_silent(consumer, zookeeper):
     count_on_less(consumer.allocator.link)
     zookeeper.pause()
+
+
+def end_silence(consumer, zookeeper):
+    restore_timeout(consumer.allocator.link)
+    zookeeper.resume()
 
 
 @on_loop()
@@ -147,7 +158,7 @@ def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing
         return int(value)
 
     with scripted_group(brokers=1) as cluster:
-        consumer = yield grouped_member_of(cluster, zookeeper, group, deserializer=read, zk_session_timeout_ms=30000)
+        consumer = yield grouped_member_of(cluster, zookeeper, group, deserializer=read)
         values = []
         while len(values) < 5:
             values += yield consumer.consume("t")
@@ -160,7 +171,7 @@ def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing
         yield until(lambda: sum(reader.buffered for reader in consumer._fetcher.readers["t"].values()) > 0)
         assert consumer._ready_record("t") is None and (yield consumer.consume_records()) == []
         logbook.expect(SILENT)
-        zookeeper.resume()
+        end_silence(consumer, zookeeper)
         while len(values) < 1005:
             values += yield consumer.consume("t")
         assert sorted(values[5:]) == list(range(1000, 2000))
@@ -172,9 +183,9 @@ def test_who_takes_over_from_a_silent_member_has_the_partitions_alone(zookeeper,
     with scripted_group(brokers=1) as cluster:
         with closing(Valve(zookeeper.port)) as valve:
             first = yield an_app_at_work(cluster, valve, group, zk_session_timeout_ms=SESSION_MS)
-            valve.shut()
             feed(cluster, range(10, 20))
             yield until(lambda: len(first.values) == 15)
+            valve.shut()
             second = Bearing((yield grouped_member_of(cluster, zookeeper, group)))
             yield until(lambda: are_shared(second))
             logbook.expect(SILENT)
@@ -197,7 +208,7 @@ def test_who_takes_over_from_a_silent_member_has_the_partitions_alone(zookeeper,
 @on_loop()
 def test_who_closes_in_a_silence_waits_for_its_end_for_a_while(zookeeper, group, logbook, comes_back):
     with scripted_group(brokers=1) as cluster:
-        consumer = yield grouped_member_of(cluster, zookeeper, group, zk_session_timeout_ms=30000, autocommit=True)
+        consumer = yield grouped_member_of(cluster, zookeeper, group, autocommit=True)
         batch = []
         while len(batch) < 5:
             batch += yield consumer.consume("t", max_records=5 - len(batch))
@@ -207,7 +218,7 @@ def test_who_closes_in_a_silence_waits_for_its_end_for_a_while(zookeeper, group,
         ended = consumer.close(acknowledge=True, timeout_ms=600000 if comes_back else 2000)
         if comes_back:
             yield gen.sleep(0.5)
-            zookeeper.resume()
+            end_silence(consumer, zookeeper)
         yield ended
         if comes_back:
             assert committed(cluster, group) == {0: 3, 1: 2}
@@ -223,7 +234,7 @@ def test_commits_that_are_asked_for_wait_while_the_session_is_in_doubt(zookeeper
         committing = app.consumer.commit_offsets({"t": {0: 2}})
         yield gen.sleep(0.5)
         assert committed(cluster, group) == {0: 3, 1: 2} and not committing.done()
-        zookeeper.resume()
+        end_silence(app.consumer, zookeeper)
         yield committing
         assert committed(cluster, group) == {0: 2, 1: 2} and are_shared(app) and app.told == []
         yield app.stop()
@@ -232,7 +243,7 @@ def test_commits_that_are_asked_for_wait_while_the_session_is_in_doubt(zookeeper
 @on_loop()
 def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_be_over(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        options = dict(zk_session_timeout_ms=30000, connect_timeout_ms=30000, request_timeout_ms=30000)
+        options = dict(connect_timeout_ms=30000, request_timeout_ms=30000)
         consumer, values = (yield grouped_member_of(cluster, zookeeper, group, **options)), []
         while len(values) < 5:
             values += yield consumer.consume("t", max_records=5 - len(values))
@@ -246,11 +257,12 @@ def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_b
         consumer.acknowledge()
         yield until(lambda: consumer.allocator.link.session.state == "silent")
         accepted.set_result(None)
+        yield until(lambda: cluster.brokers[0].open_connections)
         yield gen.sleep(0.5)
         assert cluster.brokers[0].open_connections and committed(cluster, group) == before
         logbook.expect(SILENT)
         cluster.brokers[0].on("connect", None)
-        zookeeper.resume()
+        end_silence(consumer, zookeeper)
         yield until(lambda: committed(cluster, group) == {0: 3, 1: 2})
         yield consumer.close()
 
@@ -258,7 +270,8 @@ def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_b
 @on_loop()
 def test_commits_that_are_asked_for_end_in_time_if_the_silence_does_not(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_in_silence(cluster, zookeeper, group, logbook, api_timeout_ms=4000)
+        app = yield an_app_in_silence(cluster, zookeeper, group, logbook)
+        app.consumer.api_timeout_ms = 500
         error = yield failure(app.consumer.commit_offsets({"t": {0: 2}}))
         assert isinstance(error, DeadlineError) and "ZooKeeper" in str(error)
         assert committed(cluster, group) == {0: 3, 1: 2}

@@ -81,7 +81,7 @@ def test_members_share_and_take_over(kafka):
 def test_what_was_not_acknowledged_comes_again(kafka, logbook):
     kafka.create_topic("m-again")
     yield produce(kafka, "m-again", list(range(10)))
-    first = yield member_of(kafka, "g-again", ["m-again"])
+    first = yield member_of(kafka, "g-again", ["m-again"], session_timeout_ms=6000)
     yield next_values(first, "m-again", 1)
     yield die(first)
     second = yield member_of(kafka, "g-again", ["m-again"])

@@ -12,6 +12,7 @@ from tests.support.clients import connected
 from tests.support.loop import on_loop
 from tests.support.managing import App
 from tests.support.waiting import until
+from tests.support.zookeeper import LONG_SESSION_MS
 
 
 @pytest.fixture
@@ -53,6 +54,7 @@ def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka,
         partitioner=lambda key, partitions: partitions[key % len(partitions)],
     )  # fmt: skip
     options = dict(topics=[topic], autocommit=False, auto_offset_reset="earliest", allocator_fn=one_and_the_rest)
+    options["zk_session_timeout_ms"] = LONG_SESSION_MS
     consumers = [clients.GroupedConsumer(kafka.bootstrap, topic, [zookeeper.address], **options) for _ in range(2)]
     consumers.sort(key=lambda consumer: consumer.name)
     application = web.Application([(r"/(\d+)", Orders)], producer=producer, consumers=consumers, topic=topic)

@@ -11,6 +11,7 @@ from kiel.processing import retry_consumer
 from tests.support import earlier_version
 from tests.support.processor import is_bad
 from tests.support.processors import PARTITIONS, RECORDS, Members, fill, kill_until_done, overtaken
+from tests.support.zookeeper import LONG_SESSION_MS
 
 
 async def committed(brokers, group, topic):
@@ -43,6 +44,7 @@ def test_zookeeper_group(kafka, zookeeper, logbook):
     def begun():
         # The topic of the dead letters matches, too, and isn't for this group.
         options = dict(topics=re.compile(r"(dlq\.processed\.)?tickets$"), auto_offset_reset="earliest")
+        options["zk_session_timeout_ms"] = LONG_SESSION_MS
         consumer = kiel.GroupedConsumer(kafka.bootstrap, "processed", [zookeeper.address], **options)
         return consumer, consumer.process(handle, concurrency=8)
 

@@ -6,7 +6,7 @@ import collections
 import pytest
 
 import kiel
-from tests.support.handling import SOON, TIMES, committed, dead_letters, member, sent, until
+from tests.support.handling import REAL_TIMES, SOON, committed, dead_letters, member, sent, until
 
 
 @pytest.fixture
@@ -149,7 +149,7 @@ def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka, logbook):
         handled.update(record.value for record in records)
 
     def begun():
-        consumer = kiel.ManagedConsumer(kafka.bootstrap, "listing", ["listed"], rebalance_drain_ms=100, **TIMES)
+        consumer = kiel.ManagedConsumer(kafka.bootstrap, "listing", ["listed"], rebalance_drain_ms=100, **REAL_TIMES)
         return consumer, consumer.process(handle, 40, batch_size=30, batch_wait_ms=50, max_attempts=1)
 
     async def scene():

@@ -12,7 +12,7 @@ from tornado import gen
 import kiel
 from kiel.processing import commit_metadata
 from tests.support.clients import SCRIPTED
-from tests.support.handling import SOON, TIMES, committed, dead_letters, member, sent, until, used_partitions
+from tests.support.handling import REAL_TIMES, SOON, committed, dead_letters, member, sent, until, used_partitions
 from tests.support.transactional import ended, scripted
 
 # What a handler fails with is said, and what becomes of the record
@@ -209,7 +209,7 @@ def test_rebalances_redeliver_no_finished_record(kafka):
             await asyncio.gather(*[producer.produce("processed", number) for number in range(first, first + 300)])
 
     def begun():
-        consumer = kiel.ManagedConsumer(brokers, "processing", ["processed"], **TIMES)
+        consumer = kiel.ManagedConsumer(brokers, "processing", ["processed"], **REAL_TIMES)
         return consumer, consumer.process(handle, concurrency=10)
 
     async def scene():

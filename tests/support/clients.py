@@ -5,6 +5,7 @@ from kiel import GroupedConsumer, ManagedConsumer, SingleConsumer
 from tests.support.kafka import KafkaServers
 from tests.support.old_kafka import OldKafka
 from tests.support.scripted import ScriptedCluster
+from tests.support.zookeeper import LONG_SESSION_MS
 
 # Small enough for tests, and long enough for a machine that is busy.
 QUICK = dict(
@@ -20,6 +21,9 @@ QUICK = dict(
 
 # A real broker on a busy machine can take seconds to answer its first requests.
 REAL = dict(QUICK, request_timeout_ms=30000, connect_timeout_ms=30000, api_timeout_ms=30000)
+
+# A real broker must not remove a member because the machine stalled, or because the test blocked its event loop.
+REAL_SESSION_MS = 30000
 
 # Scripted brokers answer at once, or not at all.
 SCRIPTED = dict(
@@ -65,15 +69,18 @@ def member_of(cluster, group=GROUP, topics=("t",), **options):
         times.update(SCRIPTED, session_timeout_ms=3000)
     else:
         times.update(_timeouts(cluster), max_wait_time=300)
+    if _is_real(cluster):
+        times.update(session_timeout_ms=REAL_SESSION_MS)
     return connected(ManagedConsumer(addresses_of(cluster), group, topics, **_from_earliest(times, options)))
 
 
 def grouped_consumer_of(cluster, zookeeper, group, topics=("t",), **options):
     """A GroupedConsumer that isn't connected yet."""
     # ZooKeeper runs in real time, so these timeouts must outlast a stalled machine.
-    times = dict(SCRIPTED, zk_session_timeout_ms=10000, connect_timeout_ms=10000, api_timeout_ms=20000)
+    times = dict(SCRIPTED, connect_timeout_ms=10000, api_timeout_ms=20000)
     if not isinstance(cluster, ScriptedCluster):
         times = dict(max_wait_time=300)
+    times.update(zk_session_timeout_ms=LONG_SESSION_MS)
     return GroupedConsumer(
         addresses_of(cluster), group, zookeeper.address, topics=topics, **_from_earliest(times, options)
     )
@@ -84,8 +91,12 @@ def grouped_member_of(*arguments, **options):
     return connected(grouped_consumer_of(*arguments, **options))
 
 
+def _is_real(cluster):
+    return isinstance(cluster, (KafkaServers, OldKafka))
+
+
 def _timeouts(cluster):
-    return REAL if isinstance(cluster, (KafkaServers, OldKafka)) else QUICK
+    return REAL if _is_real(cluster) else QUICK
 
 
 def _from_earliest(times, options):

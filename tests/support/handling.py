@@ -3,9 +3,10 @@ import asyncio
 import time
 
 import kiel
-from tests.support.clients import GROUP_OPTIONS, QUICK
+from tests.support.clients import GROUP_OPTIONS, QUICK, REAL, REAL_SESSION_MS
 
 TIMES = dict(QUICK, auto_offset_reset="earliest", heartbeat_interval_ms=200, session_timeout_ms=6000, max_wait_time=300)
+REAL_TIMES = {**TIMES, **REAL, "session_timeout_ms": REAL_SESSION_MS}
 SOON = dict(backoff_ms=10, backoff_max_ms=50)
 
 

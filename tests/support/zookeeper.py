@@ -11,6 +11,9 @@ from tests.support.kafka import JVM, QUIET, START_SECONDS, free_ports
 KAFKA = "3.9.2"
 # The server ends sessions at multiples of this, so that what a dead member had is free that much later at most.
 TICK_MS = 250
+# The longest session that the server grants. A member can consider ZooKeeper silent after 5/12 of its session timeout,
+# so tests use this one unless they wait for a session to expire.
+LONG_SESSION_MS = 60000
 
 
 class ZooKeeperServer(object):
@@ -97,7 +100,7 @@ class ZooKeeperServer(object):
             "clientPortAddress": "127.0.0.1",
             "tickTime": TICK_MS,
             "minSessionTimeout": 500,
-            "maxSessionTimeout": 60000,
+            "maxSessionTimeout": LONG_SESSION_MS,
             "forceSync": "no",
             "maxClientCnxns": 0,
             "admin.enableServer": "false",

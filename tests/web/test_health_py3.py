@@ -348,7 +348,7 @@ def test_waiting_for_dead_member_keeps_readiness(on_scripted_cluster, assignor):
 def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
     async def scene(cluster):
         cluster.topics["orders"][1] = 1
-        options = dict(topics=["orders"], zk_session_timeout_ms=20000, rebalance_drain_ms=100000)
+        options = dict(topics=["orders"], rebalance_drain_ms=100000)
         busy, waiting = [grouped_consumer_of(cluster, zookeeper, "readiness", **options) for _ in range(2)]
         async with busy:
             while not await busy.consume("orders"):

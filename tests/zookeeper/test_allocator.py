@@ -19,6 +19,7 @@ from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.relay import Relay
 from tests.support.waiting import failure, until
+from tests.support.zookeeper import LONG_SESSION_MS
 
 # How long a busy machine may take for what is done in milliseconds otherwise.
 SOON = 30
@@ -33,6 +34,7 @@ class Member(object):
     def __init__(self, hosts, group, name="a", **options):
         self.calls, self.errors, self.threads = [], [], set()
         options.setdefault("on_rebalance", self._note)
+        options.setdefault("session_timeout_ms", LONG_SESSION_MS)
         self.allocator = PartitionAllocator(hosts, group, name, on_error=self._note_error, **options)
 
     def _note(self):
@@ -623,15 +625,19 @@ def count_on_less(link, seconds=0.5):
     link.answered(link.session_id, clock.now())
 
 
-@pytest.fixture
-def long_doubt(monkeypatch):
+def restore_timeout(link):
+    """Undo count_on_less() before ZooKeeper returns. Otherwise one slow response causes another silence."""
+    link.session.timeout = LONG_SESSION_MS / 1000.0
+
+
+def extend_doubt(monkeypatch):
     """Give a busy ZooKeeper time to confirm a session before the member considers it silent."""
     monkeypatch.setattr("kiel.zookeeper.session.DOUBT_SECONDS", SOON)
 
 
-@pytest.mark.usefixtures("long_doubt")
 @on_loop()
 def test_after_the_machine_has_slept_nothing_is_certain_until_zookeeper_has_spoken(zookeeper, group, monkeypatch):
+    extend_doubt(monkeypatch)
     member = yield joined(zookeeper.address, group)
     now = clock.now
     monkeypatch.setattr(clock, "now", lambda: now() + 3600)
@@ -645,14 +651,14 @@ def test_after_the_machine_has_slept_nothing_is_certain_until_zookeeper_has_spok
 @on_loop(60)
 def test_a_session_that_survives_a_silence_has_all_that_it_had(zookeeper, group, logbook):
     """ZooKeeper gives each session its whole time-out anew when it is started again."""
-    member = yield joined(zookeeper.address, group, session_timeout_ms=30000)
+    member = yield joined(zookeeper.address, group)
     assert (yield taken_by(member, T0)) == {T0}
     before = member.allocator.link.session_id
     count_on_less(member.allocator.link)
     zookeeper.kill()
     yield until(lambda: member.state == "silent", SOON)
     assert member.numbers == [] and member.allocator.places
-    member.allocator.link.session.timeout = 30
+    restore_timeout(member.allocator.link)
     yield beside(zookeeper.start)
     yield until(lambda: member.state == "connected", SOON)
     assert member.numbers == [0, 1, 2, 3] and member.allocator.link.session_id == before
@@ -663,7 +669,7 @@ def test_a_session_that_survives_a_silence_has_all_that_it_had(zookeeper, group,
 
 @on_loop(60)
 def test_a_zookeeper_that_is_killed_and_comes_back_in_time_takes_nothing_from_anyone(zookeeper, group):
-    member = yield joined(zookeeper.address, group, session_timeout_ms=40000)
+    member = yield joined(zookeeper.address, group)
     assert (yield taken_by(member, T0)) == {T0}
     del member.calls[:]
     zookeeper.kill()
@@ -678,10 +684,10 @@ def test_a_zookeeper_that_is_killed_and_comes_back_in_time_takes_nothing_from_an
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("long_doubt")
 @on_loop(60)
-def test_a_loop_that_was_held_for_longer_than_the_session_loses_nothing(zookeeper, group):
+def test_a_loop_that_was_held_for_longer_than_the_session_loses_nothing(zookeeper, group, monkeypatch):
     """Kazoo's thread has kept the session meanwhile."""
+    extend_doubt(monkeypatch)
     # kazoo disconnects if a ping takes a third of this.
     member = yield joined(zookeeper.address, group, session_timeout_ms=12000)
     assert (yield taken_by(member, T0)) == {T0}
