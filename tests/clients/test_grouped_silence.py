@@ -224,7 +224,7 @@ def test_who_closes_in_a_silence_waits_for_its_end_for_a_while(zookeeper, group,
             assert committed(cluster, group) == {0: 3, 1: 2}
         else:
             (line,) = logbook.expect("commit failed before partitions were revoked")
-            assert "('t', 0)" in line or "('t', 1)" in line
+            assert "'t', 0)" in line or "'t', 1)" in line
 
 
 @on_loop()
