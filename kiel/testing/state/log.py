@@ -124,6 +124,13 @@ class PartitionLog(object):
         if first is not None and marker.control_type() == "abort":
             self._aborted.append((self.end, marker.producer_id, first))
 
+    def reload_producers(self):
+        # type: () -> None
+        """Keep only each producer's last batch, like a broker that restarts from its producer state snapshot."""
+        for producer in self.producers.values():
+            while len(producer.recent) > 1:
+                producer.recent.popleft()
+
     def put(self, data, base_offset=None, last_offset=None):
         # type: (bytes, Optional[int], Optional[int]) -> None
         """Store these exact bytes for a range of offsets, by default the next offset."""

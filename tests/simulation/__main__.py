@@ -1,0 +1,94 @@
+"""Runs seeds and summarizes their violations by kind: ``python -m tests.simulation FIRST[..LAST]``."""
+
+import argparse
+import collections
+import functools
+import gc
+import logging
+import multiprocessing
+import os
+import sys
+import time
+
+from tests.simulation import report
+from tests.simulation.runner import simulate
+from tests.simulation.settings import choose
+from tests.simulation.workloads import WORKLOADS
+
+HASH_SEED = "0"
+LISTED_SEEDS = 8
+
+Result = collections.namedtuple("Result", "seed kinds report digest cpu_seconds")
+
+
+def seed_range(text):
+    first, _, last = text.partition("..")
+    seeds = range(int(first), int(last or first) + 1)
+    if not seeds:
+        raise argparse.ArgumentTypeError("LAST must not be less than FIRST")
+    return seeds
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation", description="Run the fault simulation.")
+    parser.add_argument("seeds", type=seed_range, metavar="FIRST[..LAST]", help="one seed prints its history")
+    parser.add_argument("-j", "--jobs", type=int, default=1, help="number of processes")
+    parser.add_argument("-v", "--verbose", action="store_true", help="include routine requests in the history")
+    parser.add_argument("--workload", choices=list(WORKLOADS), help="skip the seeds of other workloads")
+    parser.add_argument("--first-history", action="store_true", help="print the history of the first failing seed")
+    parser.add_argument("--digests", action="store_true", help="print a fingerprint of each history")
+    return parser.parse_args()
+
+
+def run_seed(arguments, seed):
+    logging.getLogger("kiel").setLevel(logging.INFO)
+    started = time.process_time()
+    history = simulate(seed)
+    # Later collections skip what has survived, which is mostly modules and caches.
+    gc.freeze()
+    kinds = sorted({violation.kind for violation in history.violations})
+    text = report.format_run(seed, history, arguments.verbose) if kinds or len(arguments.seeds) == 1 else None
+    digest = report.digest(history) if arguments.digests else None
+    return Result(seed, kinds, text, digest, time.process_time() - started)
+
+
+def run_seeds(arguments):
+    seeds = [seed for seed in arguments.seeds if arguments.workload in (None, choose(seed).workload)]
+    run = functools.partial(run_seed, arguments)
+    if arguments.jobs == 1:
+        return list(map(run, seeds))
+    with multiprocessing.Pool(arguments.jobs) as pool:
+        return pool.map(run, seeds, chunksize=20)
+
+
+def summarize(results):
+    seeds_by_kind = collections.defaultdict(list)
+    for result in results:
+        for kind in result.kinds:
+            seeds_by_kind[kind].append(result.seed)
+    for kind, seeds in sorted(seeds_by_kind.items()):
+        print(f"{len(seeds):5} {kind}: seeds {' '.join(map(str, seeds[:LISTED_SEEDS]))}")
+    failed = sum(bool(result.kinds) for result in results)
+    print(
+        f"{failed} of {len(results)} seeds failed, in {sum(result.cpu_seconds for result in results):.1f} s of CPU time"
+    )
+
+
+def main():
+    arguments = parse_arguments()
+    if os.environ.get("PYTHONHASHSEED") != HASH_SEED:
+        # The order of a set of strings affects the run.
+        command = [sys.executable, "-m", "tests.simulation"] + sys.argv[1:]
+        os.execve(sys.executable, command, dict(os.environ, PYTHONHASHSEED=HASH_SEED))
+    results = run_seeds(arguments)
+    reports = [result.report for result in results if result.report]
+    if reports and (arguments.first_history or len(arguments.seeds) == 1):
+        print(reports[0], end="\n\n")
+    for result in results if arguments.digests else ():
+        print(f"seed {result.seed} digest {result.digest}")
+    summarize(results)
+    return int(any(result.kinds for result in results))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,101 @@
+"""A broker that serves simulated connections with the embedded cluster's request handlers."""
+
+import collections
+
+from tornado.concurrent import is_future
+
+from kiel.testing import apis, framing
+from kiel.testing.state.cluster import BrokerNode
+from kiel.testing.state.errors import NO_ERROR
+from tests.simulation import request_log
+from tests.simulation.history import LATE_END_TXN
+from tests.simulation.network import END
+
+PORT = 9092
+
+
+class Broker(BrokerNode):
+    """`site` is the Cluster that runs the broker. The inherited ``cluster`` is its ClusterState."""
+
+    request_classes = apis.REQUESTS
+    decode = staticmethod(framing.decode_body)
+
+    def __init__(self, site, node_id, versions, host):
+        super().__init__(site.state, node_id, versions, host)
+        self.site = site
+        self.port = PORT
+        self.channels = []
+
+    def accept(self, connection):
+        self.channels.append(Channel(self, connection))
+        return self.channels[-1]
+
+
+class Channel:
+    """The broker's side of a connection. Like Kafka, it reads a request only after it has answered the last one."""
+
+    def __init__(self, broker, connection):
+        self.broker = broker
+        self.connection = connection
+        self.muted_until = 0.0
+        self._site = broker.site
+        self._frames = collections.deque()
+        self._is_busy = False
+        self._is_closed = False
+
+    def receive(self, frame):
+        self._frames.append(frame)
+        self._read()
+
+    def close(self):
+        if not self._is_closed:
+            self._is_closed = True
+            self.broker.channels.remove(self)
+            self.connection.respond(END)
+
+    def _read(self):
+        while self._frames and not (self._is_busy or self._is_closed):
+            frame = self._frames.popleft()
+            if frame == END:
+                self.close()
+            elif len(frame) - 4 > self._site.max_request_bytes:
+                self._log(f"request of {len(frame)} bytes exceeds socket.request.max.bytes")
+                self.close()
+            else:
+                self._handle(frame)
+
+    def _handle(self, frame):
+        site = self._site
+        call = framing.parse_request(self.broker, frame[4:], site.history.now(), self.connection.socket.number)
+        if call.api == "end_txn" and not self.connection.is_open:
+            site.history.mark(LATE_END_TXN, call.body.transactional_id)
+        error = next(filter(None, (inject(call) for inject in site.error_sources)), NO_ERROR)
+        response = apis.HANDLERS[call.api](self.broker, call, error)
+        if is_future(response):
+            self._is_busy = True
+            response.add_done_callback(lambda done: self._resume(call, done.result()))
+        else:
+            self._respond(call, response)
+
+    def _resume(self, call, response):
+        self._is_busy = False
+        if not self._is_closed:
+            self._respond(call, response)
+            self._read()
+
+    def _respond(self, call, response):
+        self._log(request_log.describe(call, response), call.api in request_log.ROUTINE)
+        for callback in list(self._site.on_response):
+            callback(self, call, response)
+        self.connection.respond(framing.response_frame(response, call))
+        if self.muted_until > self._site.history.now():
+            self._is_busy = True
+            self._site.network.call_at(self.muted_until, self._unmute)
+
+    def _unmute(self):
+        self._is_busy = False
+        self._read()
+
+    def _log(self, text, is_routine=False):
+        late = "" if self.connection.is_open else " (closed)"
+        self._site.history.log(f"broker {self.broker.node_id}", f"{self.connection.name}{late} {text}", is_routine)

@@ -1,0 +1,9 @@
+"""The documented guarantees, as functions that take a History and yield Violations. They know nothing of the clients."""
+
+from tests.simulation.checks import failures, groups, records, transactions
+
+CHECKS = records.CHECKS + failures.CHECKS + transactions.CHECKS + groups.CHECKS
+
+
+def check(history):
+    return [violation for each in CHECKS for violation in each(history)]

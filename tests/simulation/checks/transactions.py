@@ -1,0 +1,50 @@
+"""Transactions are atomic under read_committed, and transform their input exactly once: docs/transactions.rst."""
+
+import collections
+
+from tests.simulation.history import COMMITTED, LATE_END_TXN, OPEN, UNCERTAIN, Violation, format_ids
+
+
+def _is_unprotected(history, transaction):
+    """Before Kafka 2.5, a producer cannot bump its epoch, so a delayed EndTxn can end its next transaction."""
+    late = history.subjects(LATE_END_TXN, transaction.began_at, transaction.ended_at)
+    return history.settings.kafka == "2.4" and transaction.transactional_id in late
+
+
+def transactions_are_atomic(history):
+    copies = history.copies()
+    for transaction in history.transactions:
+        visible = []
+        missing = []
+        for record in transaction.records:
+            if any(entry.state == COMMITTED for _, entry in copies[record.id]):
+                visible.append(record.id)
+            # A topic that is deleted during the transaction takes its records with it.
+            elif not any(log.is_deleted and entry.state == OPEN for log, entry in copies[record.id]):
+                missing.append(record.id)
+        if transaction.outcome == COMMITTED:
+            is_atomic = not missing
+        elif transaction.outcome == UNCERTAIN:
+            is_atomic = not (visible and missing)
+        else:
+            is_atomic = not visible
+        if not is_atomic and not _is_unprotected(history, transaction):
+            text = (
+                f"{transaction} shows {format_ids(visible) or 'nothing'} and lacks {format_ids(missing) or 'nothing'}"
+            )
+            yield Violation(f"{transaction.outcome} transaction torn", text)
+
+
+def input_is_transformed_once(history):
+    if history.settings.workload != "transform":
+        return
+    entries = [entry for log in history.logs for entry in log.entries if entry.state == COMMITTED]
+    records = [history.records[entry.record_id] for entry in entries]
+    outputs = collections.Counter(record.source for record in records)
+    for record in records:
+        if record.source is None and outputs[record.id] != 1:
+            kind = "input transformed twice" if outputs[record.id] else "input not transformed"
+            yield Violation(kind, f"{record} has {outputs[record.id]} committed outputs")
+
+
+CHECKS = (transactions_are_atomic, input_is_transformed_once)

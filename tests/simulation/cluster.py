@@ -1,0 +1,155 @@
+"""The simulated cluster: the embedded cluster's state, operations that faults perform on it, and its logs."""
+
+import collections
+import itertools
+
+from kiel.protocol import records
+from kiel.testing import apis
+from kiel.testing.server import MAX_REQUEST_BYTES, BrokerTimers
+from kiel.testing.state import batch_format
+from kiel.testing.state.cluster import ClusterState
+from kiel.testing.state.fetch_sessions import FetchSessionCache
+from tests.simulation.broker import PORT, Broker
+from tests.simulation.history import ABORTED, COMMITTED, OPEN, STATE_LOST, Entry, Log, record_id
+
+# Clients know only this address, which leads to a running broker. It and the brokers' exist only in the Network.
+BOOTSTRAP_HOST = "192.0.2.250"
+BOOTSTRAP = f"{BOOTSTRAP_HOST}:{PORT}"
+
+# The highest API versions of older releases, where the embedded cluster has higher ones. None removes the API.
+_KAFKA_3_9 = dict(produce=11, end_txn=4, txn_offset_commit=4, metadata=12, offset=9, offset_commit=9, offset_fetch=9)
+_KAFKA_3_9.update(consumer_group_heartbeat=None)
+_KAFKA_2_4 = dict(produce=8, fetch=11, offset=5, metadata=9, offset_commit=8, offset_fetch=6, group_coordinator=3)
+_KAFKA_2_4.update(join_group=6, sync_group=4, leave_group=4, api_versions=3, offset_for_leader_epoch=3)
+_KAFKA_2_4.update(init_producer_id=2, add_partitions_to_txn=1, add_offsets_to_txn=1, end_txn=1, txn_offset_commit=2)
+_KAFKA_2_4.update(describe_transactions=None, list_transactions=None, consumer_group_heartbeat=None)
+
+# {release: (highest API versions, finalized features)}
+RELEASES = {
+    "4": ({}, {"transaction.version": 2, "group.version": 1}),
+    "3.9": (_KAFKA_3_9, {}),
+    "2.4": (_KAFKA_2_4, {}),
+}
+
+
+class Cluster:
+    """Outlives the replacement of its ``state`` and brokers.
+
+    Each of ``error_sources`` takes a request's Call and returns an InjectedError or None. Each of ``on_response`` is
+    called with the Channel, the Call and the response, before that is sent.
+    """
+
+    def __init__(self, settings, network, history):
+        self.network = network
+        self.history = history
+        self.max_request_bytes = settings.socket_request_max_bytes or MAX_REQUEST_BYTES
+        self.error_sources = []
+        self.on_response = []
+        self._settings = settings
+        self._incarnations = []
+        self._host_numbers = itertools.count(1)
+        self._create(self._new_hosts())
+
+    def _new_hosts(self):
+        return [f"192.0.2.{next(self._host_numbers)}" for _ in range(self._settings.brokers)]
+
+    def _create(self, hosts):
+        highest, features = RELEASES[self._settings.kafka]
+        versions = {api: (low, highest.get(api, high)) for api, (low, high) in apis.VERSIONS.items()}
+        versions = {api: limits for api, limits in versions.items() if limits[1] is not None}
+        self.state = ClusterState(BrokerTimers())
+        self.state.auto_create = 0
+        self.state.features.update(features)
+        self.state.group_configs.update(self._settings.group_configs)
+        self.state.brokers = [Broker(self, number, versions, host) for number, host in enumerate(hosts, 1)]
+        for broker in self.state.brokers:
+            self.start_broker(broker)
+        for topic in self._settings.topics:
+            self.create_topic(topic)
+
+    def replace(self, keeps_addresses):
+        """Switch to an empty cluster with another cluster id, which issues the same producer ids again."""
+        hosts = [broker.host for broker in self.state.brokers]
+        self.shut_down()
+        self._create(hosts if keeps_addresses else self._new_hosts())
+        for topic in self._settings.topics:
+            self.history.mark(STATE_LOST, topic)
+
+    def shut_down(self):
+        for broker in self.state.live_brokers():
+            self.stop_broker(broker)
+        self.state.timers.cancel_all()
+
+    # Brokers
+
+    def start_broker(self, broker):
+        broker.is_up = True
+        broker.fetch_sessions = FetchSessionCache()
+        self._route()
+
+    def stop_broker(self, broker):
+        broker.is_up = False
+        for channel in list(broker.channels):
+            channel.connection.reset()
+        self.state.changed.notify_all()
+        self._route()
+
+    def _route(self):
+        live = self.state.live_brokers()
+        self.network.listeners = {(broker.host, PORT): broker for broker in live}
+        if live:
+            self.network.listeners[BOOTSTRAP_HOST, PORT] = self.network.random.choice(live)
+
+    # Topics
+
+    def partitions(self):
+        return [(topic, partition) for topic, leaders in self.state.topics.items() for partition in leaders]
+
+    def set_leader(self, topic, partition, broker_id):
+        self.state.set_leader(topic, partition, broker_id)
+        self.state.changed.notify_all()
+
+    def create_topic(self, topic):
+        self.state.ensure_topic(topic, self._settings.topics[topic])
+        for partition in self.state.topics[topic]:
+            log = Log(topic, partition, [], self.history.now())
+            self._incarnations.append((log, self.state.log(topic, partition)))
+
+    def delete_topic(self, topic):
+        for log, stored in self._incarnations:
+            if log.topic == topic and stored is self.state.log(topic, log.partition):
+                log.is_deleted = True
+        self.state.delete_topic(topic)
+        self.history.mark(STATE_LOST, topic)
+
+    # Records
+
+    def append(self, topic, partition, values, *producer):
+        """Write a batch without a client, and return its offset. `producer` is an id, an epoch and a sequence."""
+        builder = records.BatchBuilder()
+        for value in values:
+            builder.append(self.state.timers.timestamp(), None, value, None)
+        return self.state.write(topic, partition, builder.build(*producer))
+
+    def read_logs(self):
+        """Return a Log of every incarnation of every partition."""
+        for log, stored in self._incarnations:
+            log.entries = _read_entries(stored)
+        return [log for log, _ in self._incarnations]
+
+
+def _read_entries(stored):
+    entries = []
+    undecided = collections.defaultdict(list)
+    for each in stored.batches:
+        (batch,) = batch_format.parse(each.data)
+        if batch.is_control:
+            state = COMMITTED if batch.control_type() == "commit" else ABORTED
+            for index in undecided.pop(batch.producer_id, ()):
+                entries[index] = entries[index]._replace(state=state)
+            continue
+        for offset, _, _, value, _ in batch_format.rows(batch):
+            if batch.is_transactional:
+                undecided[batch.producer_id].append(len(entries))
+            entries.append(Entry(offset, record_id(value), OPEN if batch.is_transactional else COMMITTED))
+    return entries

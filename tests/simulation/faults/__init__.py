@@ -1,0 +1,36 @@
+"""The faults that a seed chooses from.
+
+A fault is a coroutine function of the World and a random number generator. It causes one occurrence, and undoes that
+before it returns. ``World.sleep`` ends every occurrence when the world heals.
+"""
+
+import asyncio
+
+from tests.simulation.faults import application, broker, network
+from tests.simulation.faults.scope import registered
+from tests.simulation.history import FAULT
+from tests.simulation.world import log_uniform
+
+FAULTS = {fault.__name__: fault for module in (network, broker, application) for fault in module.FAULTS}
+
+
+async def repeat(world, name):
+    """Cause a fault at random times until the world heals."""
+    random = world.random(name)
+    mean_pause = world.heals_at * log_uniform(random, 0.05, 0.5)
+    while True:
+        await world.sleep(random.expovariate(1 / mean_pause))
+        if random.random() < 0.6:
+            await _request_in_flight(world, random)
+        if world.has_healed:
+            return
+        with world.history.during(FAULT, name):
+            await FAULTS[name](world, random)
+
+
+async def _request_in_flight(world, random):
+    """Wait for a moment around a request. Clients are idle at most other times."""
+    sent = asyncio.get_running_loop().create_future()
+    with registered(world.network.on_request, lambda *_: sent.done() or sent.set_result(None)):
+        await asyncio.wait([sent], timeout=max(0, world.heals_at - world.now()))
+    await world.sleep(random.uniform(0, 3 * world.network.latency))

@@ -1,0 +1,183 @@
+"""Faults of the brokers, and changes that their operators make."""
+
+from kiel.protocol.coordinator import GROUP, TRANSACTION
+from kiel.testing.state.errors import InjectedError, codes
+from tests.simulation.faults.scope import changed, duration, last, registered
+from tests.simulation.history import READ_DENIED, SIZE_LIMIT, WRITE_DENIED
+from tests.simulation.world import log_uniform
+
+_LOADING = ("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE")
+# {API: retriable errors that mean that the request had no effect}
+_TRANSIENT_ERRORS = {
+    "produce": ("NOT_ENOUGH_REPLICAS", "KAFKA_STORAGE_ERROR"),
+    "metadata": ("LEADER_NOT_AVAILABLE",),
+    "group_coordinator": ("COORDINATOR_NOT_AVAILABLE",),
+    "init_producer_id": ("COORDINATOR_LOAD_IN_PROGRESS",),
+    "add_partitions_to_txn": _LOADING + ("CONCURRENT_TRANSACTIONS",),
+    "add_offsets_to_txn": _LOADING + ("CONCURRENT_TRANSACTIONS",),
+    "end_txn": _LOADING + ("CONCURRENT_TRANSACTIONS",),
+    "txn_offset_commit": _LOADING,
+    "offset_commit": _LOADING,
+    "offset_fetch": _LOADING,
+    "join_group": _LOADING,
+    "consumer_group_heartbeat": _LOADING,
+}
+# A leader returns these for a batch that it has appended, but could not replicate in time.
+_REPLICATION_ERRORS = ("REQUEST_TIMED_OUT", "NOT_ENOUGH_REPLICAS_AFTER_APPEND", "NOT_LEADER_OR_FOLLOWER")
+
+
+def _coordinator_keys(state):
+    return [(GROUP, name) for name in state.groups] + [(TRANSACTION, name) for name in state.transactional_ids]
+
+
+async def restart(world, random):
+    """Restart a broker. Other brokers take over its partitions and coordinators, or those wait for it."""
+    cluster = world.cluster
+    state = cluster.state
+    broker = random.choice(state.brokers)
+    cluster.stop_broker(broker)
+    successors = [each.node_id for each in state.live_brokers()] if random.random() < 0.5 else []
+    for topic, partition in cluster.partitions():
+        if state.topics[topic][partition] == broker.node_id:
+            cluster.set_leader(topic, partition, random.choice(successors or [None]))
+    for key in _coordinator_keys(state):
+        if successors and state.coordinator_id(*key) == broker.node_id:
+            state.coordinators[key] = random.choice(successors)
+    await last(world, random, f"broker {broker.node_id} is down")
+    if cluster.state is state:
+        cluster.start_broker(broker)
+        for topic, partition in cluster.partitions():
+            if state.topics[topic][partition] is None:
+                state.log(topic, partition).reload_producers()
+                cluster.set_leader(topic, partition, broker.node_id)
+
+
+async def leader_move(world, random):
+    live = world.cluster.state.live_brokers()
+    for topic, partition in world.cluster.partitions():
+        if live and random.random() < 0.6:
+            leader = random.choice(live).node_id
+            world.history.log("fault", f"broker {leader} leads {topic}[{partition}]")
+            world.cluster.set_leader(topic, partition, leader)
+
+
+async def coordinator_move(world, random):
+    state = world.cluster.state
+    for key in _coordinator_keys(state) if state.live_brokers() else ():
+        state.coordinators[key] = random.choice(state.live_brokers()).node_id
+        world.history.log("fault", f"broker {state.coordinators[key]} coordinates {key[1]}")
+
+
+async def throttling(world, random):
+    """Report a quota violation in responses, and read nothing from their connections meanwhile (KIP-219)."""
+    max_seconds = log_uniform(random, 0.05, 4)
+
+    def on_response(channel, call, response):
+        if call.api in ("produce", "fetch"):
+            seconds = max(0, min(random.uniform(0, max_seconds), world.heals_at - world.now()))
+            response.throttle_time_ms = int(seconds * 1000)
+            channel.muted_until = world.now() + seconds
+
+    with registered(world.cluster.on_response, on_response):
+        await last(world, random, f"throttling for up to {max_seconds:.3f} s")
+
+
+async def transient_errors(world, random):
+    probability = random.choice([0.2, 0.6])
+
+    def inject(call):
+        if call.api in _TRANSIENT_ERRORS and random.random() < probability:
+            return InjectedError(getattr(codes, random.choice(_TRANSIENT_ERRORS[call.api])))
+        return None
+
+    with registered(world.cluster.error_sources, inject):
+        await last(world, random, "transient errors")
+
+
+async def slow_replication(world, random):
+    probability = random.choice([0.2, 0.6, 1.0])
+
+    def on_response(channel, call, response):
+        for topic in response.responses if call.api == "produce" else ():
+            for result in topic.partition_responses:
+                if not result.error_code and random.random() < probability:
+                    name = random.choice(_REPLICATION_ERRORS)
+                    world.history.log("fault", f"{topic.name}[{result.index}] responds with {name} instead")
+                    result.error_code = getattr(codes, name)
+                    result.base_offset = -1
+
+    with registered(world.cluster.on_response, on_response):
+        await world.sleep(duration(random))
+
+
+async def message_size_limit(world, random):
+    limit = int(log_uniform(random, 500, 16000))
+    state = world.cluster.state
+    configs = dict(state.default_configs, **{"max.message.bytes": str(limit)})
+    with changed(state, "default_configs", configs), world.history.during(SIZE_LIMIT, limit):
+        await last(world, random, f"max.message.bytes={limit}")
+
+
+async def request_size_limit(world, random):
+    limit = min(int(log_uniform(random, 4500, 16000)), world.cluster.max_request_bytes)
+    with changed(world.cluster, "max_request_bytes", limit), world.history.during(SIZE_LIMIT, limit):
+        await last(world, random, f"socket.request.max.bytes={limit}")
+
+
+async def _deny(world, random, condition, apis):
+    topic = random.choice(list(world.settings.topics))
+    error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
+    with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
+        with world.history.during(condition, topic):
+            await last(world, random, f"{condition} on {topic}")
+
+
+async def write_denied(world, random):
+    await _deny(world, random, WRITE_DENIED, ("produce", "add_partitions_to_txn"))
+
+
+async def read_denied(world, random):
+    await _deny(world, random, READ_DENIED, ("fetch", "offset_commit", "txn_offset_commit"))
+
+
+async def recreated_topic(world, random):
+    cluster = world.cluster
+    state = cluster.state
+    topic = random.choice(list(world.settings.topics))
+    world.history.log("fault", f"{topic} is deleted")
+    cluster.delete_topic(topic)
+    if random.random() < 0.5:
+        await world.sleep(duration(random))
+    if cluster.state is state:
+        world.history.log("fault", f"{topic} is recreated")
+        cluster.create_topic(topic)
+
+
+async def replaced_cluster(world, random):
+    """Switch to a new cluster, where other producers already have the first producer ids."""
+    cluster = world.cluster
+    keeps_addresses = random.random() < 0.5
+    world.history.log("fault", f"a new cluster runs at {'the same' if keeps_addresses else 'other'} addresses")
+    cluster.replace(keeps_addresses)
+    for _ in range(random.randint(0, 4)):
+        producer_id = cluster.state.new_producer_id()
+        for topic, partition in cluster.partitions():
+            for sequence in range(random.randint(0, 12)):
+                cluster.append(topic, partition, [b"foreign"], producer_id, 0, sequence)
+    await world.sleep(duration(random))
+
+
+FAULTS = (
+    restart,
+    leader_move,
+    coordinator_move,
+    throttling,
+    transient_errors,
+    slow_replication,
+    message_size_limit,
+    request_size_limit,
+    write_denied,
+    read_denied,
+    recreated_topic,
+    replaced_cluster,
+)

@@ -1,0 +1,164 @@
+"""What a run leaves for the checks: what the applications were told, the faults, and every log."""
+
+import collections
+import contextlib
+import dataclasses
+import math
+from typing import Optional
+
+# Outcomes of a record. It is UNOBSERVED if the application crashed, cancelled the call or got no individual result.
+PENDING = "pending"
+ACKNOWLEDGED = "acknowledged"
+FAILED = "failed"
+UNCERTAIN = "uncertain"
+UNOBSERVED = "unobserved"
+
+# States of a log entry, and outcomes of a transaction besides UNCERTAIN. A non-transactional entry is COMMITTED.
+OPEN = "open"
+COMMITTED = "committed"
+ABORTED = "aborted"
+
+# Kinds of Condition, and their subjects
+FAULT = "fault"  # the fault's name
+CLOSING = "closing"  # the process
+WRITE_DENIED = "Write denied"  # the topic
+READ_DENIED = "Read denied"  # the topic
+SIZE_LIMIT = "size limit"  # the limit in bytes
+STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
+LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
+
+Event = collections.namedtuple("Event", "time actor text is_routine")
+Entry = collections.namedtuple("Entry", "offset record_id state")
+Delivery = collections.namedtuple("Delivery", "process topic partition offset record_id")
+Violation = collections.namedtuple("Violation", "kind text")
+
+
+@dataclasses.dataclass
+class Record:
+    """Ids count in call order. A `fresh` record is produced after the faults. `source` is a transformed record's id."""
+
+    id: int
+    producer: str
+    topic: str
+    size: int = 0
+    produced_at: float = 0.0
+    finished_at: float = math.inf
+    outcome: str = PENDING
+    cause: str = ""
+    partition: Optional[int] = None
+    offset: Optional[int] = None
+    is_transactional: bool = False
+    is_fresh: bool = False
+    source: Optional[int] = None
+
+    def __str__(self):
+        return f"r{self.id}"
+
+
+@dataclasses.dataclass
+class Transaction:
+    """It is OPEN until the application asks to commit it, and then UNCERTAIN until the application learns more."""
+
+    id: int
+    transactional_id: str
+    began_at: float = 0.0
+    ended_at: float = math.inf
+    outcome: str = OPEN
+    records: list = dataclasses.field(default_factory=list)
+
+    def __str__(self):
+        return f"t{self.id}"
+
+
+@dataclasses.dataclass
+class Log:
+    """One incarnation of a partition. `is_deleted` means that its topic was deleted while its cluster lived on."""
+
+    topic: str
+    partition: int
+    entries: list
+    created_at: float = 0.0
+    is_deleted: bool = False
+
+    def __str__(self):
+        return f"{self.topic}[{self.partition}]"
+
+
+@dataclasses.dataclass
+class Condition:
+    """A circumstance that a guarantee depends on, from `start` to `end`."""
+
+    kind: str
+    subject: object
+    start: float
+    end: float = math.inf
+
+
+class History:
+    """The runner sets ``now`` to its clock. Workloads add to ``violations`` what they notice during the run."""
+
+    def __init__(self, settings):
+        self.settings = settings
+        self.now = lambda: 0.0
+        self.events = []
+        self.records = []
+        self.transactions = []
+        self.deliveries = []
+        self.conditions = []
+        self.logs = []
+        self.violations = []
+
+    def log(self, actor, text, is_routine=False):
+        self.events.append(Event(self.now(), actor, text, is_routine))
+
+    def violate(self, kind, text):
+        self.log("violation", f"{kind}: {text}")
+        self.violations.append(Violation(kind, text))
+
+    def add_record(self, producer, topic, **fields):
+        self.records.append(Record(len(self.records), producer, topic, produced_at=self.now(), **fields))
+        return self.records[-1]
+
+    def begin(self, kind, subject):
+        self.conditions.append(Condition(kind, subject, self.now()))
+        return self.conditions[-1]
+
+    def mark(self, kind, subject):
+        """Add a condition that lasts an instant."""
+        self.begin(kind, subject).end = self.now()
+
+    @contextlib.contextmanager
+    def during(self, kind, subject):
+        condition = self.begin(kind, subject)
+        try:
+            yield
+        finally:
+            condition.end = self.now()
+
+    def subjects(self, kind, start, end):
+        """Return the subjects of the conditions of a kind that held at any time from `start` to `end`."""
+        return [
+            each.subject for each in self.conditions if each.kind == kind and each.start <= end and start <= each.end
+        ]
+
+    def copies(self):
+        """Return {record id: [(Log, Entry)]}. A record that no log has maps to an empty list."""
+        found = collections.defaultdict(list)
+        for log in self.logs:
+            for entry in log.entries:
+                found[entry.record_id].append((log, entry))
+        return found
+
+
+def record_value(record, padding):
+    return b"%d:%s" % (record.id, padding)
+
+
+def record_id(value):
+    """Return the id in a record's value, or None if no simulated application produced it."""
+    prefix, separator, _ = value.partition(b":")
+    return int(prefix) if separator else None
+
+
+def format_ids(ids):
+    return ",".join("foreign" if each is None else f"r{each}" for each in ids)

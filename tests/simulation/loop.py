@@ -1,0 +1,67 @@
+"""An asyncio event loop with a virtual clock, which polls in-memory sockets.
+
+Time advances by a fixed tick per iteration, and jumps to the next timer while the loop is idle.
+"""
+
+import asyncio
+import contextvars
+import selectors
+
+TICK_SECONDS = 1e-5
+# No run needs this many iterations unless a client spins.
+MAX_ITERATIONS = 300000
+
+# The simulated process whose code is running. It is None in the network, the brokers and the faults.
+current_process = contextvars.ContextVar("current_process", default=None)
+
+
+class BusyLoopError(Exception):
+    """The run exceeded MAX_ITERATIONS."""
+
+
+class VirtualSelector(selectors.BaseSelector):
+    """``sockets`` is {file descriptor: socket}. A socket's ``events`` says whether it is readable and writable."""
+
+    def __init__(self):
+        self.now = 0.0
+        self.sockets = {}
+        self._keys = {}
+        self._iterations = 0
+
+    def register(self, fileobj, events, data=None):
+        self._keys[fileobj] = selectors.SelectorKey(fileobj, fileobj, events, data)
+        return self._keys[fileobj]
+
+    def unregister(self, fileobj):
+        return self._keys.pop(fileobj)
+
+    def get_map(self):
+        return self._keys
+
+    def select(self, timeout=None):
+        self._iterations += 1
+        if self._iterations > MAX_ITERATIONS:
+            raise BusyLoopError(f"the event loop ran {MAX_ITERATIONS} iterations")
+        ready = []
+        for descriptor, sock in self.sockets.items():
+            key = self._keys.get(descriptor)
+            if key is not None and key.events & sock.events:
+                ready.append((key, key.events & sock.events))
+        self.now += TICK_SECONDS if ready else max(TICK_SECONDS, timeout)
+        return ready
+
+
+class VirtualLoop(asyncio.SelectorEventLoop):
+    def __init__(self):
+        self.selector = VirtualSelector()
+        super().__init__(self.selector)
+
+    def time(self):
+        return self.selector.now
+
+    def call_at(self, when, callback, *args, context=None):
+        timer = super().call_at(when, callback, *args, context=context)
+        process = current_process.get() if context is None else context.get(current_process)
+        if process is not None:
+            process.timers.append(timer)
+        return timer

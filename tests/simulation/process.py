@@ -1,0 +1,141 @@
+"""A simulated application process: its clients, its shutdown or crash, and its restart."""
+
+import asyncio
+import itertools
+
+import kiel
+from tests.simulation.cluster import BOOTSTRAP
+from tests.simulation.history import CLOSING
+from tests.simulation.loop import current_process
+
+# A close() may exceed its timeout by this much.
+CLOSE_GRACE_SECONDS = 2.0
+
+
+class CallCancelled(Exception):
+    """A fault cancelled the call that the application was waiting for."""
+
+
+class Process:
+    """``calls`` are the pending Futures that a fault may cancel. ``timers`` are all that the process has set."""
+
+    def __init__(self, world, name):
+        self.world = world
+        self.name = name
+        self.random = world.random(name)
+        self.has_crashed = False
+        self.calls = []
+        self.timers = []
+        self.stopping = asyncio.get_running_loop().create_future()
+        self.task = None
+        self._clients = []
+
+    def log(self, text):
+        if not self.has_crashed:
+            self.world.history.log(self.name, text)
+
+    # For workloads
+
+    async def connect(self, client_class, *args, **settings):
+        if self.stopping.done():
+            raise kiel.ClosedError("the process is stopping")
+        client = client_class(BOOTSTRAP, *args, **self.world.settings.client, **settings)
+        self._clients.append(client)
+        await self.call(client.connect())
+        return client
+
+    async def call(self, awaitable):
+        """Await in a task that a fault may cancel, which raises CallCancelled here."""
+
+        async def wait():
+            self.calls.append(task)
+            try:
+                return await awaitable
+            finally:
+                self.calls.remove(task)
+
+        task = asyncio.ensure_future(wait())
+        await asyncio.wait([task])
+        if task.cancelled():
+            raise CallCancelled()
+        return task.result()
+
+    # For faults
+
+    def close(self, timeout_ms):
+        """Close the clients while the application is still using them."""
+        if not self.stopping.done():
+            self.log(f"close(timeout_ms={timeout_ms})")
+            self.world.history.begin(CLOSING, self.name)
+            self.stopping.set_result(timeout_ms)
+
+    def crash(self):
+        """Cut the process off for good. Its clients are then closed, but nothing that they do or report counts."""
+        self.log("crashes")
+        self.has_crashed = True
+        for connection in list(self.world.network.connections):
+            if connection.socket.process is self:
+                connection.reset(delivers_requests=self.random.random() < 0.7)
+        self.close(1)
+
+    # Lifecycle
+
+    def start(self, main):
+        self.world.processes.append(self)
+        self.task = asyncio.ensure_future(self._run(main))
+
+    async def _run(self, main):
+        """Return whether the application finished its work."""
+        current_process.set(self)
+        running = asyncio.ensure_future(self._run_main(main))
+        timeout_ms = await self.stopping
+        for client in reversed(self._clients):
+            await self._close_client(client, timeout_ms)
+        has_finished = await running
+        self._clients.clear()
+        return has_finished and not self.has_crashed
+
+    async def _run_main(self, main):
+        try:
+            await main(self)
+            return not self.stopping.done()
+        except (kiel.KielError, CallCancelled) as error:
+            self.check_error(error)
+            self.log(f"exits after {error!r}")
+            return False
+        finally:
+            self.close(10000)
+
+    async def _close_client(self, client, timeout_ms):
+        started = self.world.now()
+        try:
+            await client.close(timeout_ms=timeout_ms)
+        except kiel.KielError as error:
+            self.log(f"close() raised {error!r}")
+        elapsed = self.world.now() - started
+        if elapsed > timeout_ms / 1000 + CLOSE_GRACE_SECONDS:
+            self.world.history.violate("slow close", f"{self.name}: close({timeout_ms}) took {elapsed:.1f} s")
+
+    def check_error(self, error):
+        """Report an error that blames the application, since the workloads use the clients as documented."""
+        if isinstance(error, (kiel.UsageError, kiel.ConfigurationError)) and not self.stopping.done():
+            self.world.history.violate("unexpected error", f"{self.name}: {error!r}")
+
+    def survive(self, error):
+        """Log an error that the application retries after. Raise one that ends the process."""
+        if self.stopping.done() or isinstance(error, kiel.FencedError):
+            raise error
+        self.check_error(error)
+        self.log(f"continues after {error!r}")
+
+
+async def supervise(world, name, main):
+    """Run ``main(process)`` in new processes until it finishes. A successor may overlap a predecessor's close()."""
+    for number in itertools.count(1):
+        process = Process(world, f"{name}.{number}")
+        process.start(main)
+        await asyncio.shield(process.stopping)
+        if world.has_healed or process.random.random() < 0.7:
+            if await asyncio.shield(process.task):
+                return
+        await asyncio.sleep(process.random.uniform(0.05, 1.0))

@@ -1,0 +1,87 @@
+"""Chooses the settings of a run from its seed. Timeouts are short, so that a few seconds of faults exceed them."""
+
+import dataclasses
+import random
+from typing import Optional
+
+from tests.simulation.faults import FAULTS
+from tests.simulation.workloads import WORKLOADS
+from tests.simulation.workloads.groups import GROUP
+
+
+@dataclasses.dataclass
+class Settings:
+    """``topics`` is {name: partition count}. ``client``, ``producer`` and ``consumer`` are keyword arguments."""
+
+    workload: str
+    faults: list
+    fault_seconds: float
+    kafka: str
+    brokers: int
+    topics: dict
+    socket_request_max_bytes: Optional[int]
+    group_configs: dict
+    latency: float
+    send_buffer_bytes: int
+    clock_reading_seconds: float
+    max_value_bytes: int
+    assignor: str
+    client: dict
+    producer: dict
+    consumer: dict
+
+
+def choose(seed):
+    source = random.Random(f"{seed} settings")
+    pick = source.choice
+    (name,) = source.choices(list(WORKLOADS), [each.weight for each in WORKLOADS.values()])
+    workload = WORKLOADS[name]
+    kafka = pick(workload.releases)
+    faults = [each for each in FAULTS if each not in workload.excluded_faults]
+    request_timeout_ms = pick([500, 1000, 2000])
+    session_timeout_ms = pick([3000, 6000])
+    return Settings(
+        workload=name,
+        faults=sorted(source.sample(faults, pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))),
+        fault_seconds=pick([5, 10, 15]),
+        kafka=kafka,
+        brokers=pick([1, 1, 2, 3]),
+        topics={topic: pick([1, 1, 2, 3]) for topic in workload.topics},
+        socket_request_max_bytes=pick([None] * 7 + [12000]),
+        group_configs={
+            GROUP: {"consumer.session.timeout.ms": session_timeout_ms, "consumer.heartbeat.interval.ms": 1000}
+        },
+        latency=pick([0.0002, 0.003, 0.02]),
+        send_buffer_bytes=pick([8192, 2**20, 2**20]),
+        clock_reading_seconds=pick([0, 0, 0.0001]),
+        max_value_bytes=pick([100, 8000, 20000]),
+        assignor=pick(["eager", "cooperative"] + ["KIP-848"] * 2 * (kafka == "4")),
+        client=dict(
+            request_timeout_ms=request_timeout_ms,
+            connect_timeout_ms=request_timeout_ms,
+            api_timeout_ms=pick([3000, 10000]),
+            reconnect_backoff_ms=pick([50, 200]),
+            retry_backoff_ms=pick([20, 100, 300]),
+            metadata_max_age_ms=pick([4000, 300000, 300000]),
+        ),
+        producer=dict(
+            delivery_timeout_ms=request_timeout_ms + pick([1000, 2000, 5000, 20000]),
+            max_in_flight_requests=pick([1, 2, 5, 5, 5]),
+            batch_size=pick([1, 3, 10000]),
+            linger_ms=pick([0, 0, 0, 20]),
+            buffer_bytes=pick([2**16, 2**24, 2**24]),
+            compression=pick([None, None, None, "gzip", "snappy"]),
+            transaction_timeout_ms=pick([4000, 15000]),
+        ),
+        consumer=dict(
+            session_timeout_ms=session_timeout_ms,
+            heartbeat_interval_ms=1000,
+            rebalance_check_ms=1000,
+            rebalance_backoff_ms=1000,
+            max_poll_interval_ms=10000,
+            rebalance_drain_ms=pick([200, 5000]),
+            auto_commit_interval_ms=pick([100, 1000]),
+            max_wait_time=2000,
+            max_bytes=pick([2000, 2**20]),
+        ),
+    )

@@ -1,0 +1,29 @@
+"""The workloads that a seed chooses from. Each combines applications that use only kiel's public API."""
+
+import dataclasses
+from typing import Callable
+
+from tests.simulation.workloads import groups, producers, transactions
+
+
+@dataclasses.dataclass
+class Workload:
+    """``run(world)`` returns when its applications have finished. A seed picks one of ``releases``."""
+
+    run: Callable
+    weight: int
+    topics: tuple
+    releases: tuple = ("4", "4", "3.9", "3.9", "2.4")
+    excluded_faults: tuple = ()
+
+
+# Consumers have no guarantee for a log that is replaced under their offsets.
+_LOG_REPLACEMENTS = ("recreated_topic", "replaced_cluster")
+
+WORKLOADS = {
+    "produce": Workload(producers.run, 9, producers.TOPICS),
+    "transactions": Workload(transactions.run, 6, producers.TOPICS),
+    "group": Workload(groups.run_group, 2, producers.TOPICS, excluded_faults=_LOG_REPLACEMENTS),
+    # Kafka cannot fence the group members of a transaction before 2.5.
+    "transform": Workload(groups.run_transform, 3, (groups.INPUT, groups.OUTPUT), ("4", "3.9"), _LOG_REPLACEMENTS),
+}

@@ -1,0 +1,81 @@
+"""Transactional producers that commit and abort during the faults, and commit a fresh transaction after them."""
+
+import asyncio
+import functools
+
+import kiel
+from tests.simulation.history import ABORTED, COMMITTED, OPEN, UNCERTAIN, Transaction
+from tests.simulation.process import CallCancelled, supervise
+from tests.simulation.workloads import producers
+from tests.simulation.workloads.writer import Writer
+
+TRANSACTIONS = 9
+# The first transaction after the faults may still abort, when it finds that its epoch or producer id is stale.
+FRESH_ATTEMPTS = 2
+
+
+class Rollback(Exception):
+    """The application aborts its transaction."""
+
+
+async def run(world):
+    names = [f"writer{number}" for number in range(world.random("writers").choice([1, 1, 1, 2]))]
+    await asyncio.gather(*(supervise(world, name, functools.partial(write, name)) for name in names))
+
+
+async def transact(process, producer, body, consumer=None):
+    """Run ``body(writer)`` in a transaction, and note its outcome in the history. Return whether it committed."""
+    history = process.world.history
+    noted = Transaction(len(history.transactions), producer.transactional_id, history.now())
+    history.transactions.append(noted)
+
+    def conclude(outcome):
+        if not process.has_crashed:
+            noted.outcome = outcome
+            if noted.records:
+                process.log(f"{noted} is {outcome}")
+
+    async def block():
+        async with producer.transaction(consumer) as transaction:
+            await body(Writer(process, transaction, noted))
+            conclude(UNCERTAIN)
+        conclude(COMMITTED)
+
+    try:
+        await process.call(block())
+    except (kiel.KielError, CallCancelled, Rollback) as error:
+        if noted.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
+            conclude(ABORTED)
+        process.survive(error)
+    finally:
+        noted.ended_at = history.now()
+    return noted.outcome == COMMITTED
+
+
+async def write(transactional_id, process):
+    world = process.world
+    random = process.random
+    producer = await producers.connect_producer(process, transactional_id=transactional_id)
+    topics = producers.choose_topics(process)
+
+    async def write_some(writer):
+        for _ in range(random.randint(1, 2)):
+            writer.produce_some(topics)
+            if random.random() < 0.5:
+                await writer.wait()
+            if random.random() < 0.6:
+                await producers.pause(process, TRANSACTIONS)
+        if random.random() < 0.25:
+            raise Rollback()
+
+    async def write_fresh(writer):
+        producers.produce_fresh(process, writer, topics)
+
+    while not world.has_healed:
+        await transact(process, producer, write_some)
+        await producers.pause(process, 2 * TRANSACTIONS)
+    await world.recovery()
+    for _ in range(FRESH_ATTEMPTS):
+        if await transact(process, producer, write_fresh):
+            return
+    world.history.violate("no recovery", f"{process.name} cannot commit a transaction after the faults")

@@ -1,0 +1,53 @@
+"""What the workloads and faults of a run share."""
+
+import asyncio
+import math
+import random
+
+from tests.simulation.cluster import Cluster
+from tests.simulation.history import SIZE_LIMIT
+
+# After the faults, clients get this long to finish their backoff and notice broken connections.
+RECOVERY_SECONDS = 5.0
+
+
+class World:
+    """Faults end at ``heals_at``. ``processes`` are all that were ever started."""
+
+    def __init__(self, seed, history, network):
+        settings = history.settings
+        self.settings = settings
+        self.network = network
+        self.now = network.loop.time
+        self.heals_at = network.heals_at
+        self.history = history
+        self.cluster = Cluster(settings, network, self.history)
+        self.processes = []
+        self._seed = seed
+        if settings.socket_request_max_bytes:
+            self.history.begin(SIZE_LIMIT, settings.socket_request_max_bytes)
+
+    def random(self, name):
+        """Return a generator for one workload or fault, which the others do not disturb."""
+        return random.Random(f"{self._seed} {name}")
+
+    @property
+    def has_healed(self):
+        return self.now() >= self.heals_at
+
+    @property
+    def has_recovered(self):
+        return self.now() >= self.heals_at + RECOVERY_SECONDS
+
+    async def sleep(self, seconds):
+        """Sleep, but not beyond the end of the faults."""
+        await asyncio.sleep(min(seconds, self.heals_at - self.now()))
+
+    async def recovery(self):
+        while not self.has_recovered:
+            await asyncio.sleep(self.heals_at + RECOVERY_SECONDS - self.now())
+
+
+def log_uniform(random, low, high):
+    """Return a number whose order of magnitude is uniformly distributed."""
+    return math.exp(random.uniform(math.log(low), math.log(high)))
