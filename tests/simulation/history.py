@@ -107,13 +107,20 @@ class History:
         self.conditions = []
         self.logs = []
         self.violations = []
+        self.is_cut_short = False
 
     def log(self, actor, text, is_routine=False):
         self.events.append(Event(self.now(), actor, text, is_routine))
 
     def violate(self, kind, text):
-        self.log("violation", f"{kind}: {text}")
-        self.violations.append(Violation(kind, text))
+        if not self.is_cut_short:
+            self.log("violation", kind)
+            self.violations.append(Violation(kind, text))
+
+    def cut_short(self, kind, text):
+        """Add a violation that ends the run. Later ones would only be its consequences."""
+        self.violate(kind, text)
+        self.is_cut_short = True
 
     def add_record(self, producer, topic, **fields):
         self.records.append(Record(len(self.records), producer, topic, produced_at=self.now(), **fields))

@@ -6,6 +6,7 @@ import functools
 import gc
 import logging
 import random
+import sys
 import traceback
 
 from tests.simulation import checks, faults
@@ -41,11 +42,14 @@ class HistoryHandler(logging.Handler):
 @contextlib.contextmanager
 def _logging_to(history):
     handler = HistoryHandler(history)
+    unraisable_hook = sys.unraisablehook
+    sys.unraisablehook = lambda raised: history.violate("exception logged", f"{raised.object}: {raised.exc_value!r}")
     for name in LOGGERS:
         logging.getLogger(name).addHandler(handler)
     try:
         yield
     finally:
+        sys.unraisablehook = unraisable_hook
         for name in LOGGERS:
             logging.getLogger(name).removeHandler(handler)
 
@@ -57,7 +61,8 @@ def simulate(seed, settings=None):
         _run_loop(seed, history)
         # A Future logs an exception that nobody retrieved only when it is collected.
         gc.collect()
-    history.violations[:0] = checks.check(history)
+    if not history.is_cut_short:
+        history.violations[:0] = checks.check(history)
     return history
 
 
@@ -71,7 +76,7 @@ def _run_loop(seed, history):
         try:
             loop.run_until_complete(_run_world(seed, history, network))
         except BusyLoopError as error:
-            history.violate("busy loop", str(error))
+            history.cut_short("busy loop", str(error))
         finally:
             loop.close()
             history.now = functools.partial(float, loop.time())
@@ -88,10 +93,10 @@ async def _run_world(seed, history, network):
         errors = [task.exception() for task in tasks if task in done and task.exception()]
         for error in errors:
             text = "".join(traceback.format_exception(type(error), error, error.__traceback__))
-            history.violate("unexpected error", text)
-        if pending and not errors:
+            history.cut_short("unexpected error", text)
+        if pending:
             stuck = [process.name for process in world.processes if not process.task.done()]
-            history.violate("stuck", f"{', '.join(stuck)} did not finish within {FINISH_SECONDS} s after the faults")
+            history.cut_short("stuck", f"{', '.join(stuck)} did not finish within {FINISH_SECONDS} s after the faults")
         if not pending:
             await asyncio.sleep(SETTLE_SECONDS)
             _check_leaks(world)

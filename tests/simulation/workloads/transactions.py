@@ -43,7 +43,9 @@ async def transact(process, producer, body, consumer=None):
 
     try:
         await process.call(block())
-    except (kiel.KielError, CallCancelled, Rollback) as error:
+    except Rollback:
+        conclude(ABORTED)
+    except (kiel.KielError, CallCancelled) as error:
         if noted.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
             conclude(ABORTED)
         process.survive(error)
