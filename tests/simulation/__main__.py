@@ -33,7 +33,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description="Run the fault simulation.")
     parser.add_argument("seeds", type=seed_range, metavar="FIRST[..LAST]", help="one seed prints its history")
     parser.add_argument("-j", "--jobs", type=int, default=1, help="number of processes")
-    parser.add_argument("-v", "--verbose", action="store_true", help="include routine requests in the history")
+    parser.add_argument("-v", "--verbose", action="store_true", help="show routine requests, or each failing seed")
     parser.add_argument("--workload", choices=list(WORKLOADS), help="skip the seeds of other workloads")
     parser.add_argument("--first-history", action="store_true", help="print the history of the first failing seed")
     parser.add_argument("--digests", action="store_true", help="print a fingerprint of each history")
@@ -86,6 +86,9 @@ def main():
         print(reports[0], end="\n\n")
     for result in results if arguments.digests else ():
         print(f"seed {result.seed} digest {result.digest}")
+    for result in results if arguments.verbose and len(arguments.seeds) > 1 else ():
+        if result.kinds:
+            print(report.format_line(result.seed, choose(result.seed), result.kinds))
     summarize(results)
     return int(any(result.kinds for result in results))
 

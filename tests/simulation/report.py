@@ -34,6 +34,11 @@ def format_run(seed, history, is_verbose=False):
     return "\n".join(lines)
 
 
+def format_line(seed, settings, kinds):
+    faults = ", ".join(settings.faults) or "no faults"
+    return f"seed {seed} ({settings.workload} on Kafka {settings.kafka}; {faults}): {'; '.join(kinds)}"
+
+
 def _format_log(log):
     entries = (
         f"{entry.offset}:{format_ids([entry.record_id])}" + ("" if entry.state == COMMITTED else f"({entry.state})")

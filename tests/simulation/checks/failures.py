@@ -55,6 +55,15 @@ def _is_pipelining_failure(history, record):
     )
 
 
+def _expired_with_older(history, record, timeout):
+    """Whether the record failed just as an older one of its topic reached the delivery timeout."""
+    return any(
+        (older.producer, older.topic) == (record.producer, record.topic)
+        and abs(older.produced_at + timeout - record.finished_at) < TOLERANCE_SECONDS
+        for older in history.records[: record.id]
+    )
+
+
 def retriable_errors_are_retried(history):
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
     for record in _failures(history):
@@ -63,7 +72,8 @@ def retriable_errors_are_retried(history):
             continue
         if not _is_pipelining_failure(history, record):
             text = f"{record} failed after {elapsed:.3f} s, before its delivery timeout of {timeout} s"
-            yield Violation(f"early failure ({record.cause})", text)
+            reason = "with an older record" if _expired_with_older(history, record, timeout) else f"({record.cause})"
+            yield Violation(f"early failure {reason}", text)
 
 
 def only_faults_fail_records(history):
