@@ -59,6 +59,9 @@ class EmbeddedBroker(BrokerServer):
         # type: () -> None
         """Go down, but keep the port bound so that no other process gets it."""
         self.down()
+        for (topic, partition), partition_log in self.cluster.logs.items():
+            if self.cluster.topics.get(topic, {}).get(partition) == self.node_id:
+                partition_log.reload_producers()
         self._reservation = socket.socket()
         self._reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

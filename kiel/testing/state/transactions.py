@@ -32,21 +32,21 @@ class TransactionalId(object):
 
     def producer_error(self, producer):
         # type: (Producer) -> int
-        if producer[0] != self.producer_id:
+        # An id without an epoch was never initialized, so Kafka would not know it.
+        if producer[0] != self.producer_id or self.epoch < 0:
             return codes.INVALID_PRODUCER_ID_MAPPING
         return 0 if producer[1] == self.epoch else codes.PRODUCER_FENCED
 
     def initialize(self, producer, timeout_ms):
         # type: (Producer, int) -> int
-        """Bump the epoch. An open transaction is aborted first, and the producer has to retry."""
+        """Bump the epoch. An open transaction is aborted first, even for a stale epoch, and the caller retries."""
         if not 0 < timeout_ms <= MAX_TIMEOUT_MS:
             return codes.INVALID_TRANSACTION_TIMEOUT
+        if self.state == ONGOING and (producer in (NO_PRODUCER, self._previous) or producer[0] == self.producer_id):
+            self.complete(ABORTED, bumps_epoch=True)
+            return codes.CONCURRENT_TRANSACTIONS
         if self.epoch >= 0 and producer not in (NO_PRODUCER, self._previous, (self.producer_id, self.epoch)):
             return codes.PRODUCER_FENCED
-        if self.state == ONGOING:
-            self.complete(ABORTED, bumps_epoch=True)
-            self._previous = producer
-            return codes.CONCURRENT_TRANSACTIONS
         if producer == NO_PRODUCER or producer != self._previous:
             self._bump_epoch()
         self.state, self.timeout_ms, self._previous = EMPTY, timeout_ms, producer

@@ -1,8 +1,11 @@
 import pytest
 import six
 
+from kiel.protocol.coordinator import GROUP, TRANSACTION, GroupCoordinatorRequest
 from kiel.testing import EmbeddedCluster
 from kiel.testing.real_cluster import ExternalCluster
+from tests.testing.scenarios.raw_requests import describe, repeat
+from tests.testing.wire import Wire
 
 BACKENDS = [pytest.param("embedded", marks=pytest.mark.embedded)]
 if six.PY3:
@@ -35,3 +38,12 @@ def topic(cluster):
 @pytest.fixture
 def group(cluster):
     return cluster.unique_name("readers")
+
+
+@pytest.fixture
+def wire(cluster, group):
+    with Wire(cluster.brokers[0]) as wire:
+        for key_type in GROUP, TRANSACTION:
+            repeat(lambda: wire.ask(GroupCoordinatorRequest(coordinator_key=group, key_type=key_type), 2))
+        repeat(lambda: describe(wire, group))
+        yield wire

@@ -1,56 +1,18 @@
 """Exact responses to raw requests, for behaviour that clients hide."""
-import time
 
 import pytest
 
-from kiel.protocol import errors, fetch, offset_fetch, records, txn_offset_commit
-from kiel.protocol.coordinator import GROUP, TRANSACTION, GroupCoordinatorRequest
-from kiel.protocol.describe_groups import DescribeGroupsRequest
+from kiel.protocol import fetch, txn_offset_commit
 from kiel.protocol.describe_transactions import DescribeTransactionsRequest
 from kiel.protocol.end_txn import EndTxnRequest
 from kiel.protocol.heartbeat import HeartbeatRequest
-from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
 from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from kiel.testing import EmbeddedCluster
 from tests.support.batches import flipped
-from tests.testing.wire import Wire, batch_of, values_of
-
-TRANSIENT = "COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR", "CONCURRENT_TRANSACTIONS"
-
-
-def error_of(response):
-    return errors.lookup(response.error_code).name
-
-
-def repeat(request, condition=lambda response: error_of(response) not in TRANSIENT):
-    deadline = time.time() + 60
-    while True:
-        response = request()
-        if condition(response):
-            return response
-        assert time.time() < deadline, response
-        time.sleep(0.02)
-
-
-@pytest.fixture
-def wire(cluster, group):
-    with Wire(cluster.brokers[0]) as wire:
-        for key_type in GROUP, TRANSACTION:
-            repeat(lambda: wire.ask(GroupCoordinatorRequest(coordinator_key=group, key_type=key_type), 2))
-        repeat(lambda: describe(wire, group))
-        yield wire
-
-
-def describe(wire, group):
-    return wire.ask(DescribeGroupsRequest(groups=[group]), 5).groups[0]
-
-
-def sequenced(*producer):
-    builder = records.BatchBuilder()
-    builder.append(int(time.time() * 1000), None, b"1", None)
-    return builder.build(*producer)
+from tests.testing.scenarios.raw_requests import describe, error_of, initialize, repeat, sequenced, stable_offset
+from tests.testing.wire import batch_of, values_of
 
 
 def test_idempotent_sequences(wire, topic):
@@ -155,24 +117,11 @@ def test_rebalance_timeout_removes_members_that_do_not_join_or_sync(wire, group)
     repeat(lambda: heartbeat(wire, group, joined), lambda error: error == "UNKNOWN_MEMBER_ID")
 
 
-def initialize(wire, name, timeout_ms=120000):
-    request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=timeout_ms)
-    response = repeat(lambda: wire.ask(request, 5))
-    return dict(transactional_id=name, producer_id=response.producer_id, producer_epoch=response.producer_epoch)
-
-
 def commit_offset(wire, group, topic, producer):
     partitions = [txn_offset_commit.TxnOffsetCommitRequestPartition(committed_offset=5)]
     topics = [txn_offset_commit.TxnOffsetCommitRequestTopic(name=topic, partitions=partitions)]
     request = txn_offset_commit.TxnOffsetCommitRequest(group_id=group, topics=topics, **producer)
     return error_of(repeat(lambda: wire.ask(request, 5).topics[0].partitions[0]))
-
-
-def stable_offset(wire, group, topic):
-    topics = [offset_fetch.OffsetFetchRequestTopic(name=topic, partition_indexes=[0])]
-    request = offset_fetch.OffsetFetchRequest(group_id=group, topics=topics, require_stable=True)
-    result = wire.ask(request, 7).topics[0].partitions[0]
-    return error_of(result) if result.error_code else result.committed_offset
 
 
 def end(wire, producer, committed):
