@@ -56,9 +56,10 @@ def run_seeds(arguments):
     seeds = [seed for seed in arguments.seeds if arguments.workload in (None, choose(seed).workload)]
     run = functools.partial(run_seed, arguments)
     if arguments.jobs == 1:
-        return list(map(run, seeds))
-    with multiprocessing.Pool(arguments.jobs) as pool:
-        return pool.map(run, seeds, chunksize=20)
+        yield from map(run, seeds)
+    else:
+        with multiprocessing.Pool(arguments.jobs) as pool:
+            yield from pool.imap(run, seeds, chunksize=10)
 
 
 def summarize(results):
@@ -80,15 +81,16 @@ def main():
         # The order of a set of strings affects the run.
         command = [sys.executable, "-m", "tests.simulation"] + sys.argv[1:]
         os.execve(sys.executable, command, dict(os.environ, PYTHONHASHSEED=HASH_SEED))
-    results = run_seeds(arguments)
+    results = []
+    for result in run_seeds(arguments):
+        results.append(result)
+        if result.kinds and arguments.verbose and len(arguments.seeds) > 1:
+            print(report.format_line(result.seed, choose(result.seed), result.kinds), flush=True)
     reports = [result.report for result in results if result.report]
     if reports and (arguments.first_history or len(arguments.seeds) == 1):
         print(reports[0], end="\n\n")
     for result in results if arguments.digests else ():
         print(f"seed {result.seed} digest {result.digest}")
-    for result in results if arguments.verbose and len(arguments.seeds) > 1 else ():
-        if result.kinds:
-            print(report.format_line(result.seed, choose(result.seed), result.kinds))
     summarize(results)
     return int(any(result.kinds for result in results))
 

@@ -1,4 +1,4 @@
-"""The documented guarantees, as functions that take a History and yield Violations. They know nothing of the clients."""
+"""The documented guarantees, as functions that take a History and yield Violations. None looks inside a client."""
 
 from tests.simulation.checks import failures, groups, records, transactions
 

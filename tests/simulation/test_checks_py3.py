@@ -1,0 +1,220 @@
+"""Each check rejects a history that breaks its guarantee, and makes only the documented exceptions."""
+
+import dataclasses
+
+import pytest
+
+from tests.simulation.checks import check
+from tests.simulation.history import (
+    ABORTED,
+    ACKNOWLEDGED,
+    CLOSING,
+    COMMITTED,
+    FAILED,
+    FAULT,
+    LATE_END_TXN,
+    OPEN,
+    PENDING,
+    READ_DENIED,
+    SIZE_LIMIT,
+    STATE_LOST,
+    UNCERTAIN,
+    UNOBSERVED,
+    WRITE_DENIED,
+    Condition,
+    Delivery,
+    Entry,
+    History,
+    Log,
+    Record,
+    Transaction,
+)
+from tests.simulation.settings import choose
+
+TOPIC = "orders"
+TIMEOUT = 10
+
+
+def history_of(records, *logs, conditions=(), has_fault=True, in_flight=5, **settings):
+    """`records` are the fields of Records 0, 1 and so on. `conditions` are (kind, subject), and always hold."""
+    producer = dict(delivery_timeout_ms=TIMEOUT * 1000, max_in_flight_requests=in_flight)
+    history = History(dataclasses.replace(choose(1), **{"workload": "produce", "kafka": "4", **settings}))
+    history.settings.producer = producer
+    defaults = dict(producer="app", topic=TOPIC, partition=0, finished_at=TIMEOUT)
+    history.records = [Record(number, **{**defaults, **fields}) for number, fields in enumerate(records)]
+    history.logs = list(logs)
+    history.conditions = [Condition(*each, 0) for each in list(conditions) + [(FAULT, "delay")] * has_fault]
+    return history
+
+
+def log_of(*entries, partition=0, **fields):
+    """An entry is a record id, or that and a state."""
+    pairs = [each if isinstance(each, tuple) else (each, COMMITTED) for each in entries]
+    return Log(TOPIC, partition, [Entry(offset, *pair) for offset, pair in enumerate(pairs)], **fields)
+
+
+def acknowledged(offset=None, **fields):
+    return dict(outcome=ACKNOWLEDGED, offset=offset, **fields)
+
+
+def failed(outcome=FAILED, **fields):
+    return dict(outcome=outcome, cause="Error", **fields)
+
+
+def kinds(history):
+    return [violation.kind for violation in check(history)]
+
+
+# Records
+
+
+def test_consistent_history_passes():
+    records = [acknowledged(1), failed(), failed(UNCERTAIN), failed(UNCERTAIN), acknowledged(3)]
+    assert kinds(history_of(records, log_of(None, 0, 2, 4))) == []
+
+
+def test_acknowledged_record_must_be_stored():
+    assert kinds(history_of([acknowledged(0)], log_of(None))) == ["acknowledged record lost"]
+
+
+@pytest.mark.parametrize("log", [log_of(None, 0), log_of(0, partition=1)])
+def test_acknowledged_record_must_be_at_its_offset(log):
+    assert kinds(history_of([acknowledged(0)], log)) == ["wrong offset"]
+
+
+def test_failed_record_must_be_absent():
+    assert kinds(history_of([failed()], log_of(0))) == ["failed record stored (Error)"]
+
+
+@pytest.mark.parametrize("record", [acknowledged(0), failed(UNCERTAIN), failed(UNOBSERVED)])
+def test_record_is_stored_once_per_incarnation(record):
+    assert kinds(history_of([record], log_of(0, 0))) == ["duplicate record"]
+    assert kinds(history_of([record], log_of(0), log_of(0, partition=1))) == ["duplicate record"]
+    assert kinds(history_of([record], log_of(0, is_deleted=True), log_of(None, 0, created_at=1))) == []
+
+
+@pytest.mark.parametrize("older", [acknowledged(1), failed(UNCERTAIN), failed(UNOBSERVED)])
+def test_record_never_follows_a_newer_acknowledged_one(older):
+    assert kinds(history_of([older, acknowledged(0)], log_of(1, 0))) == [f"{older['outcome']} record reordered"]
+    assert kinds(history_of([older, acknowledged(0, producer="other")], log_of(1, 0))) == []
+
+
+def test_recreated_topic_orders_only_the_older_records_that_it_acknowledged():
+    newer = acknowledged(0, produced_at=2)
+    log = log_of(1, 0, created_at=1)
+    assert kinds(history_of([failed(UNCERTAIN), newer], log)) == []
+    assert kinds(history_of([acknowledged(1), newer], log)) == ["acknowledged record reordered"]
+
+
+# Failures
+
+
+@pytest.mark.parametrize(
+    "condition, is_excused",
+    [
+        ((WRITE_DENIED, TOPIC), True),
+        ((WRITE_DENIED, "other"), False),
+        ((CLOSING, "app"), True),
+        ((CLOSING, "other"), False),
+        ((SIZE_LIMIT, 1000), True),
+        ((SIZE_LIMIT, 2000), False),
+    ],
+)
+def test_early_failure_needs_a_non_retriable_cause(condition, is_excused):
+    history = history_of([failed(size=1000, finished_at=1)], conditions=[condition])
+    assert kinds(history) == ([] if is_excused else ["early failure (Error)"])
+
+
+@pytest.mark.parametrize(
+    "older, conditions",
+    [
+        ([], [(READ_DENIED, TOPIC)]),
+        ([], [(STATE_LOST, TOPIC)]),
+        ([failed(UNCERTAIN, produced_at=-9, finished_at=1)], []),
+    ],
+)
+def test_only_pipelining_adds_early_failures(older, conditions):
+    records = older + [failed(UNCERTAIN, finished_at=2)]
+    assert kinds(history_of(records, conditions=conditions)) == []
+    assert kinds(history_of(records, conditions=conditions, in_flight=1)) == ["early failure (Error)"]
+
+
+def test_record_does_not_expire_with_an_older_one():
+    assert kinds(history_of([failed(), failed(produced_at=5)])) == ["early failure with an older record"]
+
+
+def test_small_record_does_not_fail_with_an_oversized_one():
+    records = [failed(UNCERTAIN, size=5000), failed(UNCERTAIN, size=10)]
+    history = history_of(records, conditions=[(SIZE_LIMIT, 4000)], has_fault=False)
+    assert [(each.kind, each.text[:2]) for each in check(history)] == [("failure without a fault", "r1")]
+
+
+def test_record_finishes_by_its_delivery_timeout():
+    assert kinds(history_of([dict(outcome=PENDING)])) == ["unresolved Future"]
+    assert kinds(history_of([failed(finished_at=TIMEOUT + 1)])) == ["late outcome"]
+
+
+def test_fresh_record_must_be_acknowledged():
+    assert kinds(history_of([failed(is_fresh=True)])) == ["no recovery"]
+
+
+# Transactions
+
+
+def transaction_history(outcome, *logs, **arguments):
+    history = history_of([failed(UNOBSERVED, is_transactional=True)] * 2, *logs, **arguments)
+    history.transactions = [Transaction(0, "writer", outcome=outcome, records=history.records)]
+    return history
+
+
+@pytest.mark.parametrize(
+    "outcome, allowed_counts", [(COMMITTED, [2]), (UNCERTAIN, [0, 2]), (ABORTED, [0]), (OPEN, [0])]
+)
+@pytest.mark.parametrize("count", [0, 1, 2])
+def test_transaction_is_atomic(outcome, allowed_counts, count):
+    log = log_of(*((number, COMMITTED if number < count else ABORTED) for number in range(2)))
+    expected = [] if count in allowed_counts else [f"{outcome} transaction torn"]
+    assert kinds(transaction_history(outcome, log)) == expected
+
+
+@pytest.mark.parametrize("is_deleted", [True, False])
+def test_only_a_deleted_topic_takes_records_of_a_transaction(is_deleted):
+    history = transaction_history(COMMITTED, log_of((0, OPEN), is_deleted=is_deleted), log_of(1))
+    assert kinds(history) == ([] if is_deleted else ["committed transaction torn"])
+
+
+@pytest.mark.parametrize("kafka, late_id", [("2.4", "writer"), ("2.4", "other"), ("3.9", "writer")])
+def test_late_end_txn_is_excused_only_before_kip_360(kafka, late_id):
+    history = transaction_history(ABORTED, log_of(0), conditions=[(LATE_END_TXN, late_id)], kafka=kafka)
+    assert kinds(history) == ([] if (kafka, late_id) == ("2.4", "writer") else ["aborted transaction torn"])
+
+
+@pytest.mark.parametrize(
+    "states, expected",
+    [
+        ((ABORTED, COMMITTED), []),
+        ((COMMITTED, COMMITTED), ["input transformed twice"]),
+        ((ABORTED, OPEN), ["input not transformed"]),
+    ],
+)
+def test_input_is_transformed_exactly_once(states, expected):
+    records = [acknowledged(), acknowledged(source=0), acknowledged(source=0)]
+    assert kinds(history_of(records, log_of(0, *zip((1, 2), states)), workload="transform")) == expected
+
+
+# Consumer groups
+
+
+@pytest.mark.parametrize(
+    "handled, expected",
+    [
+        ([0, 2, 0, 2, 3], []),
+        ([0, 3, 2, 3], ["record skipped"]),
+        ([0, 2], ["record not handled"]),
+        ([0, 1, 2, 3], ["uncommitted record delivered"]),
+    ],
+)
+def test_group_handles_every_committed_record_in_order(handled, expected):
+    history = history_of([acknowledged()] * 4, log_of(0, (1, ABORTED), 2, 3), workload="group")
+    history.deliveries = [Delivery("member", TOPIC, 0, each, each) for each in handled]
+    assert kinds(history) == expected

@@ -1,0 +1,111 @@
+"""A seed replays exactly, and the runner notices what the history alone does not show."""
+
+import asyncio
+import dataclasses
+import itertools
+import logging
+import re
+import socket
+
+import pytest
+
+from tests.simulation import loop, report, runner
+from tests.simulation.command import run_simulation
+from tests.simulation.process import supervise
+from tests.simulation.settings import choose
+from tests.simulation.workloads import WORKLOADS, Workload
+
+
+def digests(*arguments):
+    return dict(re.findall(r"^seed (\d+) digest (\w+)$", run_simulation("--digests", *arguments).stdout, re.MULTILINE))
+
+
+def test_seed_replays_in_another_process_after_other_seeds():
+    start = next(
+        seed for seed in itertools.count(4) if {choose(seed + each).workload for each in range(6)} == set(WORKLOADS)
+    )
+    first = digests(f"{start - 3}..{start + 5}")
+    second = digests(f"{start}..{start + 5}")
+    assert (len(set(first.values())), len(second)) == (9, 6)
+    assert second.items() < first.items()
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(600)
+def test_many_seeds_replay():
+    first = digests("1..500")
+    assert len(first) == 500
+    assert digests("1..500", "--jobs", 2) == first
+
+
+@pytest.fixture
+def simulate_application(monkeypatch):
+    """Return a function that simulates ``main(process)`` without faults, and returns the History."""
+
+    def simulate(main):
+        monkeypatch.setitem(WORKLOADS, "test", Workload(lambda world: supervise(world, "app", main), 0, ()))
+        return runner.simulate(1, dataclasses.replace(choose(1), workload="test", faults=[]))
+
+    return simulate
+
+
+async def leak_socket(process):
+    socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+
+
+async def leak_timer(process):
+    asyncio.get_running_loop().call_later(60, print)
+
+
+async def leak_task(process):
+    process.leaked = asyncio.ensure_future(asyncio.Event().wait())
+
+
+async def lose_exception(process):
+    asyncio.get_running_loop().create_future().set_exception(ValueError())
+
+
+async def log_exception(process):
+    logging.getLogger("kiel").error("a background task failed", exc_info=ValueError())
+
+
+async def raise_exception(process):
+    raise ValueError()
+
+
+async def hang(process):
+    await asyncio.Event().wait()
+
+
+async def spin(process):
+    while True:
+        await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize(
+    "main, kind",
+    [
+        (leak_socket, "leaked socket"),
+        (leak_timer, "leaked timer"),
+        (leak_task, "leaked task"),
+        (lose_exception, "exception logged"),
+        (log_exception, "exception logged"),
+        (raise_exception, "unexpected error"),
+        (hang, "stuck"),
+        (spin, "busy loop"),
+    ],
+)
+def test_misbehaviour_is_a_violation(simulate_application, monkeypatch, logbook, main, kind):
+    monkeypatch.setattr(loop, "MAX_ITERATIONS", 1000)
+    assert simulate_application(main).violations[0].kind == kind
+    for text in "Task was destroyed", "never retrieved", "a background task failed":
+        logbook.allow(text)
+
+
+def test_report_has_settings_history_violations_and_replay_command(simulate_application):
+    text = report.format_run(7, simulate_application(leak_timer))
+    assert text.startswith("Seed 7\n")
+    assert "  workload: test\n" in text
+    assert re.search(r"\n +0\.000 app\.1 +close\(timeout_ms=10000\)\n", text)
+    assert "\nVIOLATION leaked timer: app.1 has <TimerHandle" in text
+    assert text.endswith("\nReplay: python -m tests.simulation 7")

@@ -1,0 +1,31 @@
+"""Every guarantee holds for every seed."""
+
+import os
+
+import pytest
+
+from tests.simulation.command import run_simulation
+
+
+def seed_ranges(count, size):
+    """Each range has its own xdist group, because a file's tests otherwise share one worker."""
+    ranges = [f"{first}..{first + size - 1}" for first in range(1, count * size, size)]
+    return [pytest.param(each, marks=pytest.mark.xdist_group(f"seeds-{each}")) for each in ranges]
+
+
+def check_seeds(*arguments):
+    finished = run_simulation("--first-history", *arguments)
+    if finished.returncode:
+        pytest.fail(finished.stdout, pytrace=False)
+
+
+@pytest.mark.parametrize("seeds", seed_ranges(4, 80))
+def test_guarantees_hold(seeds):
+    check_seeds(seeds)
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("seeds", seed_ranges(10, 1000))
+def test_guarantees_hold_for_many_seeds(seeds):
+    check_seeds(seeds, "--jobs", os.cpu_count())
