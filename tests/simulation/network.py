@@ -21,9 +21,9 @@ END = b""
 class Network:
     """Connects sockets to the brokers in ``listeners``, which is {(host, port): broker}.
 
-    Faults change ``bandwidth`` (bytes per second), ``max_delay`` and ``blocked_until`` (for new connections). None of
-    these delays anything beyond ``heals_at``. Each of ``on_request`` is called with the Connection and the API name,
-    when a request has left the client.
+    Faults change ``bandwidth_limits`` (bytes per second), ``max_delay`` and ``blocked_until`` (for new connections).
+    None of these delays anything beyond ``heals_at``. Each of ``on_request`` is called with the Connection and the API
+    name, when a request has left the client.
     """
 
     def __init__(self, loop, random, latency, send_buffer_bytes, heals_at):
@@ -32,7 +32,7 @@ class Network:
         self.latency = latency
         self.send_buffer_bytes = send_buffer_bytes
         self.heals_at = heals_at
-        self.bandwidth = math.inf
+        self.bandwidth_limits = [math.inf]
         self.max_delay = 0.0
         self.blocked_until = 0.0
         self.listeners = {}
@@ -81,7 +81,8 @@ class Pipe:
         network = self._network
         now = network.loop.time()
         latest = max(now, network.heals_at)
-        self._busy_until = min(max(now, self._busy_until) + len(message) / network.bandwidth, latest)
+        seconds = len(message) / min(network.bandwidth_limits)
+        self._busy_until = min(max(now, self._busy_until) + seconds, latest)
         arrival = min(self._busy_until + network.random.random() * network.max_delay, latest) + network.latency
         self._messages.append((arrival, message))
         self.queued_bytes += len(message)

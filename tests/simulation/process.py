@@ -1,6 +1,7 @@
 """A simulated application process: its clients, its shutdown or crash, and its restart."""
 
 import asyncio
+import contextvars
 import itertools
 
 import kiel
@@ -29,6 +30,8 @@ class Process:
         self.stopping = asyncio.get_running_loop().create_future()
         self.task = None
         self._clients = []
+        self._context = contextvars.Context()
+        self._context.run(current_process.set, self)
 
     def log(self, text):
         if not self.has_crashed:
@@ -62,6 +65,11 @@ class Process:
 
     # For faults
 
+    def cancel(self, call):
+        """Cancel one of ``calls``. What a client does in response must count as this process's work."""
+        if self._context.run(call.cancel):
+            self.log("cancels a call")
+
     def close(self, timeout_ms):
         """Close the clients while the application is still using them."""
         if not self.stopping.done():
@@ -82,11 +90,10 @@ class Process:
 
     def start(self, main):
         self.world.processes.append(self)
-        self.task = asyncio.ensure_future(self._run(main))
+        self.task = self._context.run(asyncio.ensure_future, self._run(main))
 
     async def _run(self, main):
         """Return whether the application finished its work."""
-        current_process.set(self)
         running = asyncio.ensure_future(self._run_main(main))
         timeout_ms = await self.stopping
         for client in reversed(self._clients):

@@ -10,8 +10,8 @@ def _some_process(world, random):
 async def cancellation(world, random):
     for process in _some_process(world, random):
         for call in list(process.calls):
-            if random.random() < 0.7 and call.cancel():
-                process.log("cancels a call")
+            if random.random() < 0.7:
+                process.cancel(call)
 
 
 async def close(world, random):

@@ -25,19 +25,28 @@ async def delay(world, random):
 
 async def slow_link(world, random):
     bandwidth = int(log_uniform(random, 2000, 50000))
-    with changed(world.network, "bandwidth", bandwidth):
+    with registered(world.network.bandwidth_limits, bandwidth):
         await last(world, random, f"bandwidth of {bandwidth} bytes/s")
 
 
 async def flapping_link(world, random):
     period = log_uniform(random, 0.2, 1.5)
-    for _ in range(random.randint(1, 15)):
+    delivers_requests = random.random() < 0.5
+    for _ in range(random.randint(1, 20)):
         world.history.log("fault", "all connections are reset")
         for connection in list(world.network.connections):
-            connection.reset()
+            connection.reset(delivers_requests)
         await world.sleep(period)
         if world.has_healed:
             return
+
+
+async def congested_link(world, random):
+    """A link that is both slow and flapping, so that only small requests complete."""
+    bandwidth = int(log_uniform(random, 2000, 20000))
+    world.history.log("fault", f"bandwidth of {bandwidth} bytes/s while the link flaps")
+    with registered(world.network.bandwidth_limits, bandwidth):
+        await flapping_link(world, random)
 
 
 async def network_partition(world, random):
@@ -94,6 +103,7 @@ FAULTS = (
     delay,
     slow_link,
     flapping_link,
+    congested_link,
     network_partition,
     reset_before_read,
     reset_after_read,

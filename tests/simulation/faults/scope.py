@@ -4,25 +4,17 @@ import contextlib
 
 from tests.simulation.world import log_uniform
 
-# A fault that hits every API would seldom let a client get as far as these.
-TARGETS = (
-    {"produce"},
-    {"produce"},
-    {"end_txn"},
-    {"init_producer_id", "add_partitions_to_txn", "add_offsets_to_txn", "txn_offset_commit", "end_txn"},
-    {"offset_commit", "txn_offset_commit", "offset_fetch"},
-    {"join_group", "sync_group", "heartbeat", "consumer_group_heartbeat", "leave_group"},
-    {"metadata", "group_coordinator", "fetch", "offset", "offset_for_leader_epoch"},
-)
+# A fault that hits these keeps a client from sending anything else.
+DISCOVERY_APIS = ("api_versions", "metadata", "group_coordinator")
 
 
 @contextlib.contextmanager
-def registered(callbacks, callback):
-    callbacks.append(callback)
+def registered(items, item):
+    items.append(item)
     try:
         yield
     finally:
-        callbacks.remove(callback)
+        items.remove(item)
 
 
 @contextlib.contextmanager
@@ -48,9 +40,13 @@ async def last(world, random, text):
 
 
 def request_filter(random):
-    """Return a function of an API name that says whether to hit a request."""
-    probability = random.choice([0.1, 0.3, 0.6, 1.0])
-    if random.random() < 0.3:
-        return lambda api: random.random() < probability / 2
-    apis = set.union(*random.sample(TARGETS, 2))
-    return lambda api: api in apis and random.random() < probability
+    """Return a function of an API name that says whether to hit a request. It spares a random subset of the APIs."""
+    probability = random.choice([0.15, 0.3, 0.6, 1.0])
+    is_target = {}
+
+    def is_hit(api):
+        if api not in is_target:
+            is_target[api] = random.random() < (0.25 if api in DISCOVERY_APIS else 0.65)
+        return is_target[api] and random.random() < probability
+
+    return is_hit
