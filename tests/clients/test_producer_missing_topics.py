@@ -95,7 +95,7 @@ def test_series_of_missing_topics_is_bounded_and_spares_known_topics():
 
 
 @on_loop()
-def test_deleted_topic_frees_the_buffer_and_keeps_its_order():
+def test_deleted_topic_frees_the_buffer_and_keeps_its_order(logbook):
     with cluster_with("known", "deleted") as cluster:
         producer = yield connected(cluster, buffer_bytes=BUFFER, batch_size=4)
         yield [producer.produce("known", VALUE), producer.produce("deleted", VALUE)]
@@ -115,6 +115,7 @@ def test_deleted_topic_frees_the_buffer_and_keeps_its_order():
         create(cluster, "deleted")
         yield sent
         assert values_in(cluster.log("deleted")) == values
+        logbook.expect("topic deleted was recreated")
         yield close_empty(producer)
 
 
@@ -130,11 +131,12 @@ def test_expired_batches_of_a_deleted_topic_release_their_space(logbook):
         logbook.allow("were not acknowledged")
         create(cluster, "deleted")
         yield producer.try_produce("deleted", VALUE)
+        logbook.expect("topic deleted was recreated")
         yield close_empty(producer)
 
 
 @on_loop()
-def test_produce_many_stops_reading_when_its_topic_is_deleted():
+def test_produce_many_stops_reading_when_its_topic_is_deleted(logbook):
     with cluster_with("known", "deleted") as cluster:
         producer = yield connected(cluster, buffer_bytes=BUFFER)
         yield producer.produce("deleted", VALUE)
@@ -145,6 +147,7 @@ def test_produce_many_stops_reading_when_its_topic_is_deleted():
         assert producer.metrics()["buffered_bytes"] < 1.1 * BUFFER
         create(cluster, "deleted")
         assert (yield sending) == 500
+        logbook.expect("topic deleted was recreated")
         yield close_empty(producer)
 
 
