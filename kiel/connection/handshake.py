@@ -14,6 +14,8 @@ from kiel.protocol.sasl_handshake import SaslHandshakeRequest
 # After so long without an answer to ApiVersions another request follows it. Kafka 0.9 answers that one alone.
 PATIENCE_SECONDS = 0.5
 
+UNKNOWN_VERSION = 0x7FFF
+
 NOT_WANTED = "the listener does not use SASL; remove sasl or connect to a SASL listener"
 REFUSED_SILENTLY = "the broker closed the connection, which is how Kafka before 1.0 rejects credentials"
 
@@ -53,7 +55,12 @@ def ask_versions(connection):
 @gen.coroutine
 def ask_metadata(connection, versions=old_brokers.KAFKA_0_8_2):
     """See whether it answers what Kafka 0.8 does; then it has `versions`."""
-    yield connection.transmit(MetadataRequest(topics=[]), 0)
+    request = MetadataRequest(topics=[])
+    if versions == old_brokers.KAFKA_0_8_2:
+        # A disconnect after ApiVersions can be a network fault, and a newer broker would then lose idempotence.
+        # A response to this request is proof: Kafka 0.8 ignores the version, and 0.10 and later reject it.
+        request.header_version = UNKNOWN_VERSION
+    yield connection.transmit(request, 0)
     raise gen.Return(versions)
 
 

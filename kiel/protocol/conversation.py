@@ -92,7 +92,7 @@ class Conversation(object):
         if size > LAST_CORRELATION_ID:
             raise ProtocolError("a request of %d bytes is too large for a frame" % size, request.api, version)
         correlation_id = self._number(request, version, answered)
-        start = _request_start.pack(size, request.key, version, correlation_id)
+        start = _request_start.pack(size, request.key, request.header_version or version, correlation_id)
         return correlation_id, b"".join([start, self._client_id, tags] + body)
 
     def send_token(self, token, answered=True):

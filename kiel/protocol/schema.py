@@ -129,6 +129,8 @@ class Request(Message):
     answered = True
     # whether old brokers may answer the next request without a word to this one, or answer it with correlation id 0
     may_be_left_out = may_lose_its_id = False
+    # replaces the version in the request header, but not that of the encoding
+    header_version = None  # type: Optional[int]
 
     def least_version(self):
         """(the first version that can carry what this request says, the first Kafka that speaks that)."""

@@ -515,6 +515,14 @@ def test_a_broker_that_comes_up_while_it_is_asked_is_not_taken_for_an_old_one():
 
 
 @on_loop()
+def test_repeated_disconnects_do_not_make_a_new_broker_pass_for_kafka_0_8():
+    with ScriptedBroker() as broker:
+        broker.on("api_versions", HangUp())
+        error = yield failure(connect(broker))
+        assert isinstance(error, BrokerConnectionError) and not error.permanent
+
+
+@on_loop()
 def test_a_broker_that_has_told_its_versions_is_never_taken_for_an_old_one():
     with ScriptedBroker() as broker:
         opening = attempts.Attempts(SETTINGS)

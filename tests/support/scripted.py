@@ -18,13 +18,16 @@ import datetime
 import importlib
 import pkgutil
 import socket
+import struct
 
 from tornado import gen, iostream
 from tornado.ioloop import IOLoop
 
 from kiel import protocol
+from kiel.connection.handshake import UNKNOWN_VERSION
 from kiel.protocol import records
 from kiel.protocol.fetch import FetchResponse
+from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.primitives import NO_UUID
 from kiel.protocol.schema import Request
 from kiel.testing import apis
@@ -346,6 +349,12 @@ class ScriptedConnection(AcceptedConnection):
             self.close()
 
     def receive(self, data):
+        if data[:4] == struct.pack(">hh", MetadataRequest.key, UNKNOWN_VERSION):
+            if self.broker.versions["metadata"] != (0, 0):
+                self.close()
+                raise iostream.StreamClosedError()
+            # Kafka 0.8 ignores the version.
+            data = data[:2] + b"\0\0" + data[4:]
         if self.broker.accounts is not None and self.broker.accounts.wants_token(self.number):
             call = Call("token", 0, data, IOLoop.current().time(), self.number, 0, None)
         else:
