@@ -23,7 +23,8 @@ FAULT = "fault"  # the fault's name
 CLOSING = "closing"  # the process
 WRITE_DENIED = "Write denied"  # the topic
 READ_DENIED = "Read denied"  # the topic
-SIZE_LIMIT = "size limit"  # the limit in bytes
+BATCH_LIMIT = "max.message.bytes"  # the limit
+REQUEST_LIMIT = "socket.request.max.bytes"  # the limit
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
 

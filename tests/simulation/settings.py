@@ -37,24 +37,27 @@ def choose(seed):
     (name,) = source.choices(list(WORKLOADS), [each.weight for each in WORKLOADS.values()])
     workload = WORKLOADS[name]
     kafka = pick(workload.releases)
-    faults = [each for each in FAULTS if each not in workload.excluded_faults]
+    possible_faults = [each for each in FAULTS if each not in workload.excluded_faults]
+    faults = sorted(source.sample(possible_faults, pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8])))
+    # Only a run without faults shows that an oversized record fails alone.
+    has_request_limit = source.random() < (0.08 if faults else 0.7)
     request_timeout_ms = pick([500, 1000, 2000])
     session_timeout_ms = pick([3000, 6000])
     return Settings(
         workload=name,
-        faults=sorted(source.sample(faults, pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))),
+        faults=faults,
         fault_seconds=pick([5, 10, 15]),
         kafka=kafka,
         brokers=pick([1, 1, 2, 3]),
         topics={topic: pick([1, 1, 2, 3]) for topic in workload.topics},
-        socket_request_max_bytes=pick([None] * 7 + [12000]),
+        socket_request_max_bytes=17000 if has_request_limit else None,
         group_configs={
             GROUP: {"consumer.session.timeout.ms": session_timeout_ms, "consumer.heartbeat.interval.ms": 1000}
         },
         latency=pick([0.0002, 0.003, 0.02]),
         send_buffer_bytes=pick([8192, 2**20, 2**20]),
         clock_reading_seconds=pick([0, 0, 0.0001]),
-        max_value_bytes=pick([100, 8000, 20000]),
+        max_value_bytes=20000 if has_request_limit else pick([100, 8000, 20000]),
         assignor=pick(["eager", "cooperative"] + ["KIP-848"] * 2 * (kafka == "4")),
         client=dict(
             request_timeout_ms=request_timeout_ms,
@@ -68,6 +71,7 @@ def choose(seed):
             delivery_timeout_ms=request_timeout_ms + pick([1000, 2000, 5000, 20000]),
             max_in_flight_requests=pick([1, 2, 5, 5, 5]),
             batch_size=pick([1, 3, 10000]),
+            batch_bytes=6000 if has_request_limit else pick([6000, 2**19, 2**19]),
             linger_ms=pick([0, 0, 0, 20]),
             buffer_bytes=pick([2**16, 2**24, 2**24]),
             compression=pick([None, None, None, "gzip", "snappy"]),

@@ -8,6 +8,7 @@ from tests.simulation.checks import check
 from tests.simulation.history import (
     ABORTED,
     ACKNOWLEDGED,
+    BATCH_LIMIT,
     CLOSING,
     COMMITTED,
     FAILED,
@@ -16,7 +17,7 @@ from tests.simulation.history import (
     OPEN,
     PENDING,
     READ_DENIED,
-    SIZE_LIMIT,
+    REQUEST_LIMIT,
     STATE_LOST,
     UNCERTAIN,
     UNOBSERVED,
@@ -37,7 +38,7 @@ TIMEOUT = 10
 
 def history_of(records, *logs, conditions=(), has_fault=True, in_flight=5, **settings):
     """`records` are the fields of Records 0, 1 and so on. `conditions` are (kind, subject), and always hold."""
-    producer = dict(delivery_timeout_ms=TIMEOUT * 1000, max_in_flight_requests=in_flight)
+    producer = dict(delivery_timeout_ms=TIMEOUT * 1000, max_in_flight_requests=in_flight, batch_bytes=8000)
     history = History(dataclasses.replace(choose(1), **{"workload": "produce", "kafka": "4", **settings}))
     history.settings.producer = producer
     defaults = dict(producer="app", topic=TOPIC, partition=0, finished_at=TIMEOUT)
@@ -116,8 +117,8 @@ def test_recreated_topic_orders_only_the_older_records_that_it_acknowledged():
         ((WRITE_DENIED, "other"), False),
         ((CLOSING, "app"), True),
         ((CLOSING, "other"), False),
-        ((SIZE_LIMIT, 1000), True),
-        ((SIZE_LIMIT, 2000), False),
+        ((BATCH_LIMIT, 1000), True),
+        ((REQUEST_LIMIT, 2000), False),
     ],
 )
 def test_early_failure_needs_a_non_retriable_cause(condition, is_excused):
@@ -126,17 +127,28 @@ def test_early_failure_needs_a_non_retriable_cause(condition, is_excused):
 
 
 @pytest.mark.parametrize(
-    "older, conditions",
+    "records, conditions",
     [
-        ([], [(READ_DENIED, TOPIC)]),
-        ([], [(STATE_LOST, TOPIC)]),
-        ([failed(UNCERTAIN, produced_at=-9, finished_at=1)], []),
+        ([failed(UNCERTAIN, finished_at=2)], [(READ_DENIED, TOPIC)]),
+        ([failed(finished_at=2)], [(STATE_LOST, TOPIC)]),
+        ([failed(UNCERTAIN, produced_at=-9, finished_at=1), failed(UNCERTAIN, finished_at=2)], []),
     ],
 )
-def test_only_pipelining_adds_early_failures(older, conditions):
-    records = older + [failed(UNCERTAIN, finished_at=2)]
+def test_only_pipelining_adds_early_failures(records, conditions):
     assert kinds(history_of(records, conditions=conditions)) == []
     assert kinds(history_of(records, conditions=conditions, in_flight=1)) == ["early failure (Error)"]
+
+
+@pytest.mark.parametrize("size, conditions", [(10, [(STATE_LOST, TOPIC)]), (600, [(BATCH_LIMIT, 1000)]), (9000, [])])
+@pytest.mark.parametrize("outcome", [UNCERTAIN, FAILED])
+def test_batch_that_cannot_be_retried_fails_early_only_as_uncertain(size, conditions, outcome):
+    history = history_of([failed(outcome, size=size, finished_at=1)] * 2, conditions=conditions, in_flight=1)
+    assert kinds(history) == ([] if outcome == UNCERTAIN else ["early failure (Error)"] * 2)
+
+
+def test_uncertain_record_does_not_fail_early_without_an_obstacle():
+    history = history_of([failed(UNCERTAIN, finished_at=1)], conditions=[(STATE_LOST, "other"), (BATCH_LIMIT, 1000)])
+    assert kinds(history) == ["early failure (Error)"]
 
 
 def test_record_does_not_expire_with_an_older_one():
@@ -145,7 +157,7 @@ def test_record_does_not_expire_with_an_older_one():
 
 def test_small_record_does_not_fail_with_an_oversized_one():
     records = [failed(UNCERTAIN, size=5000), failed(UNCERTAIN, size=10)]
-    history = history_of(records, conditions=[(SIZE_LIMIT, 4000)], has_fault=False)
+    history = history_of(records, conditions=[(REQUEST_LIMIT, 4000)], has_fault=False)
     assert [(each.kind, each.text[:2]) for each in check(history)] == [("failure without a fault", "r1")]
 
 

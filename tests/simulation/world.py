@@ -5,7 +5,7 @@ import math
 import random
 
 from tests.simulation.cluster import Cluster
-from tests.simulation.history import SIZE_LIMIT
+from tests.simulation.history import REQUEST_LIMIT
 
 # After the faults, clients get this long to finish their backoff and notice broken connections.
 RECOVERY_SECONDS = 5.0
@@ -25,7 +25,7 @@ class World:
         self.processes = []
         self._seed = seed
         if settings.socket_request_max_bytes:
-            self.history.begin(SIZE_LIMIT, settings.socket_request_max_bytes)
+            self.history.begin(REQUEST_LIMIT, settings.socket_request_max_bytes)
 
     def random(self, name):
         """Return a generator for one workload or fault, which the others do not disturb."""

@@ -2,12 +2,13 @@
 
 from tests.simulation.history import (
     ACKNOWLEDGED,
+    BATCH_LIMIT,
     CLOSING,
     FAILED,
     FAULT,
     PENDING,
     READ_DENIED,
-    SIZE_LIMIT,
+    REQUEST_LIMIT,
     STATE_LOST,
     UNCERTAIN,
     UNOBSERVED,
@@ -26,7 +27,8 @@ def _subjects(history, record, kind):
 
 
 def _is_oversized(history, record):
-    return any(record.size + OVERHEAD_BYTES > limit for limit in _subjects(history, record, SIZE_LIMIT))
+    limits = _subjects(history, record, BATCH_LIMIT) + _subjects(history, record, REQUEST_LIMIT)
+    return any(record.size + OVERHEAD_BYTES > limit for limit in limits)
 
 
 def _failures(history):
@@ -37,22 +39,38 @@ def _failures(history):
                 yield record
 
 
+def _neighbours(history, record):
+    """Return the records that may have been buffered for the same partition at the same time, including `record`."""
+    return [
+        other
+        for other in history.records
+        if (other.producer, other.topic) == (record.producer, record.topic)
+        and other.partition in (None, record.partition)
+        and other.produced_at <= record.finished_at
+        and (other.outcome == UNOBSERVED or other.finished_at >= record.produced_at)
+    ]
+
+
 def _is_pipelining_failure(history, record):
     """Whether the record may have failed in one of the three ways that "Pipelining" lists."""
     if history.settings.producer["max_in_flight_requests"] == 1:
         return False
     if record.topic in _subjects(history, record, STATE_LOST):
         return True
-    if record.outcome != UNCERTAIN:
-        return False
-    return record.topic in _subjects(history, record, READ_DENIED) or any(
-        (earlier.producer, earlier.topic) == (record.producer, record.topic)
-        and earlier.partition in (None, record.partition)
-        and (
-            earlier.outcome == UNOBSERVED or earlier.outcome == UNCERTAIN and earlier.finished_at >= record.produced_at
-        )
-        for earlier in history.records[: record.id]
-    )
+    follows_failure = any(each.id < record.id and each.outcome != ACKNOWLEDGED for each in _neighbours(history, record))
+    return record.outcome == UNCERTAIN and (follows_failure or record.topic in _subjects(history, record, READ_DENIED))
+
+
+def _cannot_be_retried(history, record):
+    """Whether an uncertain record's batch may have met a documented obstacle to its retry."""
+    started_at = next(each.produced_at for each in history.records if each.producer == record.producer)
+    # A producer notices a recreated topic only with its next metadata, which may be long afterwards.
+    is_replaced = record.topic in history.subjects(STATE_LOST, started_at, record.finished_at)
+    batch_bytes = sum(each.size + OVERHEAD_BYTES for each in _neighbours(history, record))
+    is_rejected = any(batch_bytes > limit for limit in _subjects(history, record, BATCH_LIMIT))
+    # After repeated disconnects, a record with its own batch makes way for the smaller ones behind it.
+    is_suspected = record.size + OVERHEAD_BYTES > history.settings.producer["batch_bytes"]
+    return record.outcome == UNCERTAIN and (is_replaced or is_rejected or is_suspected)
 
 
 def _expired_with_older(history, record, timeout):
@@ -70,7 +88,7 @@ def retriable_errors_are_retried(history):
         elapsed = record.finished_at - record.produced_at
         if elapsed > timeout - TOLERANCE_SECONDS or record.topic in _subjects(history, record, WRITE_DENIED):
             continue
-        if not _is_pipelining_failure(history, record):
+        if not (_is_pipelining_failure(history, record) or _cannot_be_retried(history, record)):
             text = f"{record} failed after {elapsed:.3f} s, before its delivery timeout of {timeout} s"
             reason = "with an older record" if _expired_with_older(history, record, timeout) else f"({record.cause})"
             yield Violation(f"early failure {reason}", text)

@@ -3,7 +3,7 @@
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation.faults.scope import changed, duration, last, registered
-from tests.simulation.history import READ_DENIED, SIZE_LIMIT, WRITE_DENIED
+from tests.simulation.history import BATCH_LIMIT, READ_DENIED, REQUEST_LIMIT, WRITE_DENIED
 from tests.simulation.world import log_uniform
 
 _LOADING = ("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE")
@@ -114,13 +114,13 @@ async def message_size_limit(world, random):
     limit = int(log_uniform(random, 500, 16000))
     state = world.cluster.state
     configs = dict(state.default_configs, **{"max.message.bytes": str(limit)})
-    with changed(state, "default_configs", configs), world.history.during(SIZE_LIMIT, limit):
+    with changed(state, "default_configs", configs), world.history.during(BATCH_LIMIT, limit):
         await last(world, random, f"max.message.bytes={limit}")
 
 
 async def request_size_limit(world, random):
     limit = min(int(log_uniform(random, 4500, 16000)), world.cluster.max_request_bytes)
-    with changed(world.cluster, "max_request_bytes", limit), world.history.during(SIZE_LIMIT, limit):
+    with changed(world.cluster, "max_request_bytes", limit), world.history.during(REQUEST_LIMIT, limit):
         await last(world, random, f"socket.request.max.bytes={limit}")
 
 
