@@ -5,6 +5,7 @@ import os
 import pytest
 
 import kiel
+from kiel.testing import EmbeddedCluster
 from tests.testing.scenarios.drivers_py3 import (
     AiokafkaDriver,
     ConfluentDriver,
@@ -93,6 +94,9 @@ async def test_members_split_and_take_over_partitions(cluster, topic, group, dri
         await asyncio.gather(*map(poll, members))
 
     async with driver(cluster, topic) as first, kiel.Admin(cluster.brokers) as admin:
+        if driver is ConfluentKip848Driver and not isinstance(cluster, EmbeddedCluster):
+            # librdkafka times a heartbeat out after about one interval, and then never receives that assignment.
+            await admin.alter_configs("group", {group: {"consumer.heartbeat.interval.ms": 5000}})
         await first.subscribe(group)
         await rebalanced([first], [[0, 1]])
         async with driver(cluster, topic) as second:
