@@ -45,11 +45,15 @@ class TransactionalId(object):
         if self.state == ONGOING and (producer in (NO_PRODUCER, self._previous) or producer[0] == self.producer_id):
             self.complete(ABORTED, bumps_epoch=True)
             return codes.CONCURRENT_TRANSACTIONS
-        if self.epoch >= 0 and producer not in (NO_PRODUCER, self._previous, (self.producer_id, self.epoch)):
-            return codes.PRODUCER_FENCED
-        if producer == NO_PRODUCER or producer != self._previous:
+        if producer == NO_PRODUCER or self.epoch < 0:
             self._bump_epoch()
-        self.state, self.timeout_ms, self._previous = EMPTY, timeout_ms, producer
+            self._previous = NO_PRODUCER
+        elif producer == (self.producer_id, self.epoch):
+            self._bump_epoch()
+        elif producer != self._previous:
+            return codes.PRODUCER_FENCED
+        self.state = EMPTY
+        self.timeout_ms = timeout_ms
         return 0
 
     def add(self, partitions=(), groups=()):

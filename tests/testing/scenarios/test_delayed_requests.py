@@ -175,3 +175,9 @@ def test_unknown_transactional_id_has_no_producer_id(wire, group):
     known = initialize(wire, group)
     stranger = dict(transactional_id=group + "-unknown", producer_id=known["producer_id"] + 1, producer_epoch=0)
     assert begin(wire, group, stranger) == commit(wire, stranger) == "INVALID_PRODUCER_ID_MAPPING"
+
+
+def test_unknown_transactional_id_accepts_an_epoch_from_another_cluster_once(wire, group):
+    stranger = dict(transactional_id=group, producer_id=2**40, producer_epoch=3)
+    assert bump_epoch(wire, stranger)["producer_epoch"] == 0
+    assert bump_epoch(wire, stranger) == "PRODUCER_FENCED"
