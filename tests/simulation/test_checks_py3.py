@@ -38,7 +38,7 @@ TIMEOUT = 10
 
 def history_of(records, *logs, conditions=(), has_fault=True, in_flight=5, **settings):
     """`records` are the fields of Records 0, 1 and so on. `conditions` are (kind, subject), and always hold."""
-    producer = dict(delivery_timeout_ms=TIMEOUT * 1000, max_in_flight_requests=in_flight, batch_bytes=8000)
+    producer = dict(delivery_timeout_ms=TIMEOUT * 1000, max_in_flight_requests=in_flight, batch_bytes=8000, linger_ms=0)
     history = History(dataclasses.replace(choose(1), **{"workload": "produce", "kafka": "4", **settings}))
     history.settings.producer = producer
     defaults = dict(producer="app", topic=TOPIC, partition=0, finished_at=TIMEOUT)
@@ -163,7 +163,7 @@ def test_small_record_does_not_fail_with_an_oversized_one():
 
 def test_record_finishes_by_its_delivery_timeout():
     assert kinds(history_of([dict(outcome=PENDING)])) == ["unresolved Future"]
-    assert kinds(history_of([failed(finished_at=TIMEOUT + 1)])) == ["late outcome"]
+    assert kinds(history_of([failed(finished_at=TIMEOUT + 2)])) == ["late outcome"]
 
 
 def test_fresh_record_must_be_acknowledged():

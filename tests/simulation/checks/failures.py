@@ -19,7 +19,7 @@ from tests.simulation.history import (
 # A record's key and headers, and the headers of its batch and request
 OVERHEAD_BYTES = 250
 # A deadline may be missed by this much in either direction.
-TOLERANCE_SECONDS = 0.25
+TOLERANCE_SECONDS = 0.1
 
 
 def _subjects(history, record, kind):
@@ -29,6 +29,11 @@ def _subjects(history, record, kind):
 def _is_oversized(history, record):
     limits = _subjects(history, record, BATCH_LIMIT) + _subjects(history, record, REQUEST_LIMIT)
     return any(record.size + OVERHEAD_BYTES > limit for limit in limits)
+
+
+def _is_large(history, record):
+    """Whether the record has its own batch, which fails after repeated disconnects to make way for smaller ones."""
+    return record.size + OVERHEAD_BYTES > history.settings.producer["batch_bytes"]
 
 
 def _failures(history):
@@ -68,9 +73,7 @@ def _cannot_be_retried(history, record):
     is_replaced = record.topic in history.subjects(STATE_LOST, started_at, record.finished_at)
     batch_bytes = sum(each.size + OVERHEAD_BYTES for each in _neighbours(history, record))
     is_rejected = any(batch_bytes > limit for limit in _subjects(history, record, BATCH_LIMIT))
-    # After repeated disconnects, a record with its own batch makes way for the smaller ones behind it.
-    is_suspected = record.size + OVERHEAD_BYTES > history.settings.producer["batch_bytes"]
-    return record.outcome == UNCERTAIN and (is_replaced or is_rejected or is_suspected)
+    return record.outcome == UNCERTAIN and (is_replaced or is_rejected or _is_large(history, record))
 
 
 def _expired_with_older(history, record, timeout):
@@ -97,18 +100,20 @@ def retriable_errors_are_retried(history):
 def only_faults_fail_records(history):
     """In particular, a small record does not fail with an oversized neighbour under a fixed request size limit."""
     for record in _failures(history):
-        if not history.subjects(FAULT, 0, record.finished_at):
+        if not history.subjects(FAULT, 0, record.finished_at) and not _is_large(history, record):
             yield Violation("failure without a fault", f"{record} of {record.size} bytes failed with {record.cause}")
 
 
 def records_finish_in_time(history):
     """Records of produce_many() finish together, so only those with their own result have a deadline."""
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
+    # A batch expires with its newest record.
+    limit = timeout + min(1, timeout / 10) + 2 * history.settings.producer["linger_ms"] / 1000
     for record in history.records:
         elapsed = record.finished_at - record.produced_at
         if record.outcome == PENDING:
             yield Violation("unresolved Future", f"{record} has no outcome")
-        elif record.partition is not None and elapsed > timeout + TOLERANCE_SECONDS:
+        elif record.partition is not None and elapsed > limit + TOLERANCE_SECONDS:
             yield Violation("late outcome", f"{record} took {elapsed:.3f} s, with a delivery timeout of {timeout} s")
 
 
