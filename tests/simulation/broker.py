@@ -4,6 +4,7 @@ import collections
 
 from tornado.concurrent import is_future
 
+from kiel.exc import ProtocolError
 from kiel.testing import apis, framing
 from kiel.testing.state.cluster import BrokerNode
 from kiel.testing.state.errors import NO_ERROR
@@ -59,14 +60,17 @@ class Channel:
             if frame == END:
                 self.close()
             elif len(frame) - 4 > self._site.max_request_bytes:
-                self._log(f"request of {len(frame)} bytes exceeds socket.request.max.bytes")
-                self.close()
+                self._refuse(f"{len(frame)} bytes exceed socket.request.max.bytes")
             else:
                 self._handle(frame)
 
     def _handle(self, frame):
         site = self._site
-        call = framing.parse_request(self.broker, frame[4:], site.history.now(), self.connection.socket.number)
+        try:
+            call = framing.parse_request(self.broker, frame[4:], site.history.now(), self.connection.socket.number)
+        except ProtocolError as error:
+            self._refuse(error)
+            return
         if call.api == "end_txn" and not self.connection.is_open:
             site.history.mark(LATE_END_TXN, call.body.transactional_id)
         error = next(filter(None, (inject(call) for inject in site.error_sources)), NO_ERROR)
@@ -77,6 +81,10 @@ class Channel:
         else:
             self._respond(call, response)
 
+    def _refuse(self, reason):
+        self._log(f"is closed after an invalid request: {reason}")
+        self.close()
+
     def _resume(self, call, response):
         self._is_busy = False
         if not self._is_closed:
@@ -84,7 +92,7 @@ class Channel:
             self._read()
 
     def _respond(self, call, response):
-        self._log(request_log.describe(call, response), call.api in request_log.ROUTINE)
+        self._log(request_log.describe(call, response), request_log.is_routine(call, response))
         for callback in list(self._site.on_response):
             callback(self, call, response)
         self.connection.respond(framing.response_frame(response, call))

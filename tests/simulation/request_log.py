@@ -4,12 +4,16 @@ from kiel.protocol import errors
 from kiel.testing.state import batch_format
 from tests.simulation.history import format_ids, record_id
 
-# Only a verbose history shows these APIs.
-ROUTINE = {"api_versions", "metadata", "group_coordinator", "fetch", "heartbeat", "consumer_group_heartbeat", "offset"}
+_ROUTINE = {"api_versions", "metadata", "group_coordinator", "fetch", "heartbeat", "consumer_group_heartbeat", "offset"}
 
 
 def describe(call, response):
     return f"{call.api} {_DESCRIBERS.get(call.api, _describe_error)(call.body, response)}"
+
+
+def is_routine(call, response):
+    """Whether only a verbose history should show the request."""
+    return call.api in _ROUTINE and getattr(response, "assignment", None) is None
 
 
 def _name(code):
@@ -68,7 +72,15 @@ def _describe_offset_fetch(request, response):
     return f"-> {'; '.join(results) or _name(group.error_code)}"
 
 
+def _describe_heartbeat(request, response):
+    outcome = _name(response.error_code) if response.error_code else f"epoch {response.member_epoch}"
+    if response.assignment is not None:
+        outcome += f", assignment {[each.partitions for each in response.assignment.topic_partitions]}"
+    return f"epoch {request.member_epoch} -> {outcome}"
+
+
 _DESCRIBERS = {
+    "consumer_group_heartbeat": _describe_heartbeat,
     "produce": _describe_produce,
     "init_producer_id": _describe_init_producer_id,
     "end_txn": _describe_end_txn,
