@@ -63,7 +63,7 @@ class Accumulator(object):
         self._linger, self._max_request_bytes, self._max_in_flight = linger, max_request_bytes, max_in_flight
         self.numbering, self.windows = numbering, collections.defaultdict(lambda: pipelining.PipelineWindow(0))
         self._completion = completion.BatchCompletion(numbering, backoff, self._release)
-        self.used_bytes = self.stranded_bytes = 0
+        self.used_bytes = self.stranded_bytes = self._accepted_bytes = 0
         self.stranded = {}
         self.generation = 0
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
@@ -341,7 +341,7 @@ class Accumulator(object):
         kind = completion.UNCONFIRMED if may_pass(error) else completion.FAILED
         if oversized.is_disconnect(error):
             batch.disconnects += 1
-            if oversized.is_suspect(batch, now):
+            if oversized.is_suspect(batch, self._accepted_bytes, now):
                 error = oversized.explain(batch, error)
                 if oversized.blocks_smaller_records(self._queues[batch.topic, batch.partition], batch):
                     kind = completion.FAILED
@@ -356,6 +356,8 @@ class Accumulator(object):
         """Return the Outcomes that follow from an in-flight batch's Result. They may be those of other batches."""
         if batch.sent_bytes and (self._limits or result.kind == completion.TOO_LARGE):
             self._update_size_limit(batch, result.kind, now)
+        if batch.sent_bytes > self._accepted_bytes and result.kind == completion.ACKNOWLEDGED:
+            self._accepted_bytes = batch.sent_bytes
         queue = self._queues[batch.topic, batch.partition]
         outcomes = self._completion.complete(queue, batch, result, now)
         self._update(queue)

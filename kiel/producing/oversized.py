@@ -30,11 +30,16 @@ def request_bytes(batch, max_request_bytes):
     return max_request_bytes >> batch.disconnects
 
 
-def is_suspect(batch, now):
-    # type: (Batch, float) -> bool
-    """Whether a batch whose latest attempt ended in a disconnect may be too large for the broker."""
-    is_late = now > (batch.created + batch.deadline) / 2.0
-    return batch.disconnects >= SUSPECT_DISCONNECTS or is_late and batch.is_oversized
+def is_suspect(batch, accepted_bytes, now):
+    # type: (Batch, int, float) -> bool
+    """Whether a batch whose latest attempt ended in a disconnect may be too large for the broker.
+
+    `accepted_bytes` is the size of the largest acknowledged batch. A smaller one is suspected only when time runs out,
+    in case the limit was lowered.
+    """
+    if batch.disconnects >= SUSPECT_DISCONNECTS and batch.sent_bytes > accepted_bytes:
+        return True
+    return batch.is_oversized and now > (batch.created + batch.deadline) / 2.0
 
 
 def blocks_smaller_records(queue, batch):

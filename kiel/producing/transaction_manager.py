@@ -47,6 +47,8 @@ QUICKEST_COMPLETION_SECONDS, COMPLETION_SECONDS = 0.0012, 0.02
 
 _TIMEOUT_REFUSED = "INVALID_TRANSACTION_TIMEOUT"
 
+_SEQUENCES_LOST = "a batch has an unknown outcome, or the cluster was replaced"
+
 
 class TransactionManager(object):
     """Runs one producer's transactions. ``machine`` is its TransactionState.
@@ -146,6 +148,8 @@ class TransactionManager(object):
             if isinstance(error, BrokerError) and error.name == _TIMEOUT_REFUSED:
                 text = "transaction_timeout_ms=%d exceeds the brokers' transaction.max.timeout.ms; lower it"
                 raise ConfigurationError(text % self._timeout_ms)
+            if self._client.closing and isinstance(error, DeadlineError):
+                raise ClosedError("the producer was closed while it waited for its transaction coordinator")
             raise
         self._take_identity(response)
         self.machine.move("epoch given")
@@ -238,8 +242,9 @@ class TransactionManager(object):
         if lacks_connection and self._may_send():
             self._start_clock()
         if self._sequences.lacks_identity and self._may_send():
-            text = "a batch has an unknown outcome, or a topic or the cluster was replaced; retry the transaction"
-            self.fail(KielError(text))
+            recreated = self._sequences.recreated
+            reason = "topic %s was recreated" % min(recreated) if recreated else _SEQUENCES_LOST
+            self.fail(KielError("%s; retry the transaction" % reason))
         if self._sequences.unknown and self._adding is None and self._may_send():
             is_held = self._sequences.is_held
             self._adding = self.note(self._await_completion() if is_held else self._add_partitions())

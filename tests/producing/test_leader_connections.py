@@ -1,11 +1,11 @@
-"""Batches that wait for a connection to their leader."""
+"""Timeouts and close() while a producer waits for a leader or coordinator."""
 
 import pytest
 
 from kiel import clock, exc
 from tests.support.loop import on_loop
 from tests.support.scripted import Never
-from tests.support.transactional import PROTOCOLS, begun, connected, scripted
+from tests.support.transactional import PROTOCOLS, begun, connected, producer_of, scripted
 from tests.support.waiting import failure, until
 
 
@@ -33,3 +33,14 @@ def test_transaction_timeout_runs_while_the_leader_is_unreachable(protocol, logb
         assert "transaction_timeout_ms=500" in str((yield failure(transaction.commit())))
         logbook.expect("aborting")
         yield producer.close()
+
+
+@on_loop()
+def test_close_ends_a_transactional_connect_with_closed_error():
+    with scripted() as cluster:
+        cluster.coordinator = None
+        producer = producer_of(cluster)
+        connecting = producer.connect()
+        yield until(lambda: len(cluster.seen("group_coordinator")) > 1)
+        yield producer.close()
+        assert isinstance((yield failure(connecting)), exc.ClosedError)

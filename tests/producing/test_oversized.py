@@ -115,6 +115,17 @@ def test_repeated_disconnects_neither_fail_nor_duplicate_records(values):
 
 
 @on_loop()
+def test_record_of_an_accepted_size_survives_repeated_disconnects():
+    with scripted() as cluster:
+        producer = yield idempotent(cluster)
+        yield producer.produce("t", LARGE)
+        cluster.brokers[0].on("produce", HangUp(), times=8)
+        yield [producer.produce("t", LARGE), producer.produce("t", b"small")]
+        assert values_in(cluster.log("t")) == [LARGE, LARGE, b"small"]
+        yield producer.close()
+
+
+@on_loop()
 def test_wrongly_suspected_record_does_not_take_the_next_one_with_it(logbook):
     def append_and_disconnect(call):
         cluster.brokers[0].usual(call)

@@ -148,7 +148,11 @@ def test_wiped_cluster_aborts_one_transaction(protocol, cluster_id, logbook):
         yield produce_as_neighbour(cluster)
         transaction = yield begun(producer)
         transaction.produce("t", b"aborted")
-        assert isinstance((yield failure(transaction.commit())), exc.TransactionAbortedError)
+        error = yield failure(transaction.commit())
+        assert isinstance(error, exc.TransactionAbortedError)
+        reason = "topic t was recreated" if cluster_id == "scripted" else "the cluster was replaced"
+        # Without KIP-890, the coordinator rejects the producer id first.
+        assert (reason if protocol == 2 else "INVALID_PRODUCER_ID_MAPPING") in str(error)
         yield sent(producer, b"after")
         assert ended(cluster) == [("committed", [b"after"])]
         logbook.expect("earlier records may be gone")
