@@ -63,7 +63,6 @@ class Transaction:
     id: int
     transactional_id: str
     began_at: float = 0.0
-    ended_at: float = math.inf
     outcome: str = OPEN
     records: list = dataclasses.field(default_factory=list)
 

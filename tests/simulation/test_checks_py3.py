@@ -201,6 +201,13 @@ def test_late_end_txn_is_excused_only_before_kip_360(kafka, late_id):
     assert kinds(history) == ([] if (kafka, late_id) == ("2.4", "writer") else ["aborted transaction torn"])
 
 
+def test_late_end_txn_excuses_no_earlier_transaction():
+    history = transaction_history(ABORTED, log_of(0), kafka="2.4")
+    history.transactions.append(Transaction(1, "writer", records=[Record(2, "app", TOPIC, produced_at=1)]))
+    history.conditions.append(Condition(LATE_END_TXN, "writer", 2, 2))
+    assert kinds(history) == ["aborted transaction torn"]
+
+
 @pytest.mark.parametrize(
     "states, expected",
     [

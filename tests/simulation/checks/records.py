@@ -24,11 +24,11 @@ def acknowledged_records_are_stored(history):
 
 
 def failed_records_are_absent(history):
-    """A failed record of a transaction may be in the log, but must never become visible."""
+    """In a transaction, the transaction's outcome counts instead."""
     copies = history.copies()
     for record in history.records:
-        for log, entry in copies[record.id] if record.outcome == FAILED else ():
-            if entry.state == COMMITTED:
+        if record.outcome == FAILED and not record.is_transactional:
+            for log, entry in copies[record.id]:
                 text = f"{record} failed with {record.cause}, but is at {log} offset {entry.offset}"
                 yield Violation(f"failed record stored ({record.cause})", text)
 

@@ -1,13 +1,20 @@
 """Transactions are atomic under read_committed, and transform their input exactly once: docs/transactions.rst."""
 
 import collections
+import math
 
 from tests.simulation.history import COMMITTED, LATE_END_TXN, OPEN, UNCERTAIN, Violation, format_ids
 
 
 def _is_unprotected(history, transaction):
     """Before Kafka 2.5, a producer cannot bump its epoch, so a delayed EndTxn can end its next transaction."""
-    late = history.subjects(LATE_END_TXN, transaction.began_at, transaction.ended_at)
+    # An abort can outlast the application's block, but not the beginning of the next transaction with records.
+    successors = (
+        each.records[0].produced_at
+        for each in history.transactions[transaction.id + 1 :]
+        if each.transactional_id == transaction.transactional_id and each.records
+    )
+    late = history.subjects(LATE_END_TXN, transaction.began_at, next(successors, math.inf))
     return history.settings.kafka == "2.4" and transaction.transactional_id in late
 
 

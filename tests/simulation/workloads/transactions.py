@@ -49,8 +49,6 @@ async def transact(process, producer, body, consumer=None):
         if noted.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
             conclude(ABORTED)
         process.survive(error)
-    finally:
-        noted.ended_at = history.now()
     return noted.outcome == COMMITTED
 
 
