@@ -102,6 +102,15 @@ def test_shortest_heartbeat_interval_applies(member, age, interval, expected):
     assert member.machine.deadline - member.now == pytest.approx(expected)
 
 
+def test_full_heartbeat_is_sent_once_per_session_timeout(member):
+    full_at = []
+    while member.now < 100:
+        if member.request().owned is not None:
+            full_at.append(member.now)
+        member.answer()
+    assert full_at == pytest.approx([30, 60, 90], abs=9)
+
+
 def test_silence_suspends_delivery_but_loses_nothing(member):
     while member.now < 100:
         member.fail(DISCONNECTED)

@@ -12,7 +12,8 @@ partitions to another member. An assignment that arrives meanwhile replaces the 
 partition starts when nothing is left to revoke and its topic's name is known.
 
 A heartbeat may omit unchanged fields. The member sends a full one on joining, after a change, and after any failure,
-because the coordinator repeats a lost assignment only in response to a full heartbeat.
+because the coordinator repeats a lost assignment only in response to a full heartbeat. It also sends one per
+session_timeout: a delayed heartbeat on a closed connection can receive an assignment without the member knowing.
 
 Silence is not loss. When session_timeout has passed since the last answered heartbeat was sent, the partitions are in
 doubt: the member keeps them but delivers nothing. They are lost only when the coordinator says so.
@@ -52,6 +53,7 @@ class HeartbeatMembership(MembershipMachine):
         self._revoking = {}  # type: Dict[bytes, FrozenSet[int]]
         self._topic_names = {}  # type: Mapping[bytes, str]
         self._must_report = False  # a change that the coordinator must learn immediately
+        self._full_heartbeat_at = 0.0
         self._is_callback_due = False  # a join or revocation that no Adopt has announced yet
         self._may_be_member = False
         self._release_by = None  # type: Optional[float]
@@ -116,8 +118,9 @@ class HeartbeatMembership(MembershipMachine):
             self._ask(kind)
         elif kind is SendLeave:
             self._ask(kind, self.member_id)
-        elif self._must_report or self._tries or self.state == "joining":
+        elif self._must_report or self._tries or self.state == "joining" or self.now >= self._full_heartbeat_at:
             self._must_report, self._may_be_member = False, True
+            self._full_heartbeat_at = self.now + self.settings.session_timeout
             self._ask(kind, self.member_id, max(0, self.generation), sorted(self._topics), self._partitions.claimed())
         else:
             self._ask(kind, self.member_id, self.generation, None, None)
