@@ -42,7 +42,8 @@ def is_safe(queue):
         and last.builder.magic == 2 and last.identity == queue.identity
         and queue.confirmed == (last.identity, last.broker_id)
         and last.sent_at is not None and last.sent_at < queue.confirmed_at + CONFIRMED_SECONDS
-        and not any(batch.result for batch in queue.in_flight)
+        # A batch without waiters has expired, and its successors would fail with it.
+        and not any(batch.result or not batch.waiters for batch in queue.in_flight)
     )  # fmt: skip
 
 

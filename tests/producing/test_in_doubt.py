@@ -130,6 +130,19 @@ def test_in_doubt_successor_resolves_under_the_old_epoch_first():
     assert content(only_batch(box, now=10)) == ((7, 1, 0), [b"new"])
 
 
+def test_new_batch_is_not_pipelined_behind_an_expired_one():
+    box = accumulator(batch_size=1)
+    next_numbers(box)
+    put(box, b"expires", deadline=21)
+    expired = only_batch(box, now=1)
+    box.sent([expired])
+    assert len(box.expire(21)) == 1
+    put(box, b"new")
+    assert box.ready(21, lambda *tp: 1) == {}
+    hung_up(box, expired)
+    assert content(only_batch(box, now=21)) == ((7, 1, 0), [b"new"])
+
+
 def test_idle_partition_still_fences_its_failed_batch():
     box = accumulator()
     expire_in_doubt(box)
