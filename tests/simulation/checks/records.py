@@ -47,9 +47,10 @@ def records_are_stored_once(history):
 def records_keep_call_order(history):
     """No record follows a newer acknowledged record of its producer.
 
-    Ordering relies on the broker's producer state. A log that was created after a record was produced lacks that state,
-    so only an acknowledgement from that log binds the record.
+    Ordering relies on the broker's producer state. A log that was created after a producer started lacks that state,
+    and the producer takes a new id whenever it notices. Only an acknowledgement from that log then binds a record.
     """
+    started_at = {record.producer: record.produced_at for record in reversed(history.records)}
     for log in history.logs:
         newest = {}
         for entry in log.entries:
@@ -57,7 +58,7 @@ def records_keep_call_order(history):
                 continue
             record = history.records[entry.record_id]
             is_reported = _is_reported(record, log, entry)
-            if record.produced_at < log.created_at and not (is_reported and record.offset is not None):
+            if started_at[record.producer] < log.created_at and not (is_reported and record.offset is not None):
                 continue
             newer = newest.get(record.producer, record)
             if newer.id > record.id:
