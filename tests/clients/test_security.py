@@ -98,6 +98,8 @@ def test_a_password_that_isnt_right_any_more_is_told_and_seldom_tried_until_it_i
         del broker.accounts.logins[:]
         broker.accounts.passwords["clerk"] = WRONG_PASSWORD
         broker.disconnect()
+        # A record sent on the closed connection would fail as uncertain.
+        yield until(lambda: kind != "producer" or client.cluster.connected(1) is None)
         began, told = clock.now(), 0
         while clock.now() - began < 6:
             try:

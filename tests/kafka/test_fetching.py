@@ -138,6 +138,8 @@ def test_records_that_came_in_place_of_lost_ones_are_not_missed(kafka_cluster, l
         assert (yield gathered(consumer, "unclean", 5)) == list(range(first, first + 5))
         kafka_cluster.shut_down(gone)
     kafka_cluster.start_broker(2)
+    # A batch sent on the closed connection would be in doubt, and then fail on the new leader's sequence error.
+    yield until(lambda: producer.cluster.connected(1) is None)
     yield [producer.produce("unclean", number, partition=0) for number in range(100, 110)]
     assert (yield gathered(consumer, "unclean", 10)) == list(range(100, 110))
     logbook.expect("unclean[0]: the new leader lacks records that were read, from offset 5 to offset 9")
