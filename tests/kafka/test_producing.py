@@ -136,7 +136,7 @@ def test_the_producer_ids_of_many_partitions_that_begin_at_once(kafka):
 
 
 @on_loop(timeout=60)
-def test_a_deleted_topic_is_not_brought_back_by_a_producer_that_had_used_it(kafka):
+def test_a_deleted_topic_is_not_brought_back_by_a_producer_that_had_used_it(kafka, logbook):
     producer = yield connected(kafka)
     yield [producer.produce(topic, b"x") for topic in ("used-once", "still-used")]
     kafka.delete_topic("used-once")
@@ -146,4 +146,5 @@ def test_a_deleted_topic_is_not_brought_back_by_a_producer_that_had_used_it(kafk
     # It isn't there, so it can be made with other partitions.
     kafka.create_topic("used-once", partitions=3)
     assert (yield producer.produce("used-once", b"x", partition=2)).offset == 0
+    logbook.expect("topic used-once was recreated")
     yield producer.close()
