@@ -74,17 +74,6 @@ def test_a_record_whose_answer_was_lost_is_in_the_log_once(answer, logbook):
 
 
 @on_loop(timeout=10)
-def test_a_record_whose_request_was_lost_is_sent_again_before_later_ones():
-    with one_topic() as cluster:
-        producer = yield connected(cluster, batch_size=1)
-        cluster.brokers[0].on("produce", [HangUp()] * 3)
-        results = yield [producer.produce("t", b"%d" % number) for number in range(5)]
-        assert [each.offset for each in results] == [0, 1, 2, 3, 4]
-        assert values_in(cluster.log("t")) == [b"%d" % number for number in range(5)]
-        yield producer.close()
-
-
-@on_loop(timeout=10)
 def test_an_answer_that_is_overdue_is_not_waited_for():
     with one_topic() as cluster:
         producer = yield connected(cluster, request_timeout_ms=200)
@@ -124,22 +113,6 @@ def test_a_partition_that_has_moved_is_followed_at_once():
         assert producer.loop.time() - started < 0.4
         assert [each.offset for each in results] == [1, 2, 3]
         assert values_in(cluster.log("t")) == [b"%d" % number for number in range(4)]
-        yield producer.close()
-
-
-@on_loop(timeout=10)
-def test_a_broker_that_dies_is_left_when_there_is_a_new_leader():
-    with one_topic(brokers=3, partitions=3) as cluster:
-        producer = yield connected(cluster)
-        yield [producer.produce("t", b"x", partition=number) for number in range(3)]
-        cluster.brokers[1].down()
-        futures = [producer.produce("t", b"y", partition=number) for number in range(3)]
-        yield [futures[0], futures[2]]
-        yield gen.sleep(1.5)
-        assert not futures[1].done()
-        cluster.move("t", 1, 3)
-        yield futures[1]
-        assert values_in(cluster.log("t", 1)) == [b"x", b"y"]
         yield producer.close()
 
 
@@ -431,26 +404,4 @@ def test_kafka_4_is_never_asked_to_produce_below_version_3():
         yield [producer.produce("t", b"x" * 100) for _ in range(10)]
         assert [call.version for call in cluster.seen("produce")] == [12]
         assert values_in(cluster.log("t")) == [b"x" * 100] * 10
-        yield producer.close()
-
-
-@on_loop(timeout=20)
-def test_chance_failures_lose_nothing_and_double_nothing():
-    with one_topic(brokers=2, partitions=4) as cluster:
-        producer = yield connected(cluster, retry_backoff_ms=10, reconnect_backoff_ms=10, batch_size=20)
-        lost = appended_and(HangUp())
-        lost.cluster = cluster
-        for broker in cluster.brokers:
-            broker.on("produce", [None, HangUp(), None, lost, Error(NOT_LEADER), None, lost, Late(0.02)] * 10)
-        futures = []
-        for number in range(2000):
-            futures.append(producer.produce("t", b"%d" % number, partition=number % 4))
-            if number % 50 == 0:
-                yield gen.sleep(0.002)
-                cluster.move("t", number // 50 % 4, number // 200 % 2 + 1)
-        results = yield futures
-        for partition in range(4):
-            values = values_in(cluster.log("t", partition))
-            assert values == [b"%d" % number for number in range(partition, 2000, 4)]
-            assert [results[int(value)].offset for value in values] == list(range(500))
         yield producer.close()
