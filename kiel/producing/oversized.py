@@ -15,6 +15,9 @@ if False:  # type checking only: Python 2.7 has no typing module
 # After this many disconnects, a batch's size is a likely cause.
 SUSPECT_DISCONNECTS = 5
 
+# A broker with a lower limit could not serve ordinary metadata and group requests.
+ALWAYS_ACCEPTED_BYTES = 4096
+
 
 def is_disconnect(error):
     # type: (KielError) -> bool
@@ -37,7 +40,7 @@ def is_suspect(batch, accepted_bytes, now):
     `accepted_bytes` is the size of the largest acknowledged batch. A smaller one is suspected only when time runs out,
     in case the limit was lowered.
     """
-    if batch.disconnects >= SUSPECT_DISCONNECTS and batch.sent_bytes > accepted_bytes:
+    if batch.disconnects >= SUSPECT_DISCONNECTS and batch.sent_bytes > max(accepted_bytes, ALWAYS_ACCEPTED_BYTES):
         return True
     return batch.is_oversized and now > (batch.created + batch.deadline) / 2.0
 

@@ -77,6 +77,17 @@ def test_batch_that_blocks_no_smaller_record_is_retried_until_its_delivery_timeo
 
 
 @on_loop()
+def test_disconnects_are_not_blamed_on_the_size_of_a_small_batch(logbook):
+    with scripted() as cluster:
+        cluster.brokers[0].on("produce", HangUp())
+        producer = yield idempotent(cluster, delivery_timeout_ms=1000)
+        error = yield failure(producer.produce("t", b"small"))
+        assert "closed the connection" in str(error) and "max_request_bytes" not in str(error)
+        logbook.expect("delivery_timeout_ms expired")
+        yield producer.close()
+
+
+@on_loop()
 def test_batches_share_smaller_requests_after_disconnects():
     with scripted(partitions=8) as cluster:
         cluster.brokers[0].on("produce", limited)
