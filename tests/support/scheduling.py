@@ -9,6 +9,7 @@ LONGEST = [
     "tests/docs/test_install_py3.py",
     "tests/protocol/records/test_compiled.py",
     "tests/cancellation/test_cancellation_py3.py",
+    "tests/simulation/test_seeds_py3.py",
     "tests/zookeeper/test_allocator.py",
     "tests/kafka/test_zookeeper_ensemble.py",
     "tests/kafka/test_transactional_trial_py3.py",
