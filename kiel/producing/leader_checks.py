@@ -22,10 +22,10 @@ class LeaderChecks(object):
         # type: (int, Any, Iterable[TP]) -> int
         """Return the acks for a request to these partitions: 0 if all are verified, otherwise 1.
 
-        `connection` will carry the request; it is None if it is not open yet.
+        `connection` will carry the request.
         """
         known, passed = self._passed.get(broker_id, (None, ()))
-        return 0 if connection is not None and connection is known and all(tp in passed for tp in tps) else 1
+        return 0 if connection is known and all(tp in passed for tp in tps) else 1
 
     def passed(self, broker_id, connection, tp):
         # type: (int, Any, TP) -> None

@@ -37,7 +37,7 @@ def is_safe(queue):
         len(queue.in_flight) < MAX_IN_FLIGHT and not queue.is_replaced
         # If the broker disconnects on an oversized record, the batches behind it are in doubt too.
         and (queue.waiting[0].is_oversized or not last.is_oversized)
-        # A batch that is still being compressed, or waits for a connection, could be overtaken.
+        # A batch that is still being compressed could be overtaken.
         and last.was_sent and last.attempts == 1 and not queue.waiting[0].attempts
         and last.builder.magic == 2 and last.identity == queue.identity
         and queue.confirmed == (last.identity, last.broker_id)
