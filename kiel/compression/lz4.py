@@ -79,17 +79,19 @@ def pieces(data, start, end, limit):
 
 
 def decompressor(limit):
-    """A standard frame takes a single call; ``pieces`` handles everything else."""
+    """A standard frame takes a single call with a shared context; ``pieces`` handles everything else."""
     library = _library()
+    context = library.create_decompression_context()
 
     def decompress(data):
         if data.startswith(_MAGIC) and len(data) > len(_MAGIC) and not data[len(_MAGIC)] & _DICTIONARY_BIT:
             try:
-                plain, used, is_complete = library.decompress_chunk(library.create_decompression_context(), data, limit)
+                plain, used, is_complete = library.decompress_chunk(context, data, limit)
             except RuntimeError:
                 is_complete = False  # It may only have Kafka's old header checksum.
             if is_complete and used == len(data):
                 return plain
+            library.reset_decompression_context(context)
         return b"".join(pieces(data, 0, len(data), limit))
 
     return decompress

@@ -11,7 +11,7 @@ from tornado.iostream import StreamClosedError
 
 from kiel import callbacks, futures
 from kiel.exc import Retry
-from kiel.protocol.records import Record
+from kiel.protocol.records import convert, with_content
 from kiel.serde import Serde
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -63,30 +63,13 @@ def deserialize(deserializer, raw_values, clock, slice_end):
     """
     if deserializer is bytes:
         return raw_values, None
-    values, checked = [], dict  # type: List[Any], type
-    try:
-        for value in raw_values:
-            if value is not None:
-                value = deserializer(value)
-                # Consecutive values nearly always have the same type, so most records cost one comparison.
-                if type(value) is not checked:
-                    if type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value):
-                        return values, value
-                    checked = type(value)
-            values.append(value)
-            if clock() >= slice_end:
-                break
-    except Exception as error:  # the application's code may raise anything
-        return values, error
-    return values, None
+    result = convert(deserializer, raw_values, _is_awaitable, clock, slice_end)  # type: Tuple[List[Any], Any]
+    return result
 
 
-def with_content(raw, key, value):
-    # type: (Any, Any, Any) -> Any
-    """Return a copy of a Record with another key and value. ``_replace()`` takes ten times as long."""
-    if type(raw) is not Record:  # a ShareRecord
-        return raw._replace(key=key, value=value)
-    return Record(raw.topic, raw.partition, raw.offset, raw.timestamp, raw.timestamp_type, key, value, raw.headers)
+def _is_awaitable(value):
+    # type: (Any) -> bool
+    return type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value)
 
 
 class RecordDeserializer(object):

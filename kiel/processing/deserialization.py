@@ -16,11 +16,11 @@ from kiel.consuming.deserializing import (
     deserialize,
     is_shared,
     is_transient,
-    with_content,
 )
 from kiel.exc import DeserializationError, SchemaError
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import PartitionHold, Task
+from kiel.protocol.records import with_content
 from kiel.serde import NotReady
 
 

@@ -14,12 +14,15 @@ if os.environ.get("KIEL_PURE", "0") in ("", "0"):
             Blank,
             Encoder,
             Record,
+            content_size,
+            convert,
             decode,
             decode_run,
             hardware_crc32c,
             measure_run,
             murmur2,
             record_size,
+            with_content,
         )
 
         implementation = "compiled"
@@ -29,6 +32,7 @@ else:
     implementation = "pure"
 
 if implementation == "pure":
+    from kiel.protocol.records.contents import content_size, convert, with_content
     from kiel.protocol.records.pure import STEP, Blank, Encoder, Record, decode, murmur2, record_size
 
     # These fast paths have no Python version.
@@ -43,7 +47,7 @@ if implementation == "pure" and sys.version_info >= (3,):
 
 __all__ = (
     "STEP", "Blank", "Encoder", "Record", "decode", "decode_run", "hardware_crc32c", "hint", "implementation",
-    "measure_run", "murmur2", "record", "record_size",
+    "measure_run", "murmur2", "record", "record_size", "content_size", "convert", "with_content",
 )  # fmt: skip
 
 

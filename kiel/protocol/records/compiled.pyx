@@ -20,8 +20,10 @@ from cpython.unicode cimport PyUnicode_DecodeUTF8
 from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
+import gc
+
 from kiel import compression, exc
-from kiel.protocol.records import pure
+from kiel.protocol.records import contents, pure
 
 # Many at a time, since each step costs as much as some fifty records; but no more bytes than take a millisecond.
 cdef enum:
@@ -86,6 +88,7 @@ cdef class Record:
 
     cdef readonly object topic, partition, timestamp_type, key, value
     cdef int64_t _offset, _timestamp
+    # A record from a batch keeps its headers as validated, encoded bytes until they are read.
     cdef object _headers
 
     _fields = pure.Record._fields
@@ -93,7 +96,7 @@ cdef class Record:
     def __init__(self, topic, partition, offset, timestamp, timestamp_type, key, value, headers):
         self.topic, self.partition, self.timestamp_type = topic, partition, timestamp_type
         self._offset, self._timestamp = offset, timestamp
-        self.key, self.value, self._headers = key, value, headers
+        self.key, self.value, self._headers = key, value, list(headers) if type(headers) is bytes else headers
 
     @property
     def offset(self):
@@ -106,8 +109,14 @@ cdef class Record:
     @property
     def headers(self):
         with cython.critical_section(self):
-            if type(self._headers) is not list:
+            if type(self._headers) is bytes:
+                self._headers = _headers(<const uint8_t *>PyBytes_AS_STRING(self._headers), len(<bytes>self._headers))
+            elif type(self._headers) is not list:
                 self._headers = list(self._headers or ())
+            return self._headers
+
+    cdef _stored_headers(self):
+        with cython.critical_section(self):
             return self._headers
 
     cdef _tuple(self):
@@ -195,7 +204,10 @@ cdef class Columns:
     def headers(self):
         for index in range(self.count):
             if self._rows[index].headers_size:
-                return [tuple(_headers(self._rows + each) or ()) for each in range(self.count)]
+                return [
+                    tuple(_headers(_headers_of(self._rows + each), self._rows[each].headers_size))
+                    for each in range(self.count)
+                ]
         return None
 
     def offset(self, Py_ssize_t index):
@@ -213,23 +225,23 @@ cdef class Columns:
         return low
 
     def records(self, topic, partition, timestamp_type, Py_ssize_t start, list values):
-        cdef Py_ssize_t index = start
-        cdef list made = [], keys = self.keys
+        cdef list made = []
         cdef Record record
         if start < 0 or start + len(values) > self.count:
             raise IndexError("index out of range for %d records" % self.count)
+        cdef Row *row = self._rows + start
         for value in values:
             record = Record.__new__(Record)
             record.topic, record.partition, record.timestamp_type = topic, partition, timestamp_type
-            record._offset, record._timestamp = self._rows[index].offset, self._rows[index].timestamp
-            record.key, record.value = keys[index], value
-            if self._rows[index].headers_size:
-                record._headers = _headers(self._rows + index)
+            record._offset, record._timestamp = row.offset, row.timestamp
+            record.key, record.value = _nullable_bytes(row.key, row.key_size), value
+            if row.headers_size:
+                record._headers = _nullable_bytes(_headers_of(row), row.headers_size)
             if value is None or type(value) is bytes:
                 # It can't be in a cycle. Looking at each would take the garbage collector as long as all the rest.
                 PyObject_GC_UnTrack(<void *>record)
             made.append(record)
-            index += 1
+            row += 1
         return made
 
     cdef Row *_reserve(self, Py_ssize_t count) except NULL:
@@ -342,21 +354,18 @@ cdef Py_ssize_t _look_through(
 cdef Py_ssize_t _check_headers(bytes buffer, Py_ssize_t start, Py_ssize_t end, Py_ssize_t *total) except -1:
     """Validate a record's headers, add their number to `total`, and return their size.
 
-    Short headers with ASCII names are checked here, and all others by ``pure``.
+    Short headers are checked here, and all others by ``pure``.
     """
     cdef const uint8_t *data = <const uint8_t *>PyBytes_AS_STRING(buffer)
-    cdef Py_ssize_t position = start, checked = 0, size, index
+    cdef Py_ssize_t position = start, checked = 0, size
     cdef Py_ssize_t count = _short_length(data, &position, end)
-    cdef uint8_t bits = 0
     while checked < count:
         size = _short_length(data, &position, end)
         if size < 0:
             break
-        for index in range(size):
-            bits |= data[position + index]
         position += size
         size = _short_length(data, &position, end)
-        if size == UNUSUAL or bits > 127:
+        if size == UNUSUAL:
             break
         position += max(size, 0)
         checked += 1
@@ -381,19 +390,22 @@ cdef inline Py_ssize_t _short_length(const uint8_t *data, Py_ssize_t *position, 
     return UNUSUAL
 
 
-cdef list _headers(Row *row):
-    """Return [(name, value)] for a validated row, or None if it has no headers."""
-    cdef const uint8_t *data = row.value + max(row.value_size, 0)
-    cdef Py_ssize_t position, size, end = row.headers_size
+cdef inline const uint8_t *_headers_of(Row *row) noexcept:
+    return row.value + max(row.value_size, 0)
+
+
+cdef list _headers(const uint8_t *data, Py_ssize_t end):
+    """Return [(name, value)] for the `end` bytes of a record's validated headers."""
+    cdef Py_ssize_t position, size
     cdef uint64_t raw
+    cdef list headers = []
     if not end:
-        return None
-    headers = []
+        return headers
     position = _read(data, 0, end, INT32_BYTES, &raw)
     while position < end:
         position = _read(data, position, end, INT32_BYTES, &raw)
         size = _unzigzag(raw)
-        name = PyUnicode_DecodeUTF8(<const char *>data + position, size, NULL)
+        name = PyUnicode_DecodeUTF8(<const char *>data + position, size, "replace")
         position = _read(data, position + size, end, INT32_BYTES, &raw)
         size = _unzigzag(raw)
         header = name, _nullable_bytes(data + position, size)
@@ -458,5 +470,6 @@ cdef inline Py_ssize_t _read(
     raise exc.ProtocolError("a varint overflows its maximum of %d bytes" % most, position=position)
 
 
+include "contents.pxi"
 include "runs.pxi"
 include "encoding.pxi"

@@ -243,10 +243,8 @@ def decode_headers(octets, data, position, end):
         name, position = _decode_bytes(octets, data, position, end)
         if name is None:
             raise exc.ProtocolError("a header's name is null")
-        try:
-            name = name.decode("utf-8")
-        except UnicodeDecodeError as error:
-            raise exc.ProtocolError("a header's name is not valid UTF-8: %s" % error)
+        # Some producers write any bytes as a name, and brokers accept them.
+        name = name.decode("utf-8", "replace")
         value, position = _decode_bytes(octets, data, position, end)
         headers.append((name, value))
     return tuple(headers), position

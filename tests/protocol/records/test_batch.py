@@ -168,7 +168,6 @@ def test_an_empty_compressed_batch():
         (craft.record(headers=b"\x06\0\0"), "3 headers cannot fit in 2 bytes"),
         (craft.record(headers=b"\xfe\xff\xff\xff\x0f"), "2147483647 headers"),
         (craft.record(headers=b"\x02\x01\x01"), "name is null"),
-        (craft.record(headers=b"\x02\x02\xff\x01"), "UTF-8"),
         (craft.record(headers=b"\x02\x00\x03"), "header's length is -2"),
         (craft.record(headers=b"\x02\x00\x10"), "header's length is 8, but 0 bytes"),
         (craft.record(headers=b"\x02\x08\x00"), "header's length is 4, but 1 bytes"),
