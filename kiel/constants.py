@@ -6,6 +6,9 @@ DEFAULT_PORT = DEFAULT_KAFKA_PORT = 9092
 GZIP, SNAPPY, LZ4, ZSTD = 1, 2, 3, 4
 SUPPORTED_COMPRESSION = (None, GZIP, SNAPPY, LZ4, ZSTD)
 
+# {error code: lower-case name}. kiel.protocol.errors fills it from its table.
+ERROR_CODES = {}
+
 # The replica id in a consumer's Fetch and ListOffsets requests.
 CONSUMER_REPLICA_ID = -1
 

@@ -197,21 +197,17 @@ class Bell(object):
         for future in waiting:
             resolve(future, True)
 
-    @property
-    def is_awaited(self):
-        return bool(self._waiting)
-
     def wait(self, seconds):
         """A Future of True at the next ring, or of False after `seconds`."""
         loop = ioloop.IOLoop.current()
         future = Future()
 
-        def give_up():
+        def ended(_):
+            loop.remove_timeout(timer)
             if future in self._waiting:
                 self._waiting.remove(future)
-            resolve(future, False)
 
-        timer = loop.call_later(max(0, seconds), give_up)
-        future.add_done_callback(lambda _: loop.remove_timeout(timer))
+        timer = loop.call_later(max(0, seconds), resolve, future, False)
+        future.add_done_callback(ended)
         self._waiting.append(future)
         return future

@@ -164,7 +164,7 @@ def one_of(name, value, choices):
 def names(kind):
     """The names of all settings of a client's class: its arguments, and those of its base classes."""
     makers = [each.__init__ for each in kind.__mro__ if each is not object and "__init__" in vars(each)]
-    made = [six.get_function_code(each) for each in makers]
+    made = [six.get_function_code(getattr(each, "__wrapped__", each)) for each in makers]
     return {name for code in made for name in code.co_varnames[1 : code.co_argcount]}
 
 

@@ -18,7 +18,7 @@ class Tasks(object):
         self._client = client
         self._running = set()  # type: Set[Any]
         self._cancellable = set()  # type: Set[Any]
-        self._closed, self._has_closed = futures.Bell(), False
+        self._closed, self.has_closed = futures.Bell(), False
 
     def spawn(self, task):
         # type: (Any) -> None
@@ -43,7 +43,7 @@ class Tasks(object):
         for task in tasks:
             self._cancellable.add(task)
             self.when_ended(task, self._cancellable.discard)
-            if self._has_closed:
+            if self.has_closed:
                 task.cancel()
 
     def _ended(self, task):
@@ -66,7 +66,7 @@ class Tasks(object):
     def sleep_unless_closed(self, seconds):
         # type: (float) -> Any
         """Return a Future that resolves after `seconds`, or when close() has finished its other work."""
-        return self._closed.wait(0 if self._has_closed else seconds)
+        return self._closed.wait(0 if self.has_closed else seconds)
 
     def backoff(self, attempt):
         # type: (int) -> float
@@ -77,7 +77,7 @@ class Tasks(object):
     def stop_sleeping(self):
         # type: () -> None
         """Wake all sleeping tasks and cancel the cancellable ones, because the client has closed."""
-        self._has_closed = True
+        self.has_closed = True
         for task in self._cancellable:
             task.cancel()
         self._closed.ring()

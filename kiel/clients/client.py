@@ -268,14 +268,14 @@ class Client(object):
     @gen.coroutine
     def _close(self, timeout_ms):
         settings.number("timeout_ms", timeout_ms)
-        if self.closing:
+        if self._close_ended is not None:
             yield self._close_ended
             return
         self.closing, self._close_ended = True, Future()
         unclosed.forget(self)
         try:
             if self.cluster is not None:
-                yield futures.within(timeout_ms / 1000.0, self.wind_down())
+                yield futures.within(timeout_ms / 1000.0, self._shut_down())
         except gen.TimeoutError:
             raise DeadlineError(
                 "%s could not shut down gracefully within %d ms; its connections were closed"
@@ -290,6 +290,9 @@ class Client(object):
                 # They have failed by this.
                 yield futures.ended(list(self._await_connection))
             self._close_ended.set_result(None)
+
+    def _shut_down(self):
+        return self.wind_down()
 
     @gen.coroutine
     def wind_down(self):

@@ -2,20 +2,25 @@
 import collections
 import functools
 import logging
+import os
+import platform
 import time
 
 from tornado import gen
 
-from kiel import clock, constants, settings
+from kiel import callbacks, constants, futures, settings
 from kiel.clients.json_values import from_json
-from kiel.clients.seeking import SeekableConsumer
+from kiel.clients.lookup import OffsetLookup
+from kiel.clients.snapshots import Allocation, OffsetsAttribute, ReportingSet
+from kiel.consuming import overrides
 from kiel.consuming.assignment import Assignment
-from kiel.consuming.consume_call import CallHooks, ConsumeCall, closed_error
+from kiel.consuming.consume_call import ConsumeCall
 from kiel.consuming.delivery import Delivery, as_records, as_values
 from kiel.consuming.deserializing import RecordDeserializer
-from kiel.consuming.handover import Returnable
-from kiel.consuming.iterator import RecordIterator
-from kiel.consuming.wait_policy import Awaited
+from kiel.consuming.handover import Handover
+from kiel.consuming.iterator import RecordCall, RecordIterator
+from kiel.consuming.partition import APPLICATION
+from kiel.consuming.standalone import Standalone
 from kiel.exc import UsageError
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 
@@ -23,9 +28,17 @@ log = logging.getLogger(__name__)
 
 _RAW = RecordDeserializer(bytes)
 
+PREFETCH_BYTES = 16 * 1024 * 1024
 
-class BaseConsumer(SeekableConsumer):
+# A response of this size, plus one oversized batch, still fits in a frame.
+MAX_FETCH_BYTES = constants.MAX_FRAME_BYTES // 2
+
+
+class BaseConsumer(OffsetLookup):
     """Base class of all consumers. Delivers the records of the assigned partitions in batches.
+
+    A subclass supplies ``determine_offsets``, and may override ``allocation`` and ``check_topic``.
+    See :doc:`/extending`.
 
     :param brokers: the bootstrap servers. See :class:`~kiel.clients.client.Client` for this and the other client
         settings.
@@ -38,7 +51,8 @@ class BaseConsumer(SeekableConsumer):
     :param min_bytes: the broker answers a fetch as soon as it has this many bytes.
     :param max_bytes: the fetch size per partition, and the approximate limit on the decompressed size of a returned
         batch. A single larger record is still delivered.
-    :param prefetch_bytes: the total size of the prefetch buffer, including decompressed record batches.
+    :param prefetch_bytes: the total size of the prefetch buffer, including decompressed record batches. The default
+        grows to `max_bytes` if that is larger.
     :param on_error: how to handle a value that cannot be deserialized. "skip" counts the record in ``skipped`` and
         logs a rate-limited warning. "raise" raises DeserializationError, and the next call resumes after the record.
         Neither skips a record after one of the transient errors above. A function or coroutine ``(record, error)``
@@ -63,9 +77,9 @@ class BaseConsumer(SeekableConsumer):
         max_wait_time=1000,
         min_bytes=1,
         max_bytes=1024 * 1024,
-        prefetch_bytes=16 * 1024 * 1024,
+        prefetch_bytes=PREFETCH_BYTES,
         on_error="skip",
-        auto_offset_reset="latest",
+        auto_offset_reset="earliest",
         isolation_level="read_uncommitted",
         max_decompressed_bytes=MAX_DECOMPRESSED_BYTES,
         rack=None,
@@ -73,12 +87,18 @@ class BaseConsumer(SeekableConsumer):
         **client_options
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
-        self.deserializer = settings.function("deserializer", deserializer) or from_json
-        self.key_deserializer = settings.function("key_deserializer", key_deserializer)
-        self._deserializers = _RAW
-        self.max_wait_time = settings.number("max_wait_time", max_wait_time, 1)
-        self.min_bytes = settings.whole("min_bytes", min_bytes, 1)
-        self.max_bytes = settings.whole("max_bytes", max_bytes, 1, constants.MAX_FRAME_BYTES // 2)
+        self.name = u"%s@%s:%d" % (self.client_id, platform.node(), os.getpid())
+        self._deserializers = RecordDeserializer(
+            settings.function("deserializer", deserializer) or from_json,
+            settings.function("key_deserializer", key_deserializer),
+        )
+        self.max_wait_time = settings.number("max_wait_time", max_wait_time)
+        self.min_bytes = settings.whole("min_bytes", min_bytes)
+        self.max_bytes = min(settings.whole("max_bytes", max_bytes, 1, 2 ** 31 - 1), MAX_FETCH_BYTES)
+        if self.max_bytes < max_bytes:
+            log.warning("max_bytes=%d is reduced to %d, the largest fetch size", max_bytes, self.max_bytes)
+        if prefetch_bytes == PREFETCH_BYTES:
+            prefetch_bytes = max(prefetch_bytes, self.max_bytes)
         self.prefetch_bytes = settings.whole("prefetch_bytes", prefetch_bytes, self.max_bytes)
         self.on_error = on_error if callable(on_error) else settings.one_of("on_error", on_error, ("skip", "raise"))
         self.auto_offset_reset = settings.one_of("auto_offset_reset", auto_offset_reset, ("earliest", "latest", "none"))
@@ -89,12 +109,53 @@ class BaseConsumer(SeekableConsumer):
         self.skipped = collections.Counter()
         self._assignment = Assignment(self, self._tasks)
         self._fetcher = self._assignment.fetcher
-        self.synced_offsets, self.acknowledged = self._assignment.topics, self._assignment.acknowledged
-        self._calls, self._in_hand = self._assignment.calls, self._assignment.unacked
-        self._call_hooks = CallHooks(
-            self._is_prepared, self._prepare, self._awaited, self._tell_errors, self._news_to_come, self._handed_out
-        )
-        self._slice_end = 0
+        self._overrides = self._assignment.overrides
+        self._source = Standalone(self, self._tasks, self._assignment)
+        self._offsets = OffsetsAttribute(self, self._assignment, lambda: self._source)
+        self._leaving = None
+
+    @property
+    def deserializer(self):
+        return self._deserializers.deserializer
+
+    @deserializer.setter
+    def deserializer(self, function):
+        self._assignment.end_cursors()
+        self._deserializers = RecordDeserializer(function, self.key_deserializer)
+
+    @property
+    def key_deserializer(self):
+        return self._deserializers.key_deserializer
+
+    @key_deserializer.setter
+    def key_deserializer(self, function):
+        self._assignment.end_cursors()
+        self._deserializers = RecordDeserializer(self.deserializer, function)
+
+    # -- the steps that subclasses override
+
+    @overrides.default
+    @property
+    def allocation(self):
+        """The consumer's partitions, as {topic: [partitions]}. An unassigned topic gives an empty list.
+
+        Without a consumer group, an override decides which partitions are read. kiel evaluates it in every call.
+        """
+        advice = "changing allocation has no effect; use pause(), partitions=, or override the property"
+        return Allocation(self._source.allocation(), functools.partial(self._overrides.warn_once, advice))
+
+    @overrides.default
+    def check_topic(self, topic):
+        """Raise unless the topic may be consumed. Every call that names a topic runs this, and awaits a coroutine."""
+
+    @overrides.default
+    @gen.coroutine
+    def determine_offsets(self, topic, start=None):
+        """Assign ``self.offsets[topic][partition]`` for the partitions that are starting. Subclasses implement this.
+
+        kiel calls it before it fetches a partition. If it raises, those partitions wait and it is called again.
+        """
+        raise NotImplementedError("%s must implement determine_offsets()" % type(self).__name__)
 
     # -- life
 
@@ -102,6 +163,9 @@ class BaseConsumer(SeekableConsumer):
     def _connect(self):
         yield super(BaseConsumer, self)._connect()
         self._fetcher.start()
+        self._source.connected()
+        if hasattr(self, "deserialize_messages"):
+            self._overrides.warn_once("kiel does not call deserialize_messages(); use deserializer= and on_error=")
 
     def close(self, acknowledge=False, timeout_ms=30000):
         """Stop consuming and release all sockets and tasks. A pending ``consume`` raises ClosedError.
@@ -114,17 +178,14 @@ class BaseConsumer(SeekableConsumer):
     @gen.coroutine
     def _close(self, timeout_ms, acknowledge=False):
         settings.number("timeout_ms", timeout_ms)
-        if not self.closing:
+        if self._close_ended is None:
             if acknowledge:
                 self.acknowledge()
             self._mention_in_hand()
-            self._fetcher.holds.end_all()
-            for call in self._calls.values():
-                call.delivery.interrupt()
         yield super(BaseConsumer, self)._close(timeout_ms)
 
     def _mention_in_hand(self):
-        for topic, handed_out in sorted(self._in_hand.items()):
+        for topic, handed_out in sorted(self._assignment.unacked.items()):
             count = sum(count for _, count in handed_out.values())
             if count:
                 log.info(
@@ -136,25 +197,37 @@ class BaseConsumer(SeekableConsumer):
                 )
 
     @gen.coroutine
-    def wind_down(self):
-        """Wake pending calls and fetch loops so that they see that the consumer is closing."""
-        self._fetcher.stop()
+    def _shut_down(self):
+        self._assignment.stop()
+        try:
+            yield self.wind_down()
+        finally:
+            # In kiel 0.9, an override had no reason to call the inherited method.
+            yield BaseConsumer.wind_down(self)
 
-    @gen.coroutine
-    def determine_offsets(self, topic, start=None):
-        """Find the starting offset of each of the topic's partitions. Subclasses implement this."""
-        raise NotImplementedError
+    def wind_down(self):
+        """Hook for subclasses: ``close()`` awaits it. A group member commits its offsets and leaves here."""
+        if self._leaving is None:
+            self._leaving = self._leave()
+        return futures.shielded(self._leaving)
+
+    def _leave(self):
+        return futures.resolved(None)
 
     def health(self):
         """Return the consumer's state as a dict, for a health check or a log.
 
         ``assigned`` is {topic: [partitions]}. ``held`` lists the partitions that wait for the deserializer, as {topic:
         {partition: {"offset", "held_ms", "attempts", "error"}}}. ``attempts`` counts the failed attempts, and ``error``
-        describes the last one, or is None if the first is still running.
+        describes the last one, or is None if the first is still running. ``starting`` is present while partitions wait
+        for ``determine_offsets`` or a rebalance callback, as {topic: [partitions]}.
         """
-        return {"assigned": self.allocation, "held": self._fetcher.holds.health()}
+        found = {"assigned": self._assignment.partitions(), "held": self._fetcher.holds.health()}
+        for topic, partition in sorted(self.starting_partitions):
+            found.setdefault("starting", {}).setdefault(topic, []).append(partition)
+        return found
 
-    # -- handing out
+    # -- delivering
 
     def consume(self, topic, start=None, max_records=None):
         """Return a Future of the topic's next batch: a list of deserialized values, ordered within each partition.
@@ -179,99 +252,45 @@ class BaseConsumer(SeekableConsumer):
         :raises NoOffsetsError: there is no valid offset, with ``auto_offset_reset="none"``
         :raises BrokerError: the broker rejected a request, for example with AuthorizationError
         """
-        return self._hand_out(topic, start, max_records, as_values)
+        return self._start_call(topic, start, max_records, as_values, None, Handover())
 
     def consume_records(self, topic, start=None, max_records=None):
         """Like ``consume``, but return :class:`~kiel.Record` objects with keys, headers and offsets."""
-        return self._hand_out(topic, start, max_records, as_records)
+        return self._start_call(topic, start, max_records, as_records, None, Handover())
 
     def records(self, topic, start=None):
         """Return an asynchronous iterator over the topic's Records (Python 3). It ends when the consumer closes.
 
-        Requesting a record acknowledges the previous one. The iterator has no buffer of its own: after ``break``,
-        ``consume`` or another iterator resumes at the next record.
+        Requesting a record acknowledges the previous one. After ``break``, ``consume`` or another iterator
+        resumes at the next record. The deserializer may run a few records ahead of the loop.
         """
-        return RecordIterator(
-            lambda: self._ready_record(topic), lambda: self.consume_records(topic, start, max_records=1)
-        )
+        return RecordIterator(functools.partial(self._start_call, topic, start, 1, as_records))
 
-    def _ready_record(self, topic):
-        """A Future that has the topic's next Record already; None where it takes waiting.
-
-        None, too, when the loop is due its turn. Otherwise as ``consume_records`` of one record.
-        """
-        if self.closing or topic in self._calls or self._assignment.is_news(topic) or topic not in self.synced_offsets:
-            return None
-        if self._news_to_come() is not None:
-            return None
-        if clock.now() >= self._slice_end:
-            self._slice_end = clock.now() + constants.SLICE_SECONDS
-            return None
-        delivery = self._delivery(as_records, 1)
-        for reader in self._fetcher.turn(topic):
-            delivery.take_ready(reader)
-            if delivery.values:
-                self.acknowledge(topic)
-                in_hand, ready = delivery.handed_out(), Returnable()
-                self._assignment.mark_delivered(topic, in_hand, delivery.runs)
-                ready.give_back = functools.partial(self._assignment.undo_delivery, topic, delivery, in_hand)
-                ready.set_result(delivery.values[0])
-                return ready
-            if reader.buffered:
-                # It has work to do first. Starting that on every partition would block the event loop.
-                break
-        return None
-
-    def _delivery(self, form, max_records):
-        current = self._deserializers
-        if self._assignment.processor is not None:
-            current = _RAW
-        elif current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:
-            current = self._deserializers = RecordDeserializer(self.deserializer, self.key_deserializer)
-        return Delivery(
-            current, self.on_error, form, max_records, self.max_bytes, self.skipped, self._slice_clock,
-            self._fetcher,
-        )  # fmt: skip
-
-    def _hand_out(self, topic, start, max_records, form):
+    def _start_call(self, topic, start, max_records, form, iterator, future):
         self.check_usable()
-        settings.check_topic(topic)
+        self._source.check_call(topic, start)
         if max_records is not None:
             settings.whole("max_records", max_records, 1)
-        if topic in self._calls and not self._calls[topic].retire():
-            raise UsageError("a consume() of %s is already in progress; await or cancel it first" % topic)
-        self.acknowledge(topic)
-        delivery = self._delivery(form, max_records)
-        return ConsumeCall(self, self._assignment, self._call_hooks, topic, delivery).start(start)
+        return self._take(topic, start, max_records, form, iterator, future)
 
-    # -- hooks for ConsumeCall
-
-    def _is_prepared(self, topic, start):
-        """Whether nothing has to be found out before records of the topic can be handed out."""
-        return topic in self._assignment.begun
-
-    def _awaited(self, topic):
-        """What the first call for the topic waits for, besides records."""
-        return Awaited(lambda: self._fetcher.readers.get(topic, {}).values())
-
-    def _handed_out(self, topic, call, error):
-        """Called after a call has delivered its batch, raised `error` or been cancelled."""
-
-    @gen.coroutine
-    def _prepare(self, topic, start, deadline):
-        """See to it that positions in the topic are known. Each kind of consumer has its own way."""
-        raise NotImplementedError
-
-    def _news_to_come(self):
-        """A Future to wait for before anything is handed out: it may take some of it back. None if there is none."""
-        return None
-
-    def _tell_errors(self, topic):
-        if self.closing:
-            raise closed_error(self)
-        error = self._assignment.pop_deletion_error(topic) or self._fetcher.take_error(topic)
-        if error is not None:
-            raise error
+    def _take(self, topic, start, max_records, form, iterator, future):
+        """Start the ConsumeCall that resolves `future`, and return that."""
+        if topic in self._assignment.calls:
+            call = "consume_records() without a topic" if topic is None else "consume() of %s" % topic
+            raise UsageError("a %s is already in progress; await or cancel it first" % call)
+        check = None if topic is None else self.check_topic(topic)
+        if check is not None:
+            is_running = callbacks.is_awaitable(callbacks.refuse_generator("check_topic", check))
+            check = futures.keep_quiet(self._overrides.result_of("check_topic", check)) if is_running else None
+        delivery = Delivery(
+            self._deserializers if self._assignment.processor is None else _RAW, self.on_error, form, max_records,
+            self.max_bytes, self.skipped, self._slice_clock, self._fetcher, iterator.read_ahead if iterator else 0,
+        )  # fmt: skip
+        if iterator is None:
+            ConsumeCall(self, self._source, topic, delivery).start(future, start, check)
+        else:
+            RecordCall(self, self._source, topic, delivery, iterator).start(future, start, check)
+        return future
 
     # -- acknowledging
 
@@ -280,8 +299,9 @@ class BaseConsumer(SeekableConsumer):
 
         This advances ``acknowledged``, which is {topic: {partition: offset of the next record}}.
         """
-        for name in [topic] if topic is not None else list(self._in_hand):
-            self._count_as_handled(name, self._assignment.pop_unacked(name))
+        for name in [topic] if topic is not None else list(self._assignment.unacked):
+            self._assignment.acknowledge(name, self._assignment.pop_unacked(name))
+        self._source.acknowledged()
 
     def give_back(self, topic=None, handled=0):
         """Redeliver the topic's last batch on the next call. Without a topic, do so for every topic.
@@ -290,13 +310,126 @@ class BaseConsumer(SeekableConsumer):
         """
         self.check_usable()
         settings.whole("handled", handled)
-        topics = [topic] if topic is not None else list(self._in_hand)
+        topics = [topic] if topic is not None else list(self._assignment.unacked)
         if handled and len(topics) > 1:
             raise UsageError("topics %s have unacknowledged batches; `handled` requires a topic" % ", ".join(topics))
         for name in topics:
-            self._count_as_handled(name, self._assignment.give_back(name, handled))
+            self._assignment.acknowledge(name, self._assignment.give_back(name, handled))
+        self._source.acknowledged()
 
-    def _count_as_handled(self, topic, offsets):
-        """`offsets` is {partition: offset of the next record}."""
-        if offsets:
-            self.acknowledged.setdefault(topic, {}).update(offsets)
+    @property
+    def acknowledged(self):
+        """The acknowledged offsets, as {topic: {partition: next offset}}."""
+        return self._assignment.acknowledged
+
+    @acknowledged.setter
+    def acknowledged(self, offsets):
+        self._assignment.acknowledged = offsets
+
+    # -- positions
+
+    @property
+    def offsets(self):
+        """The known positions, as {topic: {partition: offset}}. Assigning one sets where a partition starts."""
+        return self._offsets.view()
+
+    @offsets.setter
+    def offsets(self, offsets):
+        self._offsets.view().update(offsets)
+
+    @property
+    def starting_partitions(self):
+        """The set of (topic, partition) whose starting offset ``determine_offsets`` or a callback may choose now."""
+        return self._assignment.starting.partitions()
+
+    @property
+    def synced_offsets(self):
+        """The set of topics being consumed."""
+        return ReportingSet(self._assignment.topics, self._report_synced_offsets)
+
+    @synced_offsets.setter
+    def synced_offsets(self, _):
+        self._report_synced_offsets()
+
+    def _report_synced_offsets(self):
+        self._overrides.warn_once("changing synced_offsets has no effect; call seek() or determine_offsets()")
+
+    # -- seeking and pausing
+
+    def _reader(self, topic, partition):
+        self.check_usable()
+        try:
+            return self._fetcher.readers[topic][partition]
+        except KeyError:
+            assigned = self._assignment.partitions()
+            raise UsageError("%s[%r] is not in this consumer's assignment, %r" % (topic, partition, assigned))
+
+    def seek(self, topic, partition, offset):
+        """Set the partition's position to `offset` and discard its prefetched records.
+
+        Without a consumer group, you can seek before the topic's first call. That offset takes precedence over `start`.
+        """
+        settings.offset("offset", offset)
+        self.check_usable()
+        is_assigned = self._assignment.reader((topic, partition)) is not None
+        if not is_assigned and self._source.seek_unassigned(topic, partition, offset):
+            return
+        self._reader(topic, partition).seek(offset)
+        self._fetcher.wake()
+
+    def position(self, topic, partition):
+        """Return the offset of the partition's next record to deliver, or None if it is not known yet."""
+        early = self._source.early_seeks.get(topic, {})
+        return early[partition] if partition in early else self._reader(topic, partition).position
+
+    def pause(self, topic, partitions=None):
+        """Stop delivering from these partitions, by default all of the topic's, until ``resume``.
+
+        :raises UsageError: a partition is not assigned to this consumer. ``determine_offsets`` waits for the
+            assignment.
+        """
+        self._set_paused(topic, partitions, True)
+
+    def resume(self, topic, partitions=None):
+        """Resume paused partitions, by default all of the topic's, at their current positions."""
+        self._set_paused(topic, partitions, False)
+
+    def _set_paused(self, topic, partitions, paused):
+        numbers = partitions if partitions is not None else list(self._fetcher.readers.get(topic, ()))
+        if not numbers:
+            assigned = self._assignment.partitions()
+            raise UsageError("no partition of %s is in this consumer's assignment, %r" % (topic, assigned))
+        for reader in [self._reader(topic, number) for number in numbers]:
+            reader.set_paused(APPLICATION, paused)
+        self._fetcher.wake()
+        self._fetcher.bells.ring(topic)
+
+    def paused(self, topic):
+        """Return the topic's paused partitions as a sorted list."""
+        readers = self._fetcher.readers.get(topic, {})
+        return [number for number, reader in readers.items() if APPLICATION in reader.paused_by]
+
+    def lag(self, topic):
+        """Return the consumer lag as {partition: end offset minus position, or None if unknown}.
+
+        The end offset is the high watermark, or the last stable offset with "read_committed".
+        """
+        self.check_usable()
+        return {
+            number: self._fetcher.lag(reader)
+            for number, reader in self._fetcher.readers.get(topic, {}).items()
+        }
+
+    def metrics(self):
+        """Return the client's metrics, with per-partition counts under ``consumed``."""
+        fetcher, lag = self._fetcher, self._fetcher.lag if self._is_on_loop() else None
+        consumed = fetcher.read_counts.snapshot(fetcher.readers, lag)
+        return dict(super(BaseConsumer, self).metrics(), consumed=consumed)
+
+    def handle_fetch_response(self, response):
+        """Buffer the records of a Fetch response and handle its errors."""
+        self._fetcher.receive(response)
+
+    def handle_offset_for_leader_epoch_response(self, response):
+        """Return {(topic, partition): EpochEndOffset} for an OffsetForLeaderEpoch response."""
+        return {(topic.topic, found.partition): found for topic in response.topics for found in topic.partitions}

@@ -1,28 +1,27 @@
 """What consumers that share partitions with others have in common, however the sharing is done."""
 import collections
+import functools
 import logging
-import os
-import platform
 
 import six
 from tornado import gen
 
 from kiel import clock, futures, settings
-from kiel.clients.committing import CommittingConsumer
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.snapshots import ReportingSet
 from kiel.cluster import coordinator
+from kiel.consuming import overrides
 from kiel.consuming.delivered_offsets import Uncommitted
-from kiel.consuming.wait_policy import Awaited
-from kiel.coordination.any_topic import AnyTopic
+from kiel.consuming.delivery import as_records
+from kiel.consuming.handover import Handover
+from kiel.coordination import arguments, handler_overrides
 from kiel.coordination.group_context import GroupContext
-from kiel.coordination.subscription import MISSING_SECONDS, Subscription
-from kiel.exc import ConfigurationError, DeadlineError, NoOffsetsError, UsageError
+from kiel.coordination.subscription import Subscription
+from kiel.coordination.transaction_input import TransactionInput
+from kiel.exc import ConfigurationError, NoOffsetsError, UsageError
 from kiel.metrics.latency_histograms import COMMIT, HANDLER
 
 log = logging.getLogger(__name__)
-
-# Whoever waits for what is found out beside looks so often.
-LOOK_AGAIN_SECONDS = 0.05
 
 # So much of the time that close() has is left, where that is possible, for what comes after the last commit.
 PARTING_SECONDS = 3.0
@@ -32,7 +31,7 @@ PARTING_SECONDS = 3.0
 MOST_COMMIT_INTERVAL_MS = 30000
 
 
-class GroupConsumer(CommittingConsumer):
+class GroupConsumer(BaseConsumer):
     """Consumes the partitions that are its share, and commits offsets for its group.
 
     :param group: the group's name
@@ -55,6 +54,8 @@ class GroupConsumer(CommittingConsumer):
     The other arguments are those of BaseConsumer. Each kind of group gives ``_group`` a member when it is connected.
     """
 
+    _has_generations = False  # whether Kafka knows the group's members
+
     def __init__(
         self,
         brokers,
@@ -69,20 +70,19 @@ class GroupConsumer(CommittingConsumer):
         **options
     ):
         super(GroupConsumer, self).__init__(brokers, **options)
-        self.group_name = check_name("group", group)
+        self._group_name = check_name("group", group)
         self.autocommit = settings.flag("autocommit", autocommit)
         self.auto_commit_interval_ms = settings.number("auto_commit_interval_ms", auto_commit_interval_ms, 0)
         self.rebalance_drain_ms = settings.number("rebalance_drain_ms", rebalance_drain_ms, 0)
         self.offset_refresh_ms = settings.number("offset_refresh_ms", offset_refresh_ms, 1000)
-        self.name = u"%s@%s:%d" % (self.client_id, platform.node(), os.getpid())
         self._subscription = Subscription(topics)
         self._events = collections.Counter()  # what has become of records in earlier calls of process()
+        self._processing = None  # the running process() call
         self._processing_failed = None  # the error that the last call ended with, and when
         self.post_rebalance_callback = settings.function("post_rebalance_callback", post_rebalance_callback)
         self.pre_rebalance_callback = settings.function("pre_rebalance_callback", pre_rebalance_callback)
-        self._group = GroupContext(self, self._tasks, self._assignment, self._subscription)
+        self._source = self._group = GroupContext(self, self._tasks, self._assignment, self._subscription)
         self._assignment.uncommitted = Uncommitted()
-        self._any = AnyTopic(self._group, self._consume_one, Awaited(self._readers, self._has_share))
         self._assignment.on_start.append(self._started)
         self._assignment.on_topic_recreated.append(self._forget_offsets)
 
@@ -92,55 +92,167 @@ class GroupConsumer(CommittingConsumer):
         return self._subscription.topics
 
     @property
+    def group_name(self):
+        """The group id."""
+        return self._group_name
+
+    @group_name.setter
+    def group_name(self, name):
+        if name != self._group_name:
+            self._overrides.warn_once("assigning group_name has no effect; pass the group to the constructor")
+
+    @property
     def coordinator_id(self):
-        """The broker id of the group coordinator, or None while it is unknown."""
+        """The broker id of the group coordinator, or None while it is unknown. ``determine_coordinator`` may set it."""
         member = self._group.member
         return member.coordinator_id if member is not None else None
 
+    @coordinator_id.setter
+    def coordinator_id(self, broker_id):
+        self._group.coordinator.assign(broker_id)
+
+    @property
+    def topics_to_commit(self):
+        """The set of topics with acknowledged but uncommitted offsets."""
+        self._assignment.report_cursors()
+        offsets = self._group.offsets
+        topics = () if offsets is None else offsets.commits.topics.union(topic for topic, _ in offsets.step.offsets())
+        return ReportingSet(topics, self._report_topics_to_commit)
+
+    @topics_to_commit.setter
+    def topics_to_commit(self, _):
+        self._report_topics_to_commit()
+
+    def _report_topics_to_commit(self):
+        self._overrides.warn_once("changing topics_to_commit has no effect; pass the offsets to commit_offsets()")
+
+    # -- the steps that subclasses override
+
+    @overrides.default
+    def check_topic(self, topic):
+        """Raise UsageError unless this consumer is subscribed to the topic.
+
+        Every call that names a topic runs this, and awaits a coroutine. If a coroutine raises NoOffsetsError, the call
+        logs that and returns an empty batch.
+        """
+        self._subscription.check(topic)
+
+    @overrides.default
     @futures.public_coroutine
     def determine_coordinator(self):
-        """Wait until the group coordinator is known and return its broker id. The lookup starts automatically.
+        """Look up the group coordinator unless it is known, and return its broker id.
 
-        Raises DeadlineError after `api_timeout_ms`.
+        kiel calls an override on connect, and when the coordinator is lost. Raises DeadlineError after
+        `api_timeout_ms`.
         """
-        yield self._until(lambda: self.coordinator_id is not None, "the coordinator of group %s" % self.group_name)
-        raise gen.Return(self.coordinator_id)
+        self.check_usable()
+        raise gen.Return((yield self._group.coordinator.wait()))
 
+    @overrides.default
     @futures.public_coroutine
     def determine_offsets(self, topic, start=None):
-        """Wait until partitions of the topic are assigned and their starting offsets are known.
+        """Wait until partitions of the topic are assigned, and start them at the group's committed offsets.
 
-        The consumer fetches committed offsets automatically; use this to ``seek`` before the first batch. Raises any
-        pending group error, or DeadlineError after `api_timeout_ms`, for example if other members own every partition.
+        kiel calls an override whenever partitions start. You can also await this to ``seek`` before the first batch.
+        Raises any pending group error, or DeadlineError after `api_timeout_ms`, for example if other members own every
+        partition.
         """
-        self._check_call(topic, start)
-        yield self._until(lambda: self._knows_offsets(topic), "the starting offsets for topic %s" % topic)
+        self.check_usable()
+        starting, step = self._assignment.starting, self._assignment.starting.steps.get(topic)
+        if step is None:
+            self._group.check_call(topic, start)
+            self._subscription.check(topic)
+        else:
+            self._group.ownership.find_offsets(starting.live(step))
 
-    def _knows_offsets(self, topic):
-        self._group.raise_told()
-        held = self._fetcher.readers.get(topic, {}).values()
-        for reader in held:
-            if isinstance(reader.error, NoOffsetsError):
-                raise reader.error
-        return bool(held) and all(reader.position is not None for reader in held)
+        def is_known():
+            if step is None:
+                self._group.raise_told()
+            held = list(self._fetcher.readers.get(topic, {}).values()) if step is None else starting.live(step)
+            for reader in held:
+                if isinstance(reader.error, NoOffsetsError):
+                    raise reader.error
+            return (held or step is not None) and all(reader.position is not None for reader in held)
+
+        yield self._group.until(is_known, "the starting offsets for topic %s" % topic)
+
+    @overrides.default
+    @futures.public_coroutine
+    def commit_offsets(self, offsets=None, metadata=None):
+        """Commit {topic: {partition: offset of the next record}}; by default, the acknowledged offsets.
+
+        `metadata` is the commit metadata, by default "committed by NAME". It is omitted if it is too large for the
+        broker. A string as the only argument is taken as `metadata`. The offset of a delivered record is committed with
+        its leader epoch, so that the next consumer can detect log truncation.
+
+        With `autocommit`, kiel calls an override without arguments for each automatic commit.
+        ``pre_rebalance_callback`` may commit the partitions being revoked. A cancelled call may still commit.
+
+        :raises DeadlineError: retries did not succeed within `api_timeout_ms`
+        :raises UsageError: a partition is not assigned to this consumer
+        :raises ConfigurationError: the offsets or metadata are invalid
+        :raises CommitFailedError: a partition was revoked or lost before the commit
+        :raises UnknownTopicError: the topic was deleted
+        :raises BrokerError: a non-retriable error; the partitions that the broker accepted are committed
+        """
+        self.check_usable()
+        self._group.check_not_processing()
+        if isinstance(offsets, six.string_types) and metadata is None:
+            offsets, metadata = None, offsets
+        text = self._group.offsets.default_metadata if metadata is None else arguments.metadata(metadata)
+        if offsets is None and self._group.offsets.step.is_running:
+            self._assignment.report_cursors()
+            tps = self._group.offsets.step.offsets()
+        else:
+            tps = arguments.tps(self.acknowledged if offsets is None else offsets)
+        for topic, partition in tps:
+            if not self._group.offsets.commits.holds((topic, partition)):
+                self._reader(topic, partition)
+        if tps:
+            yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0)
+
+    def _transaction_input(self):
+        """Return the TransactionInput through which a transaction commits this consumer's offsets."""
+        self.check_usable()
+        self._group.check_not_processing()
+        if self._group.offsets.are_in_zookeeper:
+            raise UsageError('a transaction cannot commit offsets in ZooKeeper; use offset_storage="kafka"')
+        self._group.warn_if_commit_is_overridden("a transaction")
+        return TransactionInput(self._group)
+
+    @futures.public_coroutine
+    def committed(self, topic, partitions=None):
+        """Return {partition: the group's committed offset, or None} for `partitions`, by default all of the topic.
+
+        Raises UsageError if a partition does not exist.
+        """
+        self.check_usable()
+        settings.check_topic(topic)
+        if partitions is None:
+            partitions = yield self.cluster.topic(topic, self.api_timeout_ms)
+        else:
+            partitions = arguments.partitions(topic, partitions)
+            yield self._check_known(topic, partitions)
+        tps = {(topic, partition) for partition in partitions}
+        found = yield self._group.offsets.fetch(tps, self.api_timeout_ms / 1000.0)
+        raise gen.Return({partition: each and each.offset for (_, partition), each in found.items()})
 
     @gen.coroutine
-    def _until(self, is_known, what):
-        self.check_usable()
-        deadline = clock.now() + self.api_timeout_ms / 1000.0
-        while not is_known():
-            if clock.now() >= deadline:
-                raise DeadlineError(
-                    "could not determine %s within %d ms (api_timeout_ms)" % (what, self.api_timeout_ms)
-                )
-            yield self._tasks.sleep_unless_closed(LOOK_AGAIN_SECONDS)
-            self.check_usable()
+    def _check_known(self, topic, partitions):
+        """Raise UsageError if the topic exists but lacks any of these partitions."""
+        if not partitions.issubset(self.cluster.topics.get(topic, partitions)):
+            # Partitions may have been added.
+            yield self.cluster.heal()
+        known = self.cluster.topics.get(topic, partitions)
+        if not partitions.issubset(known):
+            unknown = sorted(partitions.difference(known))
+            raise UsageError("topic %s has no partitions %r; its partitions are %r" % (topic, unknown, sorted(known)))
 
     # -- partitions that come and go
 
     def _started(self, tp, offset, timestamp):
         """Its reading has begun at an offset that was found by a timestamp."""
-        in_hand = self._in_hand.get(tp[0], {})
+        in_hand = self._assignment.unacked.get(tp[0], {})
         if tp[1] in in_hand:
             # Reading went on elsewhere, since its next offset isn't there: to commit that later would lead back to it.
             in_hand[tp[1]] = (offset, in_hand[tp[1]][1])
@@ -153,17 +265,13 @@ class GroupConsumer(CommittingConsumer):
     def seek(self, topic, partition, offset):
         """Set the partition's position and acknowledged offset to `offset`."""
         super(GroupConsumer, self).seek(topic, partition, offset)
-        self._in_hand.get(topic, {}).pop(partition, None)
+        self._assignment.unacked.get(topic, {}).pop(partition, None)
         self._assignment.uncommitted.mark_for_redelivery((topic, partition), offset)
-        self.acknowledged.setdefault(topic, {})[partition] = offset
-        if self._processing is None:
-            # (Else that commits by itself.)
-            self._group.offsets.commits.acknowledge((topic, partition), offset)
-            self._group.offsets.wake()
+        self._assignment.acknowledge(topic, {partition: offset})
 
     def check_usable(self):
-        """As for any client; but pre_rebalance_callback may commit what close() is about to give up."""
-        if self._group.ownership is not None and self._group.ownership.is_calling_back:
+        """As for any client; but a callback or override may commit the partitions that close() revokes."""
+        if self.closing and self._group.is_calling_back:
             self._check_connected()
         else:
             super(GroupConsumer, self).check_usable()
@@ -173,22 +281,12 @@ class GroupConsumer(CommittingConsumer):
         if self._group.ownership is not None and self._group.ownership.is_in_callback:
             raise UsageError("cannot call close() from a rebalance callback; schedule it with IOLoop.add_callback")
         settings.number("timeout_ms", timeout_ms)
-        if self._group.ownership is not None and not self.closing:
+        if self._group.ownership is not None and self._close_ended is None:
             seconds = timeout_ms / 1000.0
             self._group.ownership.commits_end = clock.now() + max(seconds / 2, seconds - PARTING_SECONDS)
         yield super(GroupConsumer, self)._close(timeout_ms, acknowledge)
 
-    # -- handing out
-
-    def check_topic(self, topic):
-        """Raise UsageError unless this consumer is subscribed to the topic."""
-        self._subscription.check(topic)
-
-    def consume(self, topic, start=None, max_records=None):
-        self._check_call(topic, start)
-        return super(GroupConsumer, self).consume(topic, None, max_records)
-
-    consume.__doc__ = BaseConsumer.consume.__doc__
+    # -- delivering
 
     def consume_records(self, topic=None, start=None, max_records=None):
         """Like ``consume``, but return a list of :class:`~kiel.Record`.
@@ -196,11 +294,11 @@ class GroupConsumer(CommittingConsumer):
         Without a topic, it returns the next batch from any one subscribed topic, and acknowledges the batch of the
         previous such call. It skips topics with an unacknowledged batch from a call that named the topic.
         """
-        self._check_call(topic, start)
-        return self._any.ask(max_records) if topic is None else self._consume_one(topic, max_records)
+        return super(GroupConsumer, self).consume_records(topic, start, max_records)
 
-    def _consume_one(self, topic, max_records):
-        return super(GroupConsumer, self).consume_records(topic, None, max_records)
+    def records(self, topic=None, start=None):
+        """Return an asynchronous iterator over the Records of one topic, or by default of all subscribed topics."""
+        return super(GroupConsumer, self).records(topic, start)
 
     def process(
         self,
@@ -295,17 +393,21 @@ class GroupConsumer(CommittingConsumer):
             )
             raise ConfigurationError(text % MOST_COMMIT_INTERVAL_MS)
         self._processing = processing.Processing(
-            self, self._group, self._any.ask, options.check_handler(handler, executor), chosen, transactional_id,
+            self, self._group, self._take_raw, options.check_handler(handler, executor), chosen, transactional_id,
             settings.function("serializer", serializer), settings.function("key_serializer", key_serializer),
         )  # fmt: skip
         self._processing_failed = None
+        self._group.begin_processing()
         running = gen.convert_yielded(self._processing.run(self._client_settings()))
         running.add_done_callback(self._processed)
         return running
 
+    def _take_raw(self, max_records):
+        return self._take(None, None, max_records, as_records, None, Handover())
+
     def _processed(self, ended):
         self._events.update(self._processing.health()["events"])
-        self._processing = None
+        self._processing, self._group.is_processing = None, False
         # (What it hadn't done comes again.)
         self._assignment.uncommitted.forget()
         if not ended.cancelled() and ended.exception() is not None:
@@ -337,7 +439,8 @@ class GroupConsumer(CommittingConsumer):
         - ``state``, ``member_id``, ``coordinator_id``: its group membership
         - ``is_member``: whether it has received its assignment
         - ``assigned``: {topic: [partitions]}
-        - ``held``: the partitions that wait for the deserializer; see ``BaseConsumer.health``
+        - ``held``, ``starting``: the partitions that wait for the deserializer or for their offsets; see
+          ``BaseConsumer.health``
         - ``partitions``: {topic: {partition: {"position", "lag", "moved_ms"}}}. ``moved_ms`` is the time since the
           position last changed, or None if it has not changed since the partition was assigned
         - ``group_protocol`` (ManagedConsumer): the protocol in use, "classic" or "consumer"
@@ -367,85 +470,33 @@ class GroupConsumer(CommittingConsumer):
         }
         return found
 
-    def _check_call(self, topic, start):
-        self.check_usable()
-        self._check_not_processing()
-        if start is not None:
-            raise ConfigurationError(
-                "a consumer group resumes at its committed offsets; use `auto_offset_reset` or seek(), not `start`"
-            )
-        if topic is not None:
-            self.check_topic(topic)
-        if not self.autocommit:
-            self._assignment.uncommitted.owners.note(topic)
+    # -- responses
 
-    def _is_prepared(self, topic, start):
-        return self._group.refusal(topic) is None and super(GroupConsumer, self)._is_prepared(topic, start)
+    def _handler(self, request):
+        handler = super(GroupConsumer, self)._handler(request)
+        if getattr(request, "is_internal", False):
+            name = "handle_%s_response" % request.api
+            if self._overrides.has(name):
+                return functools.partial(handler_overrides.call, self._group, name, getattr(GroupConsumer, name))
+        return handler
 
-    @gen.coroutine
-    def _prepare(self, topic, start, deadline):
-        """Partitions come with the group's rebalances."""
-        error = self._group.refusal(topic)
-        if error is not None:
-            yield self._tasks.sleep_unless_closing(min(MISSING_SECONDS, max(0, deadline - clock.now())))
-            raise error
-
-    def _awaited(self, topic):
-        return Awaited(lambda: self._readers([topic]), self._has_share)
-
-    def _readers(self, topics=None):
-        """Those of some topics, or of all."""
-        held = self._fetcher.readers
-        return [reader for topic in (held if topics is None else topics) for reader in held.get(topic, {}).values()]
-
-    def _has_share(self):
-        """Whether it is known which partitions this consumer has."""
-        return self._group.member.is_assigned
-
-    def _tell_errors(self, topic):
-        """Whenever a call looks for records: raise what is to be told, else say that the application is here."""
-        super(GroupConsumer, self)._tell_errors(topic)
-        self._group.raise_told()
-        self._group.polling.looks(topic, self._fetcher.has_buffered(topic))
-        # What that has brought about may concern this very call.
-        self._group.raise_told()
-
-    def _handed_out(self, topic, call, error):
-        super(GroupConsumer, self)._handed_out(topic, call, error)
-        self._note_moves(topic)
-        self._group.polling.ended(topic)
-
-    def _news_to_come(self):
-        return self._group.member.news_to_come()
-
-    def _ready_record(self, topic):
-        if self._group.has_pending_error() or self._processing is not None:
-            return None
-        ready = super(GroupConsumer, self)._ready_record(topic)
-        if ready is not None:
-            self._note_moves(topic)
-            self._group.polling.looks(topic, True)
-            self._group.polling.ended(topic)
-        return ready
-
-    def _note_moves(self, topic):
-        for partition in self._in_hand.get(topic, ()):
-            self._fetcher.readers[topic][partition].moved_at = clock.now()
-
-    def _count_as_handled(self, topic, offsets):
-        super(GroupConsumer, self)._count_as_handled(topic, offsets)
-        if self._group.member is None:
-            return
-        if self._processing is None:
-            # (What process() has taken isn't done yet.)
-            for partition, offset in offsets.items():
-                self._group.offsets.commits.acknowledge((topic, partition), offset)
-            self._group.offsets.wake()
-        self._group.member.acknowledged()
-
+    @overrides.default
     def handle_group_coordinator_response(self, response):
-        """Return the Coordinator, or the BrokerError."""
-        return coordinator.read(response)
+        """Return the Coordinator, or the BrokerError. That of the consumer's own group sets ``coordinator_id``."""
+        found = coordinator.read(response)
+        if response.request.group == self.group_name:
+            self._group.coordinator.note(found)
+        return found
+
+    @overrides.default
+    def handle_offset_fetch_response(self, response):
+        """Return {(topic, partition): committed offset, None or BrokerError}, or a BrokerError for the group."""
+        return self._group.offsets.read_fetch(response)
+
+    @overrides.default
+    def handle_offset_commit_response(self, response):
+        """Return {(topic, partition): None or BrokerError}."""
+        return self._group.offsets.read_commit(response)
 
 
 def check_name(setting, name):

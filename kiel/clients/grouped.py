@@ -98,21 +98,31 @@ class GroupedConsumer(GroupConsumer):
         self.zk_session_timeout_ms = settings.number("zk_session_timeout_ms", zk_session_timeout_ms, 100)
         self.offset_storage = settings.one_of("offset_storage", offset_storage, ("kafka", "zookeeper"))
         self._wants_all = topics is None
-        self.allocator = PartitionAllocator(
+        self._allocator = PartitionAllocator(
             zk_hosts,
             self.group_name,
             self.name,
             settings.function("allocator_fn", allocator_fn),
-            on_rebalance=self._rebalance,
             session_timeout_ms=self.zk_session_timeout_ms,
             zk_options=zk_options,
-            on_error=self._group.tell,
         )
         self._assignment.on_topic_deleted.append(self._share_out_no_more)
         self._assignment.on_topic_recreated.append(self._share_out_anew)
         self._absences = DeletionTracker()  # of (topic, partition) that are shared out, but aren't in the metadata
         self._compared = None  # what was shared out when this was looked at last
         self._is_making_sure = False
+
+    @property
+    def allocator(self):
+        """The consumer's :class:`~kiel.PartitionAllocator`."""
+        return self._allocator
+
+    @allocator.setter
+    def allocator(self, allocator):
+        if self._connecting is None and isinstance(allocator, PartitionAllocator):
+            self._allocator = allocator
+        elif allocator is not self._allocator:
+            self._overrides.warn_once("allocator takes only a PartitionAllocator, before connect(); use allocator_fn")
 
     # -- life
 
@@ -121,6 +131,7 @@ class GroupedConsumer(GroupConsumer):
         yield super(GroupedConsumer, self)._connect()
         self.check_usable()
         self._subscription.update(self.cluster)
+        self.allocator._attach(self._rebalance, self._group.tell)
         member = ZookeeperMember(self._group, self.allocator, self.rebalance_drain_ms / 1000.0)
         seconds = self.zk_session_timeout_ms / 1000.0
         # Whoever is to have a partition asks the same coordinator where to begin, so the last commit may take its time.
@@ -148,9 +159,8 @@ class GroupedConsumer(GroupConsumer):
         self._subscription.follow(self.cluster)
 
     @gen.coroutine
-    def wind_down(self):
+    def _leave(self):
         """Commit what is acknowledged, and end the session with ZooKeeper: others have the partitions at once."""
-        yield super(GroupedConsumer, self).wind_down()
         try:
             if self._group.member is not None:
                 self._group.member.leave()

@@ -171,9 +171,8 @@ class ManagedConsumer(GroupConsumer):
         self._subscription.follow(self.cluster)
 
     @gen.coroutine
-    def wind_down(self):
+    def _leave(self):
         """Commit what is acknowledged, and leave the group."""
-        yield super(ManagedConsumer, self).wind_down()
         if self._group.member is None:
             return
         try:

@@ -60,7 +60,7 @@ def find(client, kind, key, lane, timeout_ms):
 def read(response):
     """The Coordinator of a GroupCoordinatorResponse, or the BrokerError."""
     request = response.request
-    (key,) = request.coordinator_keys
+    (key,) = request.coordinator_keys or [request.coordinator_key]
     found = response.coordinator(key)
     if found.error_code:
         return errors.exception(found.error_code, about="%s %s" % (KINDS[request.key_type], key))
@@ -71,6 +71,7 @@ def read(response):
 def _ask(client, kind, key, broker_id, lane, timeout_ms):
     """((the broker's id, its Coordinator or BrokerError), None), or (the id, the KielError) if it can't be asked."""
     request = GroupCoordinatorRequest(coordinator_keys=[key], key_type=kind)
+    request.is_internal = True
     try:
         yield client.cluster.connection(broker_id, lane)
         client.cluster.was_asked(QUESTION, broker_id)

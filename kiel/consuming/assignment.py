@@ -1,13 +1,19 @@
 """A consumer's assigned partitions and its delivered but unacknowledged batches."""
 from kiel import clock
 from kiel.consuming.fetcher import Fetcher
+from kiel.consuming.overrides import Overrides
 from kiel.consuming.partition import BACKPRESSURE
+from kiel.consuming.starting import StartingPartitions
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Collection, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Set, Tuple  # noqa: F401
 
+    from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.consuming.consume_call import ConsumeCall  # noqa: F401
     from kiel.consuming.delivered_offsets import DeliveredOffsets, Uncommitted  # noqa: F401
+    from kiel.consuming.iterator import Cursor  # noqa: F401
     from kiel.consuming.processor_interface import Processor  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
 
     TP = Tuple[str, int]
 
@@ -15,13 +21,32 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 NEWS_SECONDS = 300.0
 
 
+def _current(name):
+    # type: (str) -> Any
+    """An attribute that depends on the delivered records. Using it first brings in those that cursors delivered."""
+
+    def get(self):
+        # type: (Assignment) -> Any
+        if self.cursors:
+            self.report_cursors()
+        return getattr(self, name)
+
+    def put(self, value):
+        # type: (Assignment, Any) -> None
+        self.report_cursors()
+        setattr(self, name, value)
+
+    return property(get, put)
+
+
 class Assignment(object):
     """State shared by the consumer's components. A tp is a (topic, partition).
 
-    - ``fetcher`` owns the partition readers
+    - ``fetcher`` owns the partition readers, ``starting`` holds new ones, and ``overrides`` calls a subclass's steps
     - ``topics`` are being consumed; ``begun`` are those whose first call has finished its initial wait
-    - ``calls`` is {topic: ConsumeCall in progress}; ``calls_for_any`` counts the calls without a topic
-    - ``topic_for_any`` is the topic that a call without a topic is reading, or None
+    - ``calls`` is {topic: ConsumeCall in progress}. A call for any topic is under None, and under the topic it reads
+    - ``last_for_any`` is the topic whose batch the next call for any topic acknowledges, or None
+    - ``cursors`` is {topic: the Cursor through which an iterator delivers}
     - ``unacked`` is {topic: {partition: (next offset, record count)}} of the unacknowledged batches
     - ``revoked_unacked`` has the tps that were revoked but still have records in their topic's last batch
     - ``runs`` is {topic: ``Delivery.runs`` of its last batch}
@@ -32,28 +57,55 @@ class Assignment(object):
     Listener lists:
 
     - ``on_start`` (tp, offset, timestamp): a starting offset was resolved from a timestamp
+    - ``on_acknowledged`` (topic, {partition: next offset})
     - ``on_topic_deleted`` (topic, error): no broker knows the topic any more
     - ``on_topic_recreated`` (topic): the topic was deleted and recreated
     """
 
+    unacked, revoked_unacked, runs = _current("_unacked"), _current("_revoked_unacked"), _current("_runs")
+    acknowledged, taken, uncommitted = _current("_acknowledged"), _current("_taken"), _current("_uncommitted")
+
     def __init__(self, client, tasks):
-        # type: (Any, Any) -> None
-        self.topics, self.begun = set(), set()  # type: Set[str], Set[str]
-        self.calls, self.calls_for_any = {}, 0  # type: Dict[str, Any], int
-        self.topic_for_any = None  # type: Optional[str]
-        self.unacked = {}  # type: Dict[str, Dict[int, Tuple[int, int]]]
-        self.revoked_unacked = set()  # type: Set[TP]
-        self.runs = {}  # type: Dict[str, Any]
-        self.acknowledged = {}  # type: Dict[str, Dict[int, int]]
-        self.taken = None  # type: Optional[DeliveredOffsets]
-        self.uncommitted = None  # type: Optional[Uncommitted]
+        # type: (BaseConsumer, Tasks) -> None
+        self.topics = set()  # type: Set[str]
+        self.begun = set()  # type: Set[Optional[str]]
+        self.calls = {}  # type: Dict[Optional[str], ConsumeCall]
+        self.last_for_any = None  # type: Optional[str]
+        self.cursors = {}  # type: Dict[str, Cursor]
+        self._unacked = {}  # type: Dict[str, Dict[int, Tuple[int, int]]]
+        self._revoked_unacked = set()  # type: Set[TP]
+        self._runs = {}  # type: Dict[str, Any]
+        self._acknowledged = {}  # type: Dict[str, Dict[int, int]]
+        self._taken = None  # type: Optional[DeliveredOffsets]
+        self._uncommitted = None  # type: Optional[Uncommitted]
         self.processor = None  # type: Optional[Processor]  # set while process() is running
         self.on_start = []  # type: List[Callable[[TP, int, Optional[int]], None]]
+        self.on_acknowledged = []  # type: List[Callable[[str, Dict[int, int]], None]]
         self.on_topic_deleted = []  # type: List[Callable[[str, Exception], None]]
         self.on_topic_recreated = []  # type: List[Callable[[str], None]]
         self.fetcher = Fetcher(client, tasks, self)
+        self.overrides = Overrides(client, tasks)
+        self.starting = StartingPartitions(client, tasks, self)
         self._client = client
         self._deleted = {}  # type: Dict[str, Tuple[Exception, float]]  # {topic: (error, time)}
+        self._turn = 0
+        self._cursor_alarm = None  # type: Optional[clock.Alarm]
+
+    def partitions(self):
+        # type: () -> Dict[str, List[int]]
+        """Return the partitions being read, as {topic: [partitions]}."""
+        return {topic: list(held) for topic, held in self.fetcher.readers.items() if topic not in self.fetcher.gone}
+
+    def stop(self):
+        # type: () -> None
+        """End all calls, holds and fetch loops, because the consumer is closing."""
+        self.end_cursors()
+        if self._cursor_alarm is not None:
+            self._cursor_alarm.stop()
+        self.fetcher.holds.end_all()
+        for call in list(self.calls.values()):
+            call.interrupt()
+        self.fetcher.stop()
 
     # -- positions
 
@@ -95,8 +147,9 @@ class Assignment(object):
     def started(self, tp, offset, timestamp):
         # type: (TP, int, Optional[int]) -> None
         """Notify listeners that `timestamp` resolved to the starting `offset`."""
-        for listener in self.on_start:
-            listener(tp, offset, timestamp)
+        if not self.starting.postpone(self.reader(tp), offset, timestamp):
+            for listener in self.on_start:
+                listener(tp, offset, timestamp)
 
     def epoch_before(self, tp, offset):
         # type: (TP, int) -> int
@@ -114,10 +167,12 @@ class Assignment(object):
 
     # -- assignment changes and delivery
 
-    def add(self, topic, partitions):
-        # type: (str, Iterable[int]) -> None
-        """Add partitions. Fetching begins after ``start_at`` or ``start_by``."""
+    def add(self, topic, partitions, is_starting=False):
+        # type: (str, Sequence[int], bool) -> None
+        """Add partitions. Fetching begins after ``start_at`` or ``start_by``, and their release if `is_starting`."""
         self.fetcher.add_partitions(topic, dict.fromkeys(partitions), None)
+        for partition in partitions:
+            self.fetcher.readers[topic][partition].is_starting = is_starting
         self.topics.add(topic)
 
     def drop(self, tps):
@@ -144,47 +199,59 @@ class Assignment(object):
                 self.runs.pop(topic, None)
             self.fetcher.bells.ring(topic)
         self.topics.intersection_update([topic for topic, held in self.fetcher.readers.items() if held])
-        self.begun &= self.topics
+        self.begun = {topic for topic in self.begun if topic is None or topic in self.topics}
         return unacked
 
     def take_back(self, tps):
         # type: (Iterable[TP]) -> None
         """Stop calls in progress from delivering records that they took from these partitions."""
+        self.end_cursors()
         for call in self.calls.values():
             call.delivery.take_back(tps)
 
     def mark_delivered(self, topic, unacked, runs):
         # type: (str, Dict[int, Tuple[int, int]], Any) -> None
         """Record a delivered batch in ``unacked`` and ``runs``."""
-        self.unacked[topic], self.runs[topic] = unacked, runs
-        if self.taken is not None:
-            self.taken.note(topic, runs)
-        if self.uncommitted is not None and not self._client.autocommit:
-            self.uncommitted.note(topic, runs)
+        self._unacked[topic], self._runs[topic] = unacked, runs
+        now, readers = clock.now(), self.fetcher.readers.get(topic, {})
+        for partition in unacked:
+            if partition in readers:
+                readers[partition].moved_at = now
+        if self._taken is not None:
+            self._taken.note(topic, runs)
+        if self._uncommitted is not None and not getattr(self._client, "autocommit", False):
+            self._uncommitted.note(topic, runs)
 
-    def undo_delivery(self, topic, delivery, unacked):
-        # type: (str, Any, Any) -> None
-        """Redeliver a batch that never reached the application, including a record whose error it was to raise."""
-        if self._client.closing or self.unacked.get(topic) is not unacked:
-            return
-        delivery.rewind()
+    def is_unacked(self, topic, batch):
+        # type: (str, Any) -> bool
+        """Whether `batch`, as passed to ``mark_delivered``, is still unacknowledged and may be redelivered."""
+        return batch is not None and self.unacked.get(topic) is batch and not self._client.closing
+
+    def undo_delivery(self, topic):
+        # type: (str) -> None
+        """Forget a batch that never reached the application. The caller has rewound its partitions."""
         for partition in self.pop_unacked(topic):
             reader = self.reader((topic, partition))
             if self.uncommitted is not None and reader is not None and reader.position is not None:
                 self.uncommitted.mark_for_redelivery((topic, partition), reader.position)
         self.fetcher.wake()
 
+    def acknowledge(self, topic, offsets):
+        # type: (str, Dict[int, int]) -> None
+        """Record that the application has handled the records before {partition: next offset}."""
+        if offsets:
+            self._acknowledged.setdefault(topic, {}).update(offsets)
+            for listener in self.on_acknowledged:
+                listener(topic, offsets)
+
     def pop_unacked(self, topic):
         # type: (str) -> Dict[int, int]
         """Remove the topic's unacknowledged batch and return {partition: next offset}."""
-        self._forget_gone(topic)
-        self.runs.pop(topic, None)
-        return {partition: offset for partition, (offset, _) in self.unacked.pop(topic, {}).items()}
-
-    def _forget_gone(self, topic):
-        # type: (str) -> None
-        if self.revoked_unacked:
-            self.revoked_unacked = {tp for tp in self.revoked_unacked if tp[0] != topic}
+        unacked = self.unacked.pop(topic, {})
+        self._runs.pop(topic, None)
+        if self._revoked_unacked:
+            self._revoked_unacked = {tp for tp in self._revoked_unacked if tp[0] != topic}
+        return {partition: offset for partition, (offset, _) in unacked.items()}
 
     def give_back(self, topic, handled):
         # type: (str, int) -> Dict[int, int]
@@ -192,18 +259,18 @@ class Assignment(object):
 
         Returns {partition: next offset} for the handled records.
         """
-        self._forget_gone(topic)
-        held, left, done = self.unacked.pop(topic, {}), {}, {}  # type: Dict[int, Tuple[int, int]], Dict[int, int], Any
-        for partition, offsets in self.runs.pop(topic, ()) if held else ():
+        runs, held = self.runs.get(topic, ()), self.pop_unacked(topic)
+        left, done = {}, {}  # type: Dict[int, int], Dict[int, int]
+        for partition, offsets in runs:
             if partition in held and handled:
-                done[partition] = held[partition][0]
+                done[partition] = held[partition]
             if partition in held and handled < len(offsets):
                 left.setdefault(partition, offsets[handled])
             handled = max(0, handled - len(offsets))
         for partition, offset in left.items():
             reader = self.reader((topic, partition))
             # A later seek() takes precedence.
-            if reader.position == held[partition][0]:
+            if reader.position == held[partition]:
                 reader.seek(offset)
                 if self.uncommitted is not None:
                     self.uncommitted.mark_for_redelivery((topic, partition), offset)
@@ -212,17 +279,51 @@ class Assignment(object):
         self.fetcher.wake()
         return done
 
+    # -- cursors
+
+    def add_cursor(self, cursor):
+        # type: (Cursor) -> None
+        """Track a Cursor until its deadline, so that its records are committed even while the application waits."""
+        if self._cursor_alarm is None:
+            self._cursor_alarm = clock.Alarm(self._client.loop, self.end_cursors)
+        self._cursor_alarm.set_by(cursor.deadline)
+        self.cursors[cursor.reader.topic] = cursor
+
+    def report_cursors(self):
+        # type: () -> None
+        for cursor in list(self.cursors.values()):
+            cursor.report()
+
+    def end_cursor(self, topic):
+        # type: (str) -> None
+        if topic in self.cursors:
+            self.cursors.pop(topic).end()
+
+    def end_cursors(self):
+        # type: () -> None
+        for topic in list(self.cursors):
+            self.end_cursor(topic)
+
+    def advance(self, topic, partition, offsets, unacked, acknowledged):
+        # type: (str, int, Sequence[int], Dict[int, Tuple[int, int]], int) -> None
+        """A cursor has delivered `offsets`. The last one is now the topic's batch, and all else is acknowledged."""
+        handled = self.pop_unacked(topic)
+        handled[partition] = acknowledged
+        self.mark_delivered(topic, unacked, [(partition, offsets)])
+        self._runs[topic] = [(partition, [offsets[-1]])]
+        self.acknowledge(topic, handled)
+
     # -- application state
 
     def is_awaited(self, topic):
         # type: (str) -> bool
         """Whether a call in progress may deliver records of the topic."""
-        return topic in self.calls or self.calls_for_any > 0
+        return topic in self.calls or None in self.calls
 
     def has_calls(self):
         # type: () -> bool
         """Whether any call is in progress."""
-        return bool(self.calls) or self.calls_for_any > 0
+        return bool(self.calls)
 
     def has_unacked(self, topic=None):
         # type: (Optional[str]) -> bool
@@ -246,11 +347,6 @@ class Assignment(object):
         """Return the UnknownTopicError if the topic is considered deleted, else None."""
         return self._client.cluster.topic_errors.get(topic) if topic in self.fetcher.gone else None
 
-    def is_news(self, topic):
-        # type: (str) -> bool
-        """Whether the topic's next call must report its deletion."""
-        return topic in self._deleted
-
     def pop_deletion_error(self, topic):
         # type: (str) -> Optional[Exception]
         """Remove and return the topic's pending deletion error, or None."""
@@ -260,14 +356,18 @@ class Assignment(object):
         error, _ = self._deleted.pop(topic, (None, None))
         return error
 
-    def topics_with_news(self):
-        # type: () -> List[str]
-        """Return the sorted topics that have records to deliver or an error to raise.
+    def next_topic(self):
+        # type: () -> Optional[str]
+        """Return a topic that has records to deliver or an error to raise, each in turn, or None.
 
         Excludes topics with a call in progress, and those with an unacknowledged batch, which another call would
         acknowledge.
         """
-        return [topic for topic in sorted(self.fetcher.topics_with_news.union(self._deleted)) if self._is_ready(topic)]
+        topics = [each for each in sorted(self.fetcher.topics_with_news.union(self._deleted)) if self._is_ready(each)]
+        if not topics:
+            return None
+        self._turn += 1
+        return topics[self._turn % len(topics)]
 
     def _is_ready(self, topic):
         # type: (str) -> bool

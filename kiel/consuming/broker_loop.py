@@ -11,7 +11,7 @@ from kiel.consuming import partition_errors
 from kiel.consuming.fetch_requests import BOUNDED, FetchRequests
 from kiel.consuming.partition import Chunk
 from kiel.consuming.positions import Positions
-from kiel.exc import BrokerConnectionError, CorruptRecordError, KielError
+from kiel.exc import BrokerConnectionError, CorruptRecordError, KielError, UsageError
 from kiel.protocol import errors
 
 log = logging.getLogger(__name__)
@@ -22,6 +22,9 @@ HELD_BACK_SECONDS = 0.1
 
 # Between two requests there is no more than this, unless there is no room for more records.
 SPARE_SECONDS = 0.5
+
+# A loop with nothing to fetch is woken by changes, and looks again after this long.
+IDLE_SECONDS = 1.0
 
 # So much is handed out as soon as it is read.
 LITTLE_BYTES = 16 * 1024
@@ -58,7 +61,7 @@ class BrokerLoop(object):
         self._requests = FetchRequests(client, broker_id)
         self._poll_at = 0
         self._failures = 0
-        self._request = self._answered = None
+        self._answered = None
         self._asked_at = self._answered_about = -1  # when it was asked for all last, and when for what it has answered
         self._taking_in = None  # the steps that are left of that, if it takes long
 
@@ -111,7 +114,7 @@ class BrokerLoop(object):
             return self._resting
         if reader.reset is not None:
             return self._lost
-        if reader.paused or reader.held or reader.position is None:
+        if reader.paused or reader.held or reader.position is None or reader.is_starting:
             return None
         if reader.in_doubt:
             return self._doubted
@@ -144,7 +147,7 @@ class BrokerLoop(object):
                 if not readers:
                     yield self._fetcher.room.wait(pause)
                     continue
-                result = yield self._ask_for(readers)
+                result = yield self._fetch(readers)
                 if self._taking_in is not None:
                     yield futures.in_slices(self._taking_in)
                 self._fetched(result)
@@ -168,7 +171,7 @@ class BrokerLoop(object):
         if readers and now < self._poll_at:
             times.append(self._poll_at)
             readers = ()
-        return readers, max(0.001, min([self._client.max_wait_time / 1000.0] + [time - now for time in times]))
+        return readers, max(0.001, min([IDLE_SECONDS] + [time - now for time in times]))
 
     def _starved(self):
         """The ready ones of topics of which a consume() waits for records while there are none."""
@@ -186,31 +189,26 @@ class BrokerLoop(object):
 
     # -- fetching
 
-    def _ask_for(self, readers):
-        """Fetch these, and go on so: a Future of None once a response calls for more than the next request.
+    def _fetch(self, readers):
+        """Send a Fetch request. Returns a Future of None once ``receive`` has its response, or of the KielError.
 
-        Or of the KielError that stands for a response.
+        The result of ``send()`` may come later, because it waits for any metadata refresh.
         """
-        self._answered = Future()
-        self._send(readers)
-        return self._answered
-
-    def _send(self, readers):
-        client = self._client
+        client, answered = self._client, Future()
         request = self._requests.next(readers, readers is self._ready, bool(self._full), self._free_bytes())
         request.rack_id = self._fetcher.rack
         self.reserved, self._taking_in = request.max_bytes, None
         self._poll_at = 0 if self._requests.are_more else clock.now() + HELD_BACK_SECONDS
         if readers is self._ready:
             self._asked_at = clock.now()
-        self._request = request
+        self._answered = answered
         sending = client.send({self.broker_id: request}, request.max_wait_ms + client.request_timeout_ms)
-        self._tasks.when_ended(sending, lambda _: self._sent(request, sending))
+        self._tasks.when_ended(sending, lambda _: self._sent(sending, answered))
+        return answered
 
-    def _sent(self, request, sending):
-        """All is over that concerns a request. If its response was taken in, that has been gone on from."""
-        if self._request is request:
-            futures.pass_on(sending, self._answered, lambda results: results[self.broker_id])
+    def _sent(self, sending, answered):
+        if not answered.done():
+            futures.pass_on(sending, answered, lambda results: _failure(results[self.broker_id]))
         elif sending.exception() is not None:
             # An application's own handler has failed after that: this shows in the log.
             self._tasks.spawn(sending)
@@ -238,30 +236,7 @@ class BrokerLoop(object):
             self._taking_in = self._take_in(found)
             if futures.are_taken(self._taking_in):
                 self._taking_in = None
-        self._request = None
-        if self._taking_in is not None:
-            futures.resolve(self._answered, None)
-        else:
-            # Who was given something comes first.
-            self._client.loop.add_callback(self._go_on)
-
-    def _go_on(self):
-        """Ask for more, if nothing else is to be done: `run` takes longer for that."""
-        try:
-            if not self._is_more_asked_for():
-                futures.resolve(self._answered, None)
-        except Exception as error:  # a fault in kiel: it ends `run`, as any does there
-            futures.reject(self._answered, error)
-
-    def _is_more_asked_for(self):
-        self._fetched(None)
-        if self._client.closing or not futures.are_taken(self._sort()) or self._lost or self._doubted:
-            return False
-        readers, _ = self._next_to_fetch()
-        if readers:
-            self._failures = 0
-            self._send(readers)
-        return bool(readers)
+        futures.resolve(self._answered, None)
 
     def _look_through(self, response, found):
         """See to all of it but the records, which are put into the list `found`."""
@@ -307,9 +282,11 @@ class BrokerLoop(object):
                 elif data.preferred_read_replica >= 0 and reader.loop is self:
                     nearer[reader] = data.preferred_read_replica
                     self._poll_at = 0
-        self._fetcher.use_replicas(nearer)
-        self._client.cluster.follow(leaders, response.node_endpoints)
-        self._refused(refused)
+        if nearer:
+            self._fetcher.use_replicas(nearer)
+        if refused:
+            self._client.cluster.follow(leaders, response.node_endpoints)
+            self._refused(refused)
 
     def _stands(self, asked):
         """Whether a reader is still there, and where it was when it was asked for."""
@@ -381,6 +358,13 @@ class BrokerLoop(object):
                 self._fetcher.heal()
         else:
             self._fetcher.fail(reader, error)
+
+
+def _failure(result):
+    """Return the KielError for the result of a fetch whose response did not reach ``receive``."""
+    if isinstance(result, KielError):
+        return result
+    return UsageError("an override of handle_fetch_response must call the inherited handler")
 
 
 def _first(readers, count):

@@ -1,220 +1,235 @@
 """The lifecycle of one ``consume()`` call: wait for records, take them, and deliver them unless it is cancelled."""
-import collections
 import logging
 
-from tornado import gen
+from kiel import clock
+from kiel.consuming.delivery import NEXT_ITERATION
+from kiel.consuming.wait_policy import Awaited, WaitPolicy
+from kiel.exc import ClosedError, NoOffsetsError
 
-from kiel import clock, futures
-from kiel.consuming.handover import Handover
-from kiel.consuming.wait_policy import WaitPolicy
-from kiel.exc import ClosedError
+if False:  # for type checkers only: Python 2.7 has no typing module
+    from typing import Any, Dict, Iterator, List, Optional, Tuple, Union  # noqa: F401
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Optional  # noqa: F401
+    from tornado.concurrent import Future  # noqa: F401
 
-    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.consuming.delivery import Delivery  # noqa: F401
+    from kiel.consuming.handover import Handover  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.consuming.partition_source import PartitionSource  # noqa: F401
+    from kiel.consuming.starting import Start  # noqa: F401
+
+    # A Future, or the seconds to sleep unless the topic changes
+    Wait = Union[Future[Any], float]
 
 # Applications configure logging for consume() under the consumer's name.
 log = logging.getLogger("kiel.clients.consumer")
 
-# The steps that differ between consumer classes:
-#   is_prepared(topic, start)        whether `prepare` can be skipped
-#   prepare(topic, start, deadline)  a Future that looks up the starting offsets
-#   awaited(topic)                   what a topic's first call waits for, for WaitPolicy
-#   raise_errors(topic)              raises a pending error; called whenever the call checks for records
-#   barrier()                        None, or a Future to await before delivery because it may revoke partitions
-#   finished(topic, call, error)     called after the call has ended in any way
-CallHooks = collections.namedtuple(
-    "CallHooks", ("is_prepared", "prepare", "awaited", "raise_errors", "barrier", "finished")
-)
-
 
 class ConsumeCall(object):
-    """One call. It is registered in ``assignment.calls`` from ``start()`` until it finishes.
+    """One call for a topic, or for any topic if that is None. It is in ``assignment.calls`` until it finishes.
 
-    ``delivery`` collects its records. The call runs on plain callbacks, because at low throughput a coroutine would
-    cost more than everything else. It switches to a coroutine when it has to await a Future.
+    ``_run`` is the whole call. It is a generator that ``_advance`` resumes, because a Tornado coroutine could neither
+    be cancelled nor deliver a response in the event-loop iteration that reads it.
     """
 
-    __slots__ = (
-        "delivery", "_client", "_assignment", "_fetcher", "_hooks", "_topic", "_future", "_coroutine", "_wait",
-        "_delivered",
-    )  # fmt: skip
+    def __init__(self, consumer, source, topic, delivery):
+        # type: (BaseConsumer, PartitionSource, Optional[str], Delivery) -> None
+        self._consumer, self._source, self._assignment = consumer, source, source.assignment
+        self._fetcher = source.assignment.fetcher
+        self._requested, self.delivery = topic, delivery
+        self._topic = None  # type: Optional[str]  # the topic that it takes records from
+        self._future = None  # type: Any
+        self._delivered = None  # type: Optional[Dict[int, Tuple[int, int]]]
+        self._is_running = False
 
-    def __init__(self, client, assignment, hooks, topic, delivery):
-        # type: (Any, Assignment, CallHooks, str, Any) -> None
-        self._client, self._assignment, self._fetcher = client, assignment, assignment.fetcher
-        self._hooks, self._topic, self.delivery = hooks, topic, delivery
-        self._future = self._coroutine = self._wait = self._delivered = None  # type: Any
-
-    def start(self, start):
-        # type: (Any) -> Any
-        """Begin the call and return the application's Future."""
-        topic, calls = self._topic, self._assignment.calls
-        previous, calls[topic] = calls.get(topic), self
-        self._future = Handover()
-        future = self._future
-        future.give_back, future.on_cancel = self._redeliver, self._on_cancel
-        if previous is None and self._hooks.is_prepared(topic, start):
-            self._wait = WaitPolicy(self._client.max_wait_time)
-            self._poll(is_first=True)
-        else:
-            self._continue_in(self._prepare_and_poll(start, previous))
-        return future
-
-    # -- wait
-
-    def _poll(self, is_first=False):
-        # type: (bool) -> None
-        """Take the buffered records, then finish or schedule the next poll."""
-        error = pause = None
-        try:
-            if not self._future.done():
-                taking = self._take()
-                if taking is not None or self._hooks.barrier() is not None:
-                    self._continue_in(self._poll_until_done(taking))
-                    return
-                pause = self._next_pause()
-        except Exception as raised:  # the application's deserializer and callbacks may raise anything
-            error = raised
-        if pause is None and is_first:
-            # Awaiting a completed Future does not yield, so a busy consumer would block the event loop.
-            self._client.loop.add_callback(self._finish, error)
-        elif pause is None:
-            self._finish(error)
-        elif pause > 0:
-            self._fetcher.bells.set_callback(self._topic, pause, self._poll)
-        else:
-            self._continue_in(self._poll_until_done(None))
-
-    def _continue_in(self, coroutine):
-        # type: (Any) -> None
-        self._coroutine = coroutine
-        coroutine.add_done_callback(lambda ended: self._finish(ended.exception()))
-
-    @gen.coroutine
-    def _prepare_and_poll(self, start, previous):
-        # type: (Any, Optional[ConsumeCall]) -> Any
-        """`previous` is a cancelled call whose coroutine may still be running."""
+    def start(self, future, start, check):
+        # type: (Handover, Start, Optional[Future[Any]]) -> None
+        """Begin the call, which resolves `future`. `check` is the running ``check_topic``, if any."""
+        assignment = self._assignment
+        self._future, self._topic = future, self._requested
+        future.give_back, future.on_cancel = self._redeliver, self.interrupt
+        assignment.calls[self._requested] = self
+        previous = assignment.last_for_any if self._requested is None else self._requested
         if previous is not None:
-            yield futures.ended([previous._coroutine])
-        awaited = None if self._topic in self._assignment.begun else self._hooks.awaited(self._topic)
-        self._wait = WaitPolicy(self._client.max_wait_time, awaited)
-        yield self._hooks.prepare(self._topic, start, self._wait.deadline)
-        self._wait.looked_up()
-        if not self._future.done():
-            yield self._poll_until_done(self._take())
+            self._acknowledge(previous)
+        self._steps = self._run(start, check)
+        self._advance(is_first=True)
 
-    @gen.coroutine
-    def _poll_until_done(self, taking):
-        # type: (Any) -> Any
-        """The coroutine form of `_poll`. `taking` is the result of the last `_take`."""
+    def _acknowledge(self, topic):
+        # type: (str) -> None
+        assignment = self._assignment
+        assignment.end_cursor(topic)
+        if assignment.last_for_any == topic:
+            assignment.last_for_any = None
+        self._consumer.acknowledge(topic)
+
+    def _run(self, start, check):
+        # type: (Start, Optional[Future[Any]]) -> Iterator[Wait]
+        requested, source, fetcher, delivery = self._requested, self._source, self._fetcher, self.delivery
+        is_first = requested not in self._assignment.begun
+        awaited = Awaited(self._readers, lambda: source.has_assignment) if is_first else None
+        wait = WaitPolicy(self._consumer.max_wait_time, awaited)
+        if check is not None:
+            # The override may wait for a rebalance, which must not wait for this call.
+            source.poll(requested, False)
+            yield check
+            if isinstance(check.exception(), NoOffsetsError):
+                # An override has found no partition to read, which is normal for a group member.
+                self._assignment.overrides.warn("check_topic", requested, check.exception())
+                yield wait.deadline - clock.now()
+                return
+            check.result()
+        preparing = source.prepare(requested, start, wait.deadline)
+        if preparing is not None:
+            yield preparing
+            preparing.result()
+            wait.looked_up()
+        remaining = float("inf")
         while True:
-            if taking is not None:
-                yield taking
-            barrier = self._hooks.barrier()
-            if barrier is not None:
-                yield barrier
-            pause = self._next_pause()
-            if pause is None:
-                return
-            if pause > 0:
-                yield self._fetcher.bells.wait(self._topic, pause)
-            if self._future.done():
-                return
-            taking = self._take()
-
-    def _next_pause(self):
-        # type: () -> Optional[float]
-        """After `_take`, return the seconds to wait for a wakeup, or None if the call is complete."""
-        topic, fetcher, delivery = self._topic, self._fetcher, self.delivery
-        fetcher.room.ring()
-        if self._client.closing or self._future.done():
-            return 0
-        if not delivery.values:
-            self._hooks.raise_errors(topic)
+            topic = self._choose_topic() if requested is None else requested
+            has_records = topic is not None and remaining > 0 and fetcher.has_buffered(topic)
+            self._raise_errors(has_records)
+            if has_records:
+                # A long run of skipped records must not keep the call past its deadline.
+                for step in delivery.gather(fetcher.turn(topic), lambda: clock.now() >= wait.deadline):
+                    yield step
+                barrier = source.barrier()
+                if barrier is not None:
+                    yield barrier
+            fetcher.wake()
+            if delivery.values:
+                break
             if delivery.error is not None:
                 raise delivery.error
-            remaining = self._wait.remaining()
-            # A call for any topic must not wait for a held partition while other topics have records.
-            if remaining > 0 and not (delivery.has_held and topic == self._assignment.topic_for_any):
-                return 0 if fetcher.has_buffered(topic) else remaining
-        if fetcher.readers.get(topic):
-            self._assignment.begun.add(topic)
-        return None
+            remaining = wait.remaining()
+            if has_records:
+                yield NEXT_ITERATION
+            elif remaining <= 0:
+                break
+            else:
+                yield remaining
+                remaining = float("inf")
+        if is_first and (requested is None or fetcher.readers.get(requested)):
+            self._assignment.begun.add(requested)
 
-    # -- take
+    def _readers(self):
+        # type: () -> List[PartitionReader]
+        readers = self._fetcher.readers
+        topics = readers if self._requested is None else [self._requested]
+        return [reader for topic in topics for reader in readers.get(topic, {}).values()]
 
-    def _take(self):
-        # type: () -> Any
-        """Move buffered records into the delivery. Returns None, or a Future if that needs more than one time slice."""
-        self._hooks.raise_errors(self._topic)
-        if not self._fetcher.has_buffered(self._topic):
-            return None
-        return self.delivery.gather(self._fetcher.turn(self._topic), self._should_stop_taking)
+    def _choose_topic(self):
+        # type: () -> Optional[str]
+        """Claim the next topic with records or an error, after releasing one that had nothing to deliver."""
+        if self._topic is not None:
+            self._mark_delivered()
+            self._acknowledge(self._topic)
+            del self._assignment.calls[self._topic]
+            self.delivery.clear()
+        topic = self._topic = self._assignment.next_topic()
+        if topic is not None:
+            self._assignment.calls[topic] = self
+            self._acknowledge(topic)
+        return topic
 
-    def _should_stop_taking(self):
+    def _raise_errors(self, has_records):
+        # type: (bool) -> None
+        if self._consumer.closing:
+            raise closed_error(self._consumer)
+        if self._topic is not None:
+            error = self._assignment.pop_deletion_error(self._topic) or self._fetcher.take_error(self._topic)
+            if error is not None:
+                raise error
+        self._source.poll(self._requested, has_records)
+
+    # -- driving `_run`
+
+    def _advance(self, _=None, is_first=False):
+        # type: (Any, bool) -> None
+        """Run until the next wait, and arrange to be called again after it."""
+        if self._future is None:
+            return
+        wait = error = None
+        self._is_running = True
+        try:
+            wait = next(self._steps, None)
+        except Exception as raised:  # the application's deserializer and callbacks may raise anything
+            error = raised
+        finally:
+            self._is_running = False
+        if self.delivery.is_interrupted:
+            self._finish(error)
+        elif wait is None and is_first and self._must_yield():
+            self._consumer.loop.add_callback(self._finish, error)
+        elif wait is None:
+            self._finish(error)
+        elif not isinstance(wait, (int, float)):
+            wait.add_done_callback(self._advance)
+        elif wait > 0:
+            self._fetcher.bells.set_callback(self._requested, wait, self._advance)
+        else:
+            self._consumer.loop.add_callback(self._advance)
+
+    def _must_yield(self):
         # type: () -> bool
-        if self._client.closing or self._future.done():
-            return True
-        # A long run of skipped records must not keep the call past its deadline.
-        return not self.delivery.values and clock.now() >= self._wait.deadline
+        """Awaiting a completed Future does not yield, so a busy consumer would block the event loop."""
+        return True
 
-    # -- deliver
+    def interrupt(self):
+        # type: () -> None
+        """End the call, because it was cancelled or the consumer is closing."""
+        self.delivery.interrupt()
+        # A deserializer or callback may be the caller.
+        if not self._is_running:
+            self._fetcher.bells.cancel_callback(self._requested)
+            self._finish(None)
+
+    # -- the outcome
 
     def _finish(self, error):
-        # type: (Optional[BaseException]) -> None
-        """Resolve the Future with the records or `error`. If it was cancelled, rewind instead."""
+        # type: (Optional[Exception]) -> None
         # The Future refers to this call. A reference cycle would keep every batch alive until garbage collection.
-        future, self._future = self._future, None
-        if future is None:  # `retire` came first
+        future, self._future, self._steps = self._future, None, iter(())
+        if future is None:
             return
-        topic, assignment, delivery = self._topic, self._assignment, self.delivery
-        if assignment.calls.get(topic) is self:
-            del assignment.calls[topic]
-        if future.done():
-            delivery.rewind()
+        self._assignment.calls.pop(self._requested)
+        if self._topic is not None:
+            self._assignment.calls.pop(self._topic, None)
+        if self.delivery.is_interrupted or self._consumer.closing:
+            self.delivery.rewind()
             self._fetcher.wake()
-            if error is not None and not self._client.closing:
-                log.warning("a cancelled consume() of %s failed: %s", topic, error)
-        elif error is not None and self._client.closing:
-            future.set_exception(error if isinstance(error, ClosedError) else closed_error(self._client))
+            if not future.done():
+                self._resolve(future, closed_error(self._consumer))
+            elif error is not None and not self._consumer.closing:
+                log.warning("a cancelled consume() of %s failed: %s", self._topic, error)
         else:
-            self._delivered = delivery.handed_out()
-            if self._delivered:
-                assignment.mark_delivered(topic, self._delivered, delivery.runs)
-            if error is not None:
-                future.set_exception(error)
-            else:
-                future.set_result(delivery.values)
-        self._hooks.finished(topic, self, error)
+            self._mark_delivered()
+            self._resolve(future, error)
+        self._source.poll_ended(self._requested)
 
-    # -- cancel
-
-    def _on_cancel(self):
+    def _mark_delivered(self):
         # type: () -> None
-        self.delivery.interrupt()
-        self._fetcher.bells.ring(self._topic)
+        self._delivered = self.delivery.handed_out()
+        if self._delivered and self._topic is not None:
+            self._assignment.mark_delivered(self._topic, self._delivered, self.delivery.runs)
+            if self._requested is None:
+                self._assignment.last_for_any = self._topic
 
-    def retire(self):
-        # type: () -> bool
-        """Make way for the topic's next call. Returns False if this one has not been cancelled.
-
-        A call that runs in a coroutine stays registered, and the next call waits for it.
-        """
-        if not self._future.done():
-            return False
-        if self._coroutine is None:
-            self._fetcher.bells.cancel_callback(self._topic)
-            self._finish(None)
-        return True
+    def _resolve(self, future, error):
+        # type: (Future[Any], Optional[Exception]) -> None
+        if error is None:
+            future.set_result(self.delivery.values)
+        else:
+            future.set_exception(error)
 
     def _redeliver(self):
         # type: () -> None
         """A cancellation discarded the result after the Future had completed."""
-        self._assignment.undo_delivery(self._topic, self.delivery, self._delivered)
+        if self._topic is not None and self._assignment.is_unacked(self._topic, self._delivered):
+            self.delivery.rewind()
+            self._assignment.undo_delivery(self._topic)
 
 
 def closed_error(client):
-    # type: (Any) -> ClosedError
+    # type: (object) -> ClosedError
     return ClosedError("this %s is closed" % type(client).__name__)

@@ -39,7 +39,7 @@ class OpenBatches(object):
         """
         while self.size >= self.limit and topic in self._topics:
             reader = next(iter(self._topics[topic]))
-            if not (reader.paused or reader.held or reader.withheld):
+            if reader.can_deliver:
                 return reader
             reader.release_batch()
         return None

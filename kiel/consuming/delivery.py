@@ -1,16 +1,11 @@
 """One call of consume(): taking deserialized records from readers, without holding the loop for long."""
 import logging
 
-import six
-from tornado import gen
-from tornado.concurrent import Future
-from tornado.ioloop import IOLoop
-
-from kiel import callbacks, constants, futures
-from kiel.consuming.deserializer_holds import Hold
-from kiel.consuming.deserializing import RunningCallback, deserialize, is_transient
+from kiel import callbacks, constants
+from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Hold, classify
+from kiel.consuming.deserializing import RunningCallback, deserialize
 from kiel.consuming.partition import WORKING
-from kiel.exc import DeserializationError, SchemaError, UsageError
+from kiel.exc import DeserializationError, UsageError
 from kiel.serde import NotReady
 
 log = logging.getLogger(__name__)
@@ -18,6 +13,9 @@ log = logging.getLogger(__name__)
 # A call waits this long for one result of an asynchronous deserializer before it turns to other partitions. It is also
 # about how long a call that already has records keeps awaiting more.
 AWAIT_SECONDS = 0.05
+
+# What `gather` yields to continue in the next event-loop iteration
+NEXT_ITERATION = 0.0
 
 
 def as_values(reader, piece, values):
@@ -28,18 +26,6 @@ def as_values(reader, piece, values):
 def as_records(reader, piece, values):
     """What consume_records() hands out for `values`, the next ones of `piece` deserialized."""
     return piece.columns.records(reader.topic, reader.partition, piece.timestamp_type, piece.start, values)
-
-
-def _offsets(piece, count):
-    """Those of the next `count` records of a piece: a range, unless some between them are missing."""
-    first = piece.columns.offset(piece.start)
-    last = first if count == 1 else piece.columns.offset(piece.start + count - 1)
-    if last - first + 1 == count:
-        return six.moves.range(first, last + 1)
-    return piece.columns.offsets[piece.start : piece.start + count]
-
-
-_END = object()
 
 
 class _Begun(object):
@@ -55,25 +41,28 @@ class Delivery(object):
     """Gathers what one call hands out; `deserializer` is a RecordDeserializer, and `clock` gives the time in seconds.
 
     ``values`` is what it has so far, and ``error`` what the call has to raise if there are no values. ``runs`` says
-    where they are from, [(partition, offsets)] in their order. ``has_held`` says that it left a partition held.
+    where they are from, [(partition, offsets)] in their order. Up to `read_ahead` further records are deserialized,
+    and left in their Piece.
     """
 
-    has_held = _is_interrupted = False
-    _wait = _error_callback = None
+    is_interrupted = False
+    _error_callback = None
     _return_by = float("inf")
 
-    def __init__(self, deserializer, on_error, form, max_records, max_bytes, skipped, clock, fetcher):
-        self.values, self.runs = [], []
-        self.error = None
+    def __init__(self, deserializer, on_error, form, max_records, max_bytes, skipped, clock, fetcher, read_ahead=0):
         self._deserializer = deserializer
         self._on_error = on_error
         self._form = form
         self._most_records = float("inf") if max_records is None else max_records
-        self._most_bytes = max_bytes
-        self._records_left, self._bytes_left = self._most_records, self._most_bytes
+        self._most_bytes, self._read_ahead = max_bytes, read_ahead
         self._skipped, self._fetcher = skipped, fetcher
-        self._begun = {}
         self._clock, self._slice_end = clock, 0
+        self.clear()
+
+    def clear(self):
+        """Forget what was taken."""
+        self.values, self.runs, self.error, self._begun = [], [], None, {}
+        self._records_left, self._bytes_left = self._most_records, self._most_bytes
 
     def handed_out(self):
         """{partition: (offset of the next record, how many were handed out)} where the position has moved on.
@@ -96,213 +85,166 @@ class Delivery(object):
         """Put everything back, and go on without, if anything comes from these (topic, partition)."""
         if any(begun.count and (reader.topic, reader.partition) in tps for reader, begun in self._begun.items()):
             self.rewind()
-            self._begun.clear()
-            del self.values[:], self.runs[:]
-            self._records_left, self._bytes_left = self._most_records, self._most_bytes
-            self.error = None
+            self.clear()
 
     @property
     def wants_more(self):
-        return self._records_left > 0 and self._bytes_left > 0 and self.error is None and not self._is_interrupted
-
-    def gather(self, readers, stopped):
-        """Take from `readers` in turn until there is enough or no more, in slices of SLICE_SECONDS.
-
-        None if that takes no more than one slice, else a Future of its end; `stopped` is asked after each slice whether
-        to leave it at that.
-        """
-        self._slice_end = self._clock() + constants.SLICE_SECONDS
-        steps = self._steps(readers)
-        for wait in steps:
-            if wait is not None or self._clock() >= self._slice_end:
-                return self._gather_on(steps, wait, stopped)
-        return None
+        return self._records_left > 0 and self._bytes_left > 0 and self.error is None and not self.is_interrupted
 
     def interrupt(self):
         """Stop gathering and stop waiting for callbacks: the call was cancelled, or the consumer is closing."""
-        self._is_interrupted = True
+        self.is_interrupted = True
         if self._error_callback is not None:
             self._error_callback.abandon()
             self._error_callback = None
-        if self._wait is not None:
-            futures.resolve(self._wait, None)
 
-    @gen.coroutine
-    def _gather_on(self, steps, wait, stopped):
-        while wait is not _END:
-            if wait is not None:
-                yield wait
-            if self._clock() >= self._slice_end:
-                # Due timers and I/O run after the callbacks of their iteration, so they get one without a slice.
-                yield gen.moment
-                yield gen.moment
-                if stopped() or (self.values and self._clock() >= self._return_by):
-                    return
-                self._slice_end = self._clock() + constants.SLICE_SECONDS
-            wait = next(steps, _END)
+    def gather(self, readers, is_overdue):
+        """Take from `readers` in turn until there is enough or no more, in slices of SLICE_SECONDS.
 
-    def _steps(self, readers):
-        """A generator of short steps; each yields None, or a Future to wait for before the next one."""
+        A generator that yields each Future to wait for, or NEXT_ITERATION. While it has no values, it ends after a
+        slice if ``is_overdue()``.
+        """
+        self._slice_end = self._clock() + constants.SLICE_SECONDS
         for reader in readers:
             # Such a reader is ahead of its turn, so it only finishes its open batch.
             is_finishing = reader.is_over_limit
-            while self.wants_more and not (reader.paused or reader.held or reader.withheld):
-                if is_finishing and not reader.open_bytes:
-                    break
+            while self.wants_more and reader.can_deliver and (reader.open_bytes or not is_finishing):
                 self._begin(reader)
                 piece = reader.peek()
                 if piece is None:
                     break
-                if piece is WORKING:
-                    yield None
-                elif reader.hold is None:
-                    yield self._take(reader, piece, self._slice_end)
-                else:
-                    yield self._continue_hold(reader, piece)
+                for future in () if piece is WORKING else self._step(reader, piece):
+                    yield future
+                if self.wants_more and self._clock() >= self._slice_end:
+                    # Due timers and I/O run after the callbacks of their iteration, so they get one without a slice.
+                    yield NEXT_ITERATION
+                    yield NEXT_ITERATION
+                    if self._clock() >= self._return_by if self.values else is_overdue():
+                        return
+                    self._slice_end = self._clock() + constants.SLICE_SECONDS
             if not self.wants_more:
                 # (Who is asked for now would have to wait for another turn.)
                 return
-
-    def take_ready(self, reader):
-        """Take the reader's next record if it only needs a synchronous deserializer call that succeeds."""
-        self._begin(reader)
-        piece = reader.peek()
-        if piece is not None and piece is not WORKING and reader.hold is None:
-            self._take(reader, piece, 0)
 
     def _begin(self, reader):
         begun = self._begun.get(reader)
         if begun is None or begun.moves != reader.moves:
             self._begun[reader] = _Begun(reader)
 
-    def _take(self, reader, piece, slice_end):
-        """Take the next few records. One that yields an error or an awaitable is left in ``reader.hold``."""
-        weight = piece.weight
+    def _step(self, reader, piece):
+        """Take a few records, or the next step for the one in ``reader.hold``. Returns the Futures to wait for."""
+        hold, weight = reader.hold, piece.weight
         most = int(min(len(piece), self._records_left, 1 + self._bytes_left // weight))
+        if piece.deserializer is not self._deserializer:
+            piece.ahead, piece.deserializer = [], self._deserializer
+        if piece.ahead:
+            records = [piece.ahead.pop() for _ in range(min(most, len(piece.ahead)))]
+            self._deliver(reader, piece, [each.value for each in records] if self._form is as_values else records)
+        elif hold is None or not hold.has_attempt:
+            self._deserialize(reader, piece, most)
+        elif hold.status.offset != piece.columns.offset(piece.start) or hold.deserializer is not self._deserializer:
+            # Compaction has removed the record, or the deserializer was replaced.
+            hold.end()
+        elif hold.pending is not None:
+            self._return_by = min(self._return_by, self._clock() + AWAIT_SECONDS)
+            return [hold.wait_briefly(AWAIT_SECONDS)]
+        else:
+            value, cause = hold.collect()
+            if cause is not None:
+                return self._handle_failure(reader, piece, cause)
+            self._accept(reader, piece, [value], 1)
+        return ()
+
+    def _deserialize(self, reader, piece, most):
+        """Deliver up to `most` records. One that yields an error or an awaitable is left in ``reader.hold``."""
+        start, deserializer, moves = piece.start, self._deserializer, reader.moves
+        end = start + min(len(piece), most + self._read_ahead)
         raw_values = piece.columns.values
-        if most < len(raw_values):
-            raw_values = raw_values[piece.start : piece.start + most]
-        deserializer = self._deserializer
+        if end - start < len(raw_values):
+            raw_values = raw_values[start:end]
         if deserializer.is_plain:
             function, inputs = deserializer.deserializer, raw_values
         elif deserializer.key_deserializer is not None:
             function, inputs = deserializer.record, as_records(reader, piece, raw_values)
         else:
-            headers = piece.columns.headers and piece.columns.headers[piece.start : piece.start + most]
-            function, inputs = deserializer.for_values(reader.topic, raw_values, headers)
-        values, obstacle = deserialize(function, inputs, self._clock, slice_end)
-        if values:
-            self._deliver(reader, piece, values, weight)
+            function, inputs = deserializer.for_values(reader.topic, raw_values, piece.columns.headers_from(start, end))
+        values, obstacle = deserialize(function, inputs, self._clock, self._slice_end)
+        if values and reader.moves == moves:
+            self._accept(reader, piece, values, most)
         if obstacle is not None:
-            offset = piece.columns.offset(piece.start)
-            hold = reader.hold or Hold(self._fetcher.holds, reader, offset, self._deserializer)
-            hold.begin_attempt(obstacle)
+            offset = piece.columns.offset(start + len(values))
+            if reader.hold is not None and reader.hold.status.offset != offset:
+                reader.hold.end()
+            (reader.hold or Hold(self._fetcher.holds, reader, offset)).begin_attempt(deserializer, obstacle)
 
-    def _deliver(self, reader, piece, values, weight):
-        count = len(values)
+    def _accept(self, reader, piece, values, most):
+        """Deliver up to `most` of the deserializer's results, and leave the others in the piece."""
         if self._deserializer.key_deserializer is None:
-            self.values.extend(self._form(reader, piece, values))
-        else:
+            values = self._form(reader, piece, values)
+        elif self._form is as_values:
             # These are whole Records.
-            self.values.extend([each.value for each in values] if self._form is as_values else values)
-        self.runs.append((reader.partition, _offsets(piece, count)))
-        reader.take(count)
-        self._begun[reader].count += count
-        self._records_left -= count
-        self._bytes_left -= count * weight
+            values = [each.value for each in values]
+        if len(values) > most:
+            values, piece.ahead = values[:most], values[: most - 1 : -1]
+        self._deliver(reader, piece, values)
         if reader.hold is not None:
             reader.hold.end()
 
-    def _continue_hold(self, reader, piece):
-        """Take the next step for the record in ``reader.hold``. Returns a Future to wait for, or None."""
-        hold = reader.hold
-        if hold.offset != piece.columns.offset(piece.start) or hold.deserializer is not self._deserializer:
-            # Compaction has removed the record, or the deserializer was replaced.
-            hold.end()
-        elif not hold.has_attempt:
-            self._take(reader, piece, self._slice_end)
-        elif hold.pending is not None:
-            return self._await_attempt(hold)
-        else:
-            value, cause = hold.collect()
-            if cause is not None:
-                return self._handle_failure(reader, piece, cause)
-            self._deliver(reader, piece, [value], piece.weight)
-        return None
-
-    def _wait_for(self, future):
-        """Return a Future that resolves when `future` completes or the call is interrupted."""
-        wait = self._wait = Future()
-        future.add_done_callback(lambda _: futures.resolve(wait, None))
-        return wait
-
-    def _await_attempt(self, hold):
-        """Wait briefly for an asynchronous deserializer. If it takes longer, hold the partition and move on."""
-        self._return_by = min(self._return_by, self._clock() + AWAIT_SECONDS)
-        loop, wait = IOLoop.current(), self._wait_for(hold.pending)
-
-        def move_on():
-            if not wait.done() and hold.pending is not None:
-                hold.wait_for_attempt()
-                self.has_held = True
-            futures.resolve(wait, None)
-
-        timer = loop.call_later(AWAIT_SECONDS, move_on)
-        wait.add_done_callback(lambda _: loop.remove_timeout(timer))
-        return wait
+    def _deliver(self, reader, piece, values):
+        count = len(values)
+        self.values.extend(values)
+        self.runs.append((reader.partition, piece.offsets(piece.start, count)))
+        reader.take(count)
+        self._begun[reader].count += count
+        self._records_left -= count
+        self._bytes_left -= count * piece.weight
 
     def _handle_failure(self, reader, piece, cause):
-        """Apply `on_error` to the reader's next record. Returns a Future to wait for, or None."""
+        """Apply `on_error` to the reader's next record. Returns the Futures to wait for."""
+        kind, on_error = classify(cause), self._on_error
         if isinstance(cause, NotReady):
-            upcoming = as_records(reader, piece, piece.columns.values[piece.start :])
-            self._fetcher.holds.request_schemas(cause, self._deserializer, upcoming)
-            reader.hold.wait_for_schema(cause)
-            self.has_held = True
-            return None
-        if isinstance(cause, SchemaError):
-            # The record is not at fault, so the position stays before it.
+            reader.hold.wait(cause, as_records(reader, piece, piece.columns.values[piece.start :]))
+            return ()
+        if kind == UNUSABLE_SCHEMA:
+            # After earlier values, the next call raises it.
             if not self.values:
-                reader.hold.back_off(cause)
+                reader.hold.wait(cause)
             self.error = cause
-            return None
+            return ()
         record = as_records(reader, piece, [piece.columns.values[piece.start]])[0]
         error = DeserializationError(record, cause)
-        if self._on_error == "raise":
-            self.error = error
-        if is_transient(cause) and not callable(self._on_error):
-            reader.hold.back_off(cause)
-            self.has_held = True
-            return None
-        reader.hold.end()
-        if callable(self._on_error):
+        if callable(on_error):
+            reader.hold.end()
             return self._call_on_error(reader, piece, error)
-        if self._on_error == "skip":
+        if on_error == "raise":
+            self.error = error
+        if kind != BAD_RECORD:
+            reader.hold.wait(cause)
+            return ()
+        reader.hold.end()
+        if on_error == "skip":
             self._fetcher.skip_warnings.warn(record.topic, '%s; the record is skipped (on_error="skip")', error)
             self._skipped[record.topic] += 1
-            self._skip(reader, piece)
-        elif not self.values:
+        if on_error == "skip" or not self.values:
             # Otherwise this call returns the preceding records, and the next one raises.
             self._skip(reader, piece)
-        return None
+        return ()
 
     def _skip(self, reader, piece):
-        if reader.peek() is piece:
+        if reader.piece is piece:
             # What isn't handed out takes nothing off what this call may hand out. (All may have been taken back.)
             self._begin(reader)
             reader.take(1)
             self._begun[reader].count += 1
 
-    @gen.coroutine
     def _call_on_error(self, reader, piece, error):
         """Pass the record to the application's callback, and skip it once that has succeeded."""
         try:
             answer = callbacks.refuse_generator("on_error", self._on_error(error.record, error))
             if callbacks.is_awaitable(answer):
                 running = self._error_callback = RunningCallback(answer, self._fetcher.holds.tasks)
-                yield self._wait_for(running.future)
+                yield running.future
                 self._error_callback = None
-                if self._is_interrupted:
-                    return
                 if running.future.cancelled():
                     raise UsageError("the on_error callback for topic %s was cancelled" % reader.topic)
                 running.future.result()

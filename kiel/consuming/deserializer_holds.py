@@ -1,16 +1,18 @@
-"""Holds a partition at a record that cannot be deserialized yet.
+"""The deserializer failure policy of all consumers: which errors are the record's fault, and how the others wait.
 
-The deserializer either returned an awaitable that is still pending or raised a transient error. The position stays
-before the record while other partitions continue. A hold is independent of ``pause()`` and of the partitions that a
-consumer group withholds. Seeking, revocation and ``close()`` end it.
+A hold keeps a partition before a record whose deserializer is still running, or failed through no fault of the record.
+Other partitions continue. A hold is independent of ``pause()`` and of the partitions that a consumer group withholds.
+Seeking, revocation and ``close()`` end it.
 """
 import logging
 import random
 
-from kiel import backoff, clock
-from kiel.consuming.deserializing import RunningCallback
+from tornado.concurrent import Future
+
+from kiel import backoff, clock, futures
+from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
 from kiel.consuming.topic_warnings import TopicWarnings
-from kiel.exc import Retry, text_of
+from kiel.exc import Retry, SchemaError, text_of
 from kiel.serde import NotReady
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -23,9 +25,21 @@ MAX_BACKOFF_MS = 5000
 # An awaitable that is pending for this long is logged.
 SLOW_SECONDS = 10.0
 
+# Only a bad record may be skipped, rejected or dead-lettered. An outage holds it. So does a schema that kiel cannot
+# use, which is also raised once the preceding records are delivered.
+BAD_RECORD, OUTAGE, UNUSABLE_SCHEMA = "bad record", "outage", "unusable schema"
+
+
+def classify(error):
+    # type: (BaseException) -> str
+    """Return what a deserializer's error means: BAD_RECORD, OUTAGE or UNUSABLE_SCHEMA."""
+    if isinstance(error, SchemaError):
+        return UNUSABLE_SCHEMA
+    return OUTAGE if is_transient(error) else BAD_RECORD
+
 
 class HoldStatus(object):
-    """The backoff, logging and health report of one hold. consume() and process() share it."""
+    """The backoff, logging and health report of one hold, in any consumer."""
 
     def __init__(self, holds, tp, offset):
         # type: (Holds, Tuple[str, int], int) -> None
@@ -34,10 +48,14 @@ class HoldStatus(object):
         self.last_error = None  # type: Optional[str]
         self._holds, self._is_logged = holds, False
 
-    def failed(self, error):
-        # type: (Exception) -> float
-        """Record a transient failure, and return the seconds until the next attempt."""
+    def failed(self, error, deserializer, upcoming):
+        # type: (Exception, RecordDeserializer, Iterable[Any]) -> float
+        """Record a failed attempt, and return the seconds until the next one.
+
+        If a schema is missing, those of the `upcoming` raw Records are requested too. close() cancels the requests.
+        """
         if isinstance(error, NotReady):
+            self._holds.tasks.cancel_on_close(list(error.requests) + deserializer.prefetch(upcoming))
             # The registry client retries and logs for all partitions.
             self.attempts, self.last_error = error.attempts, text_of(error) if error.attempts else None
             return float(error.after_ms) / 1000.0
@@ -84,10 +102,11 @@ class Holds(object):
         self.bytes_kept = 0
         self.warnings = TopicWarnings(log)
 
-    def request_schemas(self, error, deserializer, upcoming):
-        # type: (NotReady, Any, Iterable[Any]) -> None
-        """Request the schemas of the `upcoming` raw Records too. close() cancels these requests and that of `error`."""
-        self.tasks.cancel_on_close(list(error.requests) + deserializer.prefetch(upcoming))
+    def adopt_requests(self, obstacle):
+        # type: (Any) -> None
+        """Have close() cancel the schema requests that a deserializer call has started."""
+        if isinstance(obstacle, NotReady):
+            self.tasks.cancel_on_close(obstacle.requests)
 
     def end_all(self):
         # type: () -> None
@@ -105,9 +124,9 @@ class Hold(object):
     The reader is ``held`` only during a wait. Afterwards the next call collects the outcome or retries.
     """
 
-    def __init__(self, holds, reader, offset, deserializer):
-        # type: (Holds, Any, int, Any) -> None
-        self.reader, self.offset, self.deserializer = reader, offset, deserializer
+    def __init__(self, holds, reader, offset):
+        # type: (Holds, Any, int) -> None
+        self.reader = reader
         self.status = HoldStatus(holds, (reader.topic, reader.partition), offset)
         self._holds = holds
         self._running = None  # type: Optional[RunningCallback]
@@ -117,12 +136,12 @@ class Hold(object):
         holds.active.add(self)
         reader.hold = self
 
-    def begin_attempt(self, obstacle):
-        # type: (Any) -> None
+    def begin_attempt(self, deserializer, obstacle):
+        # type: (RecordDeserializer, Any) -> None
         """Keep the exception that the deserializer raised, or run the awaitable that it returned."""
-        if isinstance(obstacle, NotReady):
-            # The consumer may close before a call collects this error.
-            self._holds.tasks.cancel_on_close(obstacle.requests)
+        self.deserializer = deserializer
+        # The consumer may close before a call collects the error.
+        self._holds.adopt_requests(obstacle)
         if isinstance(obstacle, Exception):
             self._error = obstacle
         else:
@@ -147,23 +166,31 @@ class Hold(object):
         self._running = self._error = None
         return outcome
 
-    def wait_for_attempt(self):
-        # type: () -> None
-        """Hold the partition until the running attempt finishes."""
-        self._block(SLOW_SECONDS, lambda: self.status.warn("has not returned after %g s" % SLOW_SECONDS))
-        self.pending.add_done_callback(lambda _: self._unblock())
+    def wait_briefly(self, seconds):
+        # type: (float) -> Future[None]
+        """Return a Future of the attempt's end. After `seconds` it resolves anyway, and the partition is held."""
+        loop, pending, wait = self._holds.client.loop, self.pending, Future()  # type: Any, Any, Future[None]
 
-    def wait_for_schema(self, error):
-        # type: (NotReady) -> None
-        """Hold the partition until the registry client's request or backoff ends."""
-        self.status.failed(error)
-        self._block(SLOW_SECONDS, self._unblock)
-        error.future.add_done_callback(lambda _: self._unblock())
+        def move_on():
+            # type: () -> None
+            if self.pending is pending and self._timer is None:
+                self._block(SLOW_SECONDS, lambda: self.status.warn("has not returned after %g s" % SLOW_SECONDS))
+                pending.add_done_callback(lambda _: self._unblock())
+            futures.resolve(wait, None)
 
-    def back_off(self, error):
-        # type: (Exception) -> None
-        """Hold the partition until the next attempt is due."""
-        self._block(self.status.failed(error), self._unblock)
+        timer = loop.call_later(seconds, move_on)
+        wait.add_done_callback(lambda _: loop.remove_timeout(timer))
+        pending.add_done_callback(lambda _: futures.resolve(wait, None))
+        return wait
+
+    def wait(self, error, upcoming=()):
+        # type: (Exception, Iterable[Any]) -> None
+        """Hold the partition until the next attempt is due, or the registry client's request or backoff ends."""
+        seconds = self.status.failed(error, self.deserializer, upcoming)
+        if isinstance(error, NotReady):
+            seconds = SLOW_SECONDS
+            error.future.add_done_callback(lambda _: self._unblock())
+        self._block(seconds, self._unblock)
 
     def end(self):
         # type: () -> None

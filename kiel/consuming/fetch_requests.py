@@ -90,7 +90,8 @@ class FetchRequests(object):
         most = max(client.max_bytes, self._response_bytes())
         request = FetchRequest(
             max_wait_ms=0 if any_full or not is_complete else self._wait_ms(len(readers)),
-            min_bytes=client.min_bytes,
+            # With 0, the broker would answer immediately, and prefetching would become a busy loop.
+            min_bytes=max(1, client.min_bytes),
             max_bytes=min(free if free > 0 else client.max_bytes, client.max_bytes * len(readers), most),
             isolation_level=int(client._reads_committed),
             session_id=session_id,

@@ -1,6 +1,6 @@
 """Keeps a consumer supplied: holds its partitions' readers, runs a loop a broker, follows the metadata.
 
-Readers change in the loops and in calls of the application's. Each change is told to what goes by it (``_changed``), so
+Readers change in the loops and in calls of the application's. Each change is told to what goes by it (``changed``), so
 that nothing has to go through all partitions for each batch; and what a broker answers counts only for a reader
 that is still where it was when the broker was asked.
 """
@@ -58,6 +58,7 @@ class Fetcher(object):
         self.readers = {}
         self.gone = set()
         self.loops = {}
+        self.changes = 0  # of any reader
         self.room = futures.Bell()
         self._client, self._tasks = client, tasks
         self._open_batches = OpenBatches(client.prefetch_bytes // 2)
@@ -101,7 +102,7 @@ class Fetcher(object):
                 reader.seek_by(reset)
             else:
                 reader.seek(offset)
-            reader.watcher = self._changed
+            reader.watcher = self.changed
         if not is_in_order:
             self.readers[topic] = collections.OrderedDict(sorted(held.items()))
         self._topic_ids.setdefault(topic, self._client.cluster.topic_ids.get(topic))
@@ -109,6 +110,7 @@ class Fetcher(object):
 
     def drop_partitions(self, topic, partitions):
         """Read these no longer."""
+        self.assignment.end_cursor(topic)
         for partition in partitions:
             reader = self.readers[topic].pop(partition)
             self.read_counts.keep(reader)
@@ -130,7 +132,11 @@ class Fetcher(object):
                 reader.seek(reader.position)
         self.wake()
 
-    def _changed(self, reader):
+    def changed(self, reader):
+        self.changes += 1
+        cursor = self.assignment.cursors.get(reader.topic)
+        if cursor is not None and cursor.reader is reader:
+            self.assignment.end_cursor(reader.topic)
         self._ready.look_at(reader)
         if reader.loop is not None:
             reader.loop.look_at(reader)
@@ -143,6 +149,7 @@ class Fetcher(object):
         """Hand out nothing of these (topic, partition), a frozenset, for now, and again of all others."""
         before, self._gate.withheld = self._gate.withheld, tps
         for topic in {topic for topic, _ in before ^ tps}:
+            self.assignment.end_cursor(topic)
             self.bells.ring(topic)
 
     @property
@@ -158,6 +165,7 @@ class Fetcher(object):
         """Have the application hear of `error` from its next consume() of the topic."""
         reader.error = error
         self.bells.ring(reader.topic)
+        self.room.ring()
 
     def put_off(self, reader, error):
         """Try again after a while what failed with `error`."""
@@ -172,7 +180,7 @@ class Fetcher(object):
 
     def has_failed(self, topic):
         """Whether there is an error that may be told about a partition of the topic."""
-        return bool(self._ready.failed(topic))
+        return any(not reader.buffered for reader in self._ready.failed(topic))
 
     def take_error(self, topic):
         """The error that the application has yet to hear of about a partition of the topic, or None.
@@ -242,8 +250,7 @@ class Fetcher(object):
             self.heal()
         for reader, broker_id in nearer.items():
             reader.replica, reader.replica_until = broker_id, until
-        if nearer:
-            self._share_out(nearer)
+        self._share_out(nearer)
 
     def leave_replicas(self, readers):
         """Fetch these from their leaders again: where they were fetched from instead, something is wrong."""
@@ -350,7 +357,7 @@ class Fetcher(object):
         for each in (self.readers, self._topic_ids):
             each.pop(topic, None)
         self.gone.discard(topic)
-        for each in (self.read_counts, self.skip_warnings, self.holds.warnings):
+        for each in (self.read_counts, self.skip_warnings, self.holds.warnings, self.assignment.overrides.warnings):
             each.forget(topic)
         self._client._durations.forget(HANDLER, topic)
         if not self.assignment.acknowledged.get(topic):

@@ -1,54 +1,150 @@
-"""``async for record in consumer.records(topic)``"""
-from kiel.consuming.handover import Handover
-from kiel.exc import ClosedError, KielError
+"""``async for record in consumer.records(topic)`` (Python 3).
+
+A ConsumeCall delivers one record, and deserializes some that follow it in the same partition. A Cursor then delivers
+those, until its time slice ends or anything changes.
+"""
+from kiel import clock, constants
+from kiel.consuming.consume_call import ConsumeCall
+from kiel.consuming.handover import Handover, Returnable
+from kiel.exc import ClosedError
+
+if False:  # for type checkers only: Python 2.7 has no typing module
+    from typing import Any, Callable, Optional  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.delivery import Delivery  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.consuming.partition_source import PartitionSource  # noqa: F401
+
+# More would outlive the garbage collector's youngest generation, and cost more than they save.
+MAX_READ_AHEAD = 128
+
+
+class Cursor(object):
+    """Delivers a reader's deserialized records until ``deadline``. Each one acknowledges the one before.
+
+    Only the reader's position moves per record. The Assignment calls ``report`` when it needs the other offsets.
+    """
+
+    def __init__(self, assignment, reader, deadline):
+        # type: (Assignment, PartitionReader, float) -> None
+        self._assignment, self.reader, self.piece, self.deadline = assignment, reader, reader.piece, deadline
+        self._reported = self.piece.start
+        self._unacked = None  # type: Any
+
+    def report(self):
+        # type: () -> None
+        """Tell the Assignment of the records that were delivered since the last report."""
+        first, end, reader = self._reported, self.piece.start, self.reader
+        if first < end:
+            self._reported = end
+            offsets = self.piece.offsets(first, end - first)
+            self._unacked = {reader.partition: (offsets[-1] + 1, 1)}
+            acknowledged = self.piece.columns.offset(end - 2) + 1
+            self._assignment.advance(reader.topic, reader.partition, offsets, self._unacked, acknowledged)
+
+    def end(self):
+        # type: () -> None
+        self.deadline = float("-inf")
+        self.report()
+        self.piece = None
+
+    def give_back(self):
+        # type: () -> None
+        """A cancellation discarded the last record."""
+        reader, assignment = self.reader, self._assignment
+        assignment.end_cursor(reader.topic)
+        if assignment.is_unacked(reader.topic, self._unacked) and reader.partition in self._unacked:
+            if reader.position == self._unacked[reader.partition][0]:
+                reader.seek(reader.position - 1)
+            assignment.undo_delivery(reader.topic)
 
 
 class RecordIterator(object):
-    """An asynchronous iterator (Python 3) over a topic's Records; it ends when the consumer is closed.
+    """An asynchronous iterator over Records, which ends when the consumer is closed.
 
-    Nothing is held here: a record is taken from the consumer when it is asked for, and asking for the next
-    one acknowledges it.
-
-    :param take_ready: gives a Future that has the next record already, or None where that takes waiting
-    :param take_next: gives a Handover of a list with the next record, or an empty one
+    :param start_call: starts a RecordCall for this iterator and a Future
     """
 
-    def __init__(self, take_ready, take_next):
-        self._take_ready, self._take_next = take_ready, take_next
+    def __init__(self, start_call):
+        # type: (Callable[[RecordIterator, Handover], object]) -> None
+        self._start_call = start_call
+        self._cursor = None  # type: Optional[Cursor]
+        self.slice_end = float("-inf")
+        self._count = self._previous_count = 0  # records delivered in this time slice, and in the one before
 
     def __aiter__(self):
+        # type: () -> RecordIterator
         return self
 
     def __anext__(self):
-        ready = self._take_ready()
-        if ready is not None:
+        # type: () -> Future[Any]
+        cursor = self._cursor
+        if cursor is not None and clock.now() < cursor.deadline and cursor.piece.ahead:
+            self._count += 1
+            ready = Returnable()
+            ready.give_back = cursor.give_back
+            ready.set_result(cursor.reader.take_ahead())
             return ready
-        asked = Handover()
-        self._ask(asked)
-        return asked
+        future = Handover()
+        self.request(future)
+        return future
 
-    def _ask(self, asked):
+    def request(self, future):
+        # type: (Handover) -> None
+        """Start a call for the next record, unless `future` was cancelled."""
+        self._cursor = None
         try:
-            batch = self._take_next()
-        except KielError as error:
-            _fail(asked, error)
-            return
-        asked.give_back = asked.on_cancel = batch.withdraw
-        batch.add_done_callback(lambda ended: ended.cancelled() or self._answer(asked, ended))
+            if not future.done():
+                self._start_call(self, future)
+        except Exception as error:  # an override of check_topic may raise anything
+            _fail(future, error)
 
-    def _answer(self, asked, batch):
-        error = batch.exception()
-        if asked.done():
-            return
+    @property
+    def read_ahead(self):
+        # type: () -> int
+        """As many as the application handles in a time slice, so slow handlers still get the partitions in turn."""
+        return min(MAX_READ_AHEAD, max(self._count, self._previous_count - 1))
+
+    def continue_at(self, assignment, reader):
+        # type: (Assignment, Optional[PartitionReader]) -> None
+        """A call has delivered a record of `reader`."""
+        now = clock.now()
+        if now >= self.slice_end:
+            self.slice_end, self._previous_count, self._count = now + constants.SLICE_SECONDS, self._count, 0
+        self._count += 1
+        if reader is not None and reader.piece is not None and reader.piece.ahead and reader.can_deliver:
+            self._cursor = Cursor(assignment, reader, self.slice_end)
+            assignment.add_cursor(self._cursor)
+
+
+class RecordCall(ConsumeCall):
+    """An iterator's call. It returns a record instead of a list, and is repeated until there is one."""
+
+    def __init__(self, consumer, source, topic, delivery, iterator):
+        # type: (BaseConsumer, PartitionSource, Optional[str], Delivery, RecordIterator) -> None
+        super(RecordCall, self).__init__(consumer, source, topic, delivery)
+        self._iterator = iterator
+
+    def _must_yield(self):
+        # type: () -> bool
+        return not self.delivery.values or clock.now() >= self._iterator.slice_end
+
+    def _resolve(self, future, error):
+        # type: (Future[Any], Optional[Exception]) -> None
         if error is not None:
-            _fail(asked, error)
-        elif batch.result():
-            asked.set_result(batch.result()[0])
+            _fail(future, error)
+        elif self.delivery.values:
+            record = self.delivery.values[0]
+            future.set_result(record)
+            self._iterator.continue_at(self._assignment, self._assignment.reader((record.topic, record.partition)))
         else:
-            self._ask(asked)
+            self._consumer.loop.add_callback(self._iterator.request, future)
 
 
-def _fail(asked, error):
-    if isinstance(error, ClosedError):
-        error = StopAsyncIteration()  # noqa: F821 (on Python 3 alone)
-    asked.set_exception(error)
+def _fail(future, error):
+    # type: (Future[Any], Exception) -> None
+    future.set_exception(StopAsyncIteration() if isinstance(error, ClosedError) else error)  # noqa: F821

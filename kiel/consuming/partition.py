@@ -2,6 +2,8 @@
 import collections
 import operator
 
+import six
+
 from kiel.consuming.decompression_budget import OpenBatches
 from kiel.consuming.epochs import UNKNOWN, Epochs
 from kiel.consuming.wait_policy import FETCHES, POSITIONS
@@ -71,12 +73,24 @@ class Chunk(object):
 
 
 class Piece(object):
-    """Some consecutive records of one batch or run as columns; those before ``start`` are taken already."""
+    """Some consecutive records of one batch or run as columns; those before ``start`` are taken already.
 
-    __slots__ = ("batch", "columns", "start")
+    ``ahead`` has the Records from ``start`` on that ``deserializer`` has already decoded, last first.
+    """
+
+    __slots__ = ("batch", "columns", "start", "ahead", "deserializer")
 
     def __init__(self, batch, columns, start):
         self.batch, self.columns, self.start = batch, columns, start
+        self.ahead, self.deserializer = [], None
+
+    def offsets(self, start, count):
+        """Return the offsets of `count` records from index `start`: a range, unless compaction left gaps."""
+        first = self.columns.offset(start)
+        last = first if count == 1 else self.columns.offset(start + count - 1)
+        if last - first + 1 == count:
+            return six.moves.range(first, last + 1)
+        return self.columns.offsets[start : start + count]
 
     def __len__(self):
         return self.columns.count - self.start
@@ -128,7 +142,9 @@ class PartitionReader(object):
     that is nearer. ``loop`` is the BrokerLoop that fetches it, and ``watcher`` a function of the reader that is called
     when it has something to hand out or to fetch, or no longer.
     ``hold`` is the Hold on its next record, or None, and ``held`` is true while that waits. ``open_bytes`` is the
-    decompressed size of the batch being read, which `open_batches` accounts for.
+    decompressed size of the batch being read, which `open_batches` accounts for, and ``piece`` its current Piece.
+    Nothing is fetched while it ``is_starting``: the application may still choose its position. ``origin`` is the
+    position after the last seek.
     """
 
     buffered, error, not_before = _watched("_buffered"), _watched("_error"), _watched("_not_before")
@@ -144,7 +160,8 @@ class PartitionReader(object):
         self.replica, self.replica_until = None, 0
         self.leader_epoch = self.fetched_epoch = UNKNOWN
         self.in_doubt, self.behind_since = False, None
-        self.position = None
+        self.position = self.origin = None
+        self.is_starting = False
         self.fetch_offset = None
         self.reset = None
         self.moves = 0
@@ -165,7 +182,7 @@ class PartitionReader(object):
         self.read_committed, self._max_decompressed_bytes = read_committed, max_decompressed_bytes
         self._chunks = collections.deque()
         self._steps = None
-        self._piece = None
+        self.piece = None
         self._epochs = Epochs()
         self._compression_ratio = CAUTIOUS_RATIO
 
@@ -188,7 +205,7 @@ class PartitionReader(object):
     def _move(self, position, reset, epoch=None):
         self.moves += 1
         self._epochs.move(self.position, position, epoch)
-        self.position, self.reset = position, reset
+        self.position, self.origin, self.reset = position, position, reset
         # (Whoever watches hears of all of it at the end.)
         self._error, self._not_before = None, 0
         self.failures, self.failing_since = 0, None
@@ -210,7 +227,7 @@ class PartitionReader(object):
 
     def release_batch(self):
         """Free the decoded batch. The next ``peek`` decodes it again from the fetched bytes."""
-        self._steps = self._piece = None
+        self._steps = self.piece = None
         if self.open_bytes:
             self._open_batches.resize(self, 0)
 
@@ -243,6 +260,10 @@ class PartitionReader(object):
         return bool(withheld) and (self.topic, self.partition) in withheld
 
     @property
+    def can_deliver(self):
+        return not (self._paused or self._held or self.withheld)
+
+    @property
     def end(self):
         """The offset after the last record that can be read now; None until a fetch told."""
         return self.last_stable_offset if self.read_committed else self.high_watermark
@@ -257,7 +278,7 @@ class PartitionReader(object):
         """What holds up records that are there already: POSITIONS or FETCHES; None if there may be no such records."""
         if self.error is not None or self.loop is None or self.paused or self.held:
             return None
-        if self.position is None or self.in_doubt:
+        if self.position is None or self.in_doubt or self.is_starting:
             return POSITIONS
         return None if self.lag == 0 else FETCHES
 
@@ -284,10 +305,10 @@ class PartitionReader(object):
     def peek(self):
         """The next Piece, WORKING, or None when all is taken; sets ``error`` where reading fails."""
         while True:
-            if self._piece is not None:
-                if len(self._piece):
-                    return self._piece
-                self._piece = None
+            if self.piece is not None:
+                if len(self.piece):
+                    return self.piece
+                self.piece = None
             if self._steps is None:
                 if not self._chunks:
                     return None
@@ -303,14 +324,23 @@ class PartitionReader(object):
             if step is None:
                 self.buffered -= len(self._chunks.popleft().span)
                 self._steps = None
-            self._piece = step
+            self.piece = step
 
     def take(self, count):
         """Move past the first `count` records of the piece that peek gave."""
-        piece = self._piece
+        piece = self.piece
         piece.start += count
         self.taken_records += count
         self._pass(piece.columns.offset(piece.start - 1) + 1, piece.batch.leader_epoch)
+
+    def take_ahead(self):
+        """Return the next Record of ``piece.ahead``, after at least one ``take`` from that piece."""
+        piece = self.piece
+        record = piece.ahead.pop()
+        piece.start += 1
+        self.taken_records += 1
+        self.position = record.offset + 1
+        return record
 
     def _pass(self, position, epoch):
         if epoch != self._epochs.last:

@@ -81,6 +81,8 @@ class BrokerMember(Member):
         self._inbox = collections.deque()  # type: Deque[Any]
         self._is_handling = False
         self._catching_up = self._timer = None  # type: Any
+        # When the timer fires, and from when on that would be too late
+        self._tick_at = self._late_at = float("inf")
         self._postponed = []  # type: List[Any]
         self._in_flight = {}  # type: Dict[int, int]  # {attempt: broker id}
         self._asked = {}  # type: Dict[int, Any]  # {id(request): action}
@@ -184,11 +186,20 @@ class BrokerMember(Member):
 
     def poll_started(self):
         # type: () -> None
-        self.want(events.ApplicationBack())
+        if not self._note_poll(True):
+            self.want(events.ApplicationBack())
 
     def poll_ended(self):
         # type: () -> None
-        self.want(events.ApplicationTook())
+        if not self._note_poll(False):
+            self.want(events.ApplicationTook())
+
+    def _note_poll(self, is_waiting):
+        # type: (bool) -> bool
+        """In a stable group a poll only moves a deadline, which the next Tick examines. Returns whether that is so."""
+        if self._inbox or self.news_to_come() is not None:
+            return False
+        return bool(self.machine.note_poll(clock.now(), is_waiting, self._tick_at))
 
     def post(self, event):
         # type: (Any) -> None
@@ -217,7 +228,7 @@ class BrokerMember(Member):
 
     def news_to_come(self):
         # type: () -> Optional[Any]
-        if self._catching_up is None and self._is_late():
+        if self._catching_up is None and clock.now() >= self._late_at:
             self._catching_up = self._catch_up()
             self._tasks.spawn(self._catching_up)
         return self._catching_up
@@ -230,16 +241,12 @@ class BrokerMember(Member):
             self._client.loop.remove_timeout(self._timer)
             self._timer = None
 
-    def _is_late(self):
-        # type: () -> bool
-        now, deadline, session_ends = clock.now(), self.machine.deadline, self.machine.session_ends
-        is_overdue = deadline is not None and now > deadline + BLOCKED_SECONDS
-        return is_overdue or (session_ends is not None and now >= session_ends)
-
     def _set_timer(self):
         # type: () -> None
         self._stop_timer()
-        deadline = self.machine.deadline
+        deadline, session_ends = self.machine.deadline, self.machine.session_ends
+        self._tick_at = float("inf") if deadline is None else deadline
+        self._late_at = min(self._tick_at + BLOCKED_SECONDS, float("inf") if session_ends is None else session_ends)
         if deadline is not None and self._catching_up is None and not self._client.cluster.stopped:
             self._timer = clock.call_at(self._client.loop, deadline, self._tick)
 
@@ -268,7 +275,7 @@ class BrokerMember(Member):
     @gen.coroutine
     def _find_coordinator(self, action):
         # type: (Any) -> Any
-        found = yield coordinator.find(self._client, GROUP, self._group.name, LANE, self._answer_ms)
+        found = yield self.look_up(self._client, GROUP, self._group.name, LANE, self._answer_ms)
         if isinstance(found, KielError):
             self.post(events.Failed(action.attempt, found))
         else:

@@ -8,29 +8,29 @@ class ErrorPacing(object):
     """One error at a time, the newest; times are in seconds. The first of a kind is told at once."""
 
     def __init__(self):
-        self._error = None
+        self.error = None
         self._told = None  # the kind of error that was told last
         self._told_at = float("-inf")
 
     def put(self, error):
         """Have this told in place of whatever wasn't told yet; gives whether there was nothing, or it was another."""
-        before, self._error = self._error, error
+        before, self.error = self.error, error
         return before is None or _kind(before) != _kind(error)
 
     def pause(self, now):
         """How long it is until what there is may be told."""
-        if self._error is None or _kind(self._error) != self._told:
+        if self.error is None or _kind(self.error) != self._told:
             return 0
         return max(0, self._told_at + AGAIN_SECONDS - now)
 
     def is_due(self, now):
-        return self._error is not None and self.pause(now) <= 0
+        return self.error is not None and self.pause(now) <= 0
 
     def take(self, now):
         """The error that is to be raised now, or None."""
         if not self.is_due(now):
             return None
-        error, self._error = self._error, None
+        error, self.error = self.error, None
         self._told, self._told_at = _kind(error), now
         return error
 

@@ -1,23 +1,31 @@
 """Connects the components of a consumer group member, and queues their errors for the application."""
+import six
 from tornado import gen
 
-from kiel import clock
-from kiel.coordination.error_pacing import ErrorPacing
+from kiel import clock, futures, settings
+from kiel.consuming.partition_source import PartitionSource
+from kiel.coordination.coordinator_step import CoordinatorStep
+from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
 from kiel.coordination.ownership import Ownership
 from kiel.coordination.polling import Polling
 from kiel.coordination.stranded_retries import StrandedRetries
-from kiel.exc import UnknownTopicError
+from kiel.exc import DeadlineError, UnknownTopicError, UsageError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Optional  # noqa: F401
+    from typing import Any, Callable, Dict, Optional  # noqa: F401
 
+    from kiel.clients.group import GroupConsumer  # noqa: F401
+    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.starting import Start  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
+    from kiel.coordination.subscription import Subscription  # noqa: F401
     from kiel.exc import BrokerError  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
 
 
-class GroupContext(object):
-    """State shared by a group member's components.
+class GroupContext(PartitionSource):
+    """State shared by a group member's components, and the consume calls' view of the group.
 
     ``set_up`` adds the components once the consumer is connected: ``member`` determines the assignment, ``ownership``
     acquires and revokes partitions, ``offsets`` commits, and ``polling`` tracks the application's calls.
@@ -29,19 +37,24 @@ class GroupContext(object):
     """
 
     def __init__(self, client, tasks, assignment, subscription):
-        # type: (Any, Any, Any, Any) -> None
-        self.client, self.tasks, self.assignment, self.subscription = client, tasks, assignment, subscription
+        # type: (GroupConsumer, Tasks, Assignment, Subscription) -> None
+        super(GroupContext, self).__init__(assignment)
+        self.client, self.tasks, self.subscription = client, tasks, subscription
         self.name = client.group_name
         # None until the consumer is connected.
         self.member = self.offsets = self.ownership = self.polling = None  # type: Any
         self.stranded_retries = StrandedRetries(self)
+        self.coordinator = CoordinatorStep(self)
+        self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
         self._errors = ErrorPacing()
+        self._refusals_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
+        assignment.on_acknowledged.append(self._commit_acknowledged)
 
     def set_up(self, member, callback_seconds, commit_seconds, keeps_offsets_in_zookeeper=False):
         # type: (Member, float, float, bool) -> None
         """Create the components. See Ownership for `callback_seconds` and `commit_seconds`."""
         client = self.client
-        self.member = member
+        self.member, member.look_up = member, self.coordinator.find
         self.offsets = GroupOffsets(self, keeps_offsets_in_zookeeper)
         self.ownership = Ownership(self, callback_seconds, commit_seconds)
         self.polling = Polling(
@@ -63,7 +76,7 @@ class GroupContext(object):
         # type: (Any) -> None
         """Replace a member that owns no partitions with one of another group protocol, and start it."""
         self.member.stop()
-        self.member = member
+        self.member, member.look_up = member, self.coordinator.find
         member.start()
         if self.polling.is_here:
             member.poll_started()
@@ -80,6 +93,48 @@ class GroupContext(object):
         """The object whose ``pre_rebalance_callback`` and ``post_rebalance_callback`` are called."""
         return self.assignment.processor or self.client
 
+    @property
+    def is_calling_back(self):
+        # type: () -> bool
+        """Whether a rebalance callback or an override of ``commit_offsets`` is running."""
+        return self.member is not None and bool(self.ownership.is_calling_back or self.offsets.step.is_running)
+
+    def begin_processing(self):
+        # type: () -> None
+        self.assignment.end_cursors()
+        self.is_processing = True
+        self.warn_if_commit_is_overridden("process()")
+
+    def check_not_processing(self):
+        # type: () -> None
+        if self.is_processing:
+            raise UsageError("cannot consume records or commit offsets while process() is running")
+
+    def warn_if_commit_is_overridden(self, committer):
+        # type: (str) -> None
+        if self.assignment.overrides.has("commit_offsets"):
+            self.assignment.overrides.warn_once("%s commits offsets itself, without commit_offsets()" % committer)
+
+    def _commit_acknowledged(self, topic, offsets):
+        # type: (str, Dict[int, int]) -> None
+        # process() acknowledges records when it takes them, before they are handled.
+        if self.member is not None and not self.is_processing:
+            for partition, offset in offsets.items():
+                self.offsets.commits.acknowledge((topic, partition), offset)
+            self.offsets.wake()
+
+    @gen.coroutine
+    def until(self, is_known, what):
+        # type: (Callable[[], Any], str) -> Any
+        """Wait until the member or its positions make `is_known` true. Raises DeadlineError after `api_timeout_ms`."""
+        timeout_ms = self.client.api_timeout_ms
+        deadline = clock.now() + timeout_ms / 1000.0
+        while not is_known():
+            if clock.now() >= deadline:
+                raise DeadlineError("could not determine %s within %d ms (api_timeout_ms)" % (what, timeout_ms))
+            yield self.assignment.fetcher.room.wait(min(AGAIN_SECONDS, deadline - clock.now()))
+            self.client.check_usable()
+
     def _note_topics(self):
         # type: () -> None
         self.subscription.note(self.client.cluster)
@@ -92,6 +147,74 @@ class GroupContext(object):
             self.assignment.take_back(self.member.in_doubt)
         self.ownership.withhold()
         self.polling.await_application(self.member.awaits_application)
+        self.assignment.fetcher.wake()
+
+    # -- the PartitionSource
+
+    @property
+    def has_assignment(self):
+        # type: () -> bool
+        return bool(self.member.is_assigned)
+
+    def connected(self):
+        # type: () -> None
+        if self.assignment.overrides.has("allocation"):
+            self.assignment.overrides.warn_once(
+                "the consumer group assigns the partitions, so overriding allocation does not change which are read; "
+                "use pause(), allocator_fn or membership_protocol"
+            )
+
+    def check_call(self, topic, start):
+        # type: (Optional[str], Start) -> None
+        if self.is_processing:
+            self.check_not_processing()
+        if topic is not None and not (isinstance(topic, six.string_types) and topic in self.assignment.topics):
+            settings.check_topic(topic)
+        if start is not None:
+            self.assignment.overrides.warn_once(
+                "`start` is ignored: a consumer group resumes at its committed offsets; use auto_offset_reset or seek()"
+            )
+        if not self.client.autocommit:
+            self.assignment.uncommitted.owners.note(topic)
+
+    def prepare(self, topic, start, deadline):
+        # type: (Optional[str], Start, float) -> Any
+        error = self.refusal(topic) if topic is not None and topic in self.client.cluster.topic_errors else None
+        return None if error is None else futures.keep_quiet(self._raise_later(error, deadline))
+
+    @gen.coroutine
+    def _raise_later(self, error, deadline):
+        # type: (Exception, float) -> Any
+        yield self.tasks.sleep_unless_closing(min(AGAIN_SECONDS, max(0, deadline - clock.now())))
+        raise error
+
+    def poll(self, topic, has_records):
+        # type: (Optional[str], bool) -> None
+        if self._errors.error is not None:
+            self.raise_told()
+        if topic is None and (self.client.cluster.topic_errors or self._refusals_raised):
+            self._raise_refusal(float("inf") if has_records else AGAIN_SECONDS)
+        self.polling.looks(topic, has_records)
+        # The poll may have restarted a failed member.
+        if self._errors.error is not None:
+            self.raise_told()
+
+    def barrier(self):
+        # type: () -> Any
+        return self.member.news_to_come()
+
+    def poll_ended(self, topic):
+        # type: (Optional[str]) -> None
+        self.polling.ended(topic)
+
+    def acknowledged(self):
+        # type: () -> None
+        if self.member is not None and self.polling.is_awaited:
+            self.member.acknowledged()
+
+    def committable(self):
+        # type: () -> Optional[Dict[str, Dict[int, int]]]
+        return self.offsets.step.positions() if self.member is not None and self.offsets.step.is_running else None
 
     # -- errors for the application
 
@@ -107,13 +230,9 @@ class GroupContext(object):
         pause = self._errors.pause(clock.now())
         if pause > 0:
             yield self.tasks.sleep_unless_closing(pause)
-        for topic in [None] + list(self.assignment.calls):
+        for topic in list(self.assignment.calls):
             self.assignment.fetcher.bells.ring(topic)
-
-    def has_pending_error(self):
-        # type: () -> bool
-        """Whether `raise_told` would raise something."""
-        return self._errors.is_due(clock.now())
+        self.assignment.fetcher.wake()
 
     def raise_told(self):
         # type: () -> None
@@ -129,10 +248,19 @@ class GroupContext(object):
         passes = error is None or error.retriable or isinstance(error, UnknownTopicError)
         return None if passes else error
 
-    def refusals(self):
-        # type: () -> Dict[str, BrokerError]
-        """Return {topic: metadata error} for subscribed topics without readers. Readers report their own errors."""
-        readers = self.assignment.fetcher.readers
+    def _raise_refusal(self, seconds):
+        # type: (float) -> None
+        """Raise the metadata error of a subscribed topic, unless it was raised within `seconds`.
+
+        A topic with readers is left out, because these report their own errors.
+        """
+        readers, now = self.assignment.fetcher.readers, clock.now()
         unread = [topic for topic in self.client.cluster.topic_errors if not readers.get(topic)]
-        refused = {topic: self.refusal(topic) for topic in unread if topic in self.subscription.topics}
-        return {topic: error for topic, error in refused.items() if error is not None}
+        refusals = {topic: self.refusal(topic) for topic in unread if topic in self.subscription.topics}
+        raised = self._refusals_raised = {
+            topic: when for topic, when in self._refusals_raised.items() if refusals.get(topic) is not None
+        }
+        for topic, error in sorted(refusals.items()):
+            if error is not None and (topic not in raised or now >= raised[topic] + seconds):
+                raised[topic] = now
+                raise error

@@ -6,6 +6,7 @@ from tornado import gen, locks
 
 from kiel import clock, futures
 from kiel.consuming.epochs import UNKNOWN
+from kiel.coordination.commit_step import CommitStep
 from kiel.coordination.commits import Commits, Committed, is_passing
 from kiel.coordination.offset_recommit import OffsetRefresher
 from kiel.exc import (
@@ -90,8 +91,7 @@ class GroupOffsets(object):
         client = group.client
         self.commits = Commits(client.auto_commit_interval_ms / 1000.0, group.tasks.backoff)
         self.refresh = OffsetRefresher(client, group.tasks, self, client.offset_refresh_ms / 1000.0)
-        # What is kept along with a committed offset, unless something else is asked for
-        self.default_metadata = u"committed by %s" % client.name
+        self.step = CommitStep(group, self.commits)
         # How many characters the shortest text had that a broker has found too long; None if none has
         self.shortest_refused_text = None
         self._group, self._client, self._tasks = group, client, group.tasks
@@ -100,6 +100,10 @@ class GroupOffsets(object):
         self._is_running = False
 
     # -- committing
+
+    @property
+    def default_metadata(self):
+        return u"committed by %s" % self._client.name
 
     @gen.coroutine
     def check_topics(self, topics):
@@ -125,6 +129,8 @@ class GroupOffsets(object):
     @gen.coroutine
     def _run(self):
         try:
+            # Whatever acknowledged the offsets finishes first: it may be about to invalidate them.
+            yield gen.moment
             pause = self.commits.pause(clock.now())
             while pause is not None and not self._client.cluster.stopped:
                 if pause > 0:
@@ -139,14 +145,18 @@ class GroupOffsets(object):
 
     @gen.coroutine
     def _commit_pending(self, is_last=False):
-        yield self._lock.acquire()
+        # An override of commit_offsets() needs the usual lock for the inherited method.
+        is_overridden = self.step.is_overridden
+        lock = self.step.lock if is_overridden else self._lock
+        yield lock.acquire()
         try:
             sent, tenures = self.commits.take(clock.now(), is_last)
-            if sent:
-                results = yield self._commit(self.told(sent, self.default_metadata))
-                self._settle(sent, tenures, results)
+            if sent and is_overridden:
+                self._settle(sent, tenures, (yield self.step.run(sent, tenures)))
+            elif sent:
+                self._settle(sent, tenures, (yield self._commit(self.told(sent, self.default_metadata))))
         finally:
-            self._lock.release()
+            lock.release()
 
     def _settle(self, sent, tenures, results):
         news = self.commits.settle(clock.now(), sent, tenures, results)
@@ -169,7 +179,11 @@ class GroupOffsets(object):
             raise gen.Return([])
         deadline, attempt = clock.now() + seconds, 0
         while True:
-            yield self._commit_pending(is_last=True)
+            committing = self._commit_pending(is_last=True)
+            try:
+                yield futures.within(deadline - clock.now(), committing) if self.step.is_overridden else committing
+            except gen.TimeoutError:
+                raise gen.Return(sorted(set(tps).intersection(self.step.offsets())))
             left = sorted(tp for tp in tps if self.commits.is_left(tp))
             pause = self._tasks.backoff(attempt)
             attempt += 1
@@ -423,6 +437,7 @@ class GroupOffsets(object):
                 "the coordinator of group %s" % self._group.name, "resolve", "it has not been discovered yet"
             )
             raise gen.Return((broker_id, error))
+        request.is_internal = True
         try:
             results = yield self._client.send({broker_id: request}, lane=LANE)
         except KielError as error:

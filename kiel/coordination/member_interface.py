@@ -1,4 +1,5 @@
 """The membership interface for groups coordinated by a broker or by ZooKeeper."""
+from kiel.cluster import coordinator
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, FrozenSet, Optional, Tuple  # noqa: F401
@@ -32,6 +33,14 @@ class Member(object):
     commit_generation = None  # type: Optional[CommitGeneration]
     withheld = in_doubt = frozenset()  # type: TPs
     is_assigned = is_rebalancing = awaits_application = has_epochs = False
+
+    # One attempt to find the coordinator. A GroupContext replaces it, to include an override of that step.
+    look_up = staticmethod(coordinator.find)  # type: Any
+
+    def set_coordinator(self, broker_id):
+        # type: (Optional[int]) -> bool
+        """Use this coordinator, or with None look it up again. Returns False if the member cannot change it."""
+        return broker_id == self.coordinator_id
 
     def commit_failed(self, commit_generation, error):
         # type: (CommitGeneration, Exception) -> None

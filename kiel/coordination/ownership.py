@@ -17,8 +17,8 @@ from kiel.protocol.list_offsets import LATEST
 
 log = logging.getLogger(__name__)
 
-# A callback is looked after so often, in case that the client stops meanwhile.
-CALLBACK_CHECK_SECONDS = 0.1
+# The result of a callback that did not return in time
+_LATE = object()
 
 # What a broker refuses, and offsets that nobody has committed yet, are asked for again so often.
 ASK_AGAIN_SECONDS = 1.0
@@ -56,6 +56,9 @@ class Ownership(object):
         self._jobs = collections.deque()
         self._is_working, self._idle = False, futures.Bell()
         self._adopted = []  # sets of tps that are adopted, but not begun with
+        self._unloaded = set()  # starting tps for which post_rebalance_callback has not succeeded yet
+        self._is_retrying, self._load_failures = False, 0
+        self._looking_up = set()  # the readers whose committed offsets are being fetched
         self._announced = frozenset()  # what the application was told last
         self.rebalances = 0  # how often it was
         self._began = new_partition_offsets.moment()
@@ -160,6 +163,7 @@ class Ownership(object):
 
     def _forget(self, tps):
         self.tps -= tps
+        self._unloaded -= tps
         self._withhold(self.withheld)
 
     # -- beginning
@@ -180,6 +184,7 @@ class Ownership(object):
             # It took its time to learn of so many.
             yield gen.moment
         self.tps |= adopted
+        self._unloaded |= adopted
         self._group.offsets.commits.hold(adopted)
         self._withhold(self.withheld | adopted)
         yield futures.in_slices(self._begin_reading(adopted))
@@ -189,47 +194,92 @@ class Ownership(object):
             # What is given up or lost by now isn't among them any more: it stays withheld.
             self._adopted = [each for each in self._adopted if each is not adopted]
             self._withhold(self.withheld - adopted)
-        for (topic, partition), offset in self._check_offsets(given).items():
-            if self._assignment.reader((topic, partition)) and not self._consumer.closing:
-                self._consumer.seek(topic, partition, offset)
-        self._find_offsets(adopted)
+        self._start_at(given)
 
     def _begin_reading(self, adopted):
         """A generator of short steps."""
         for topic, partitions in by_topic(adopted).items():
             for some in _at_a_time(sorted(partitions), BEGUN_AT_A_TIME):
                 # What was lost or given up meanwhile isn't adopted any more.
-                self._assignment.add(topic, [partition for partition in some if (topic, partition) in adopted])
+                self._assignment.add(topic, [partition for partition in some if (topic, partition) in adopted], True)
                 yield
 
     @gen.coroutine
     def _announce(self):
-        """Call post_rebalance_callback, and give the offsets that it gave."""
-        old, self._announced = self._announced, self.tps
         self.rebalances += 1
         log.info("group %s: this member is now assigned %s", self._group.name, _in_words(self.tps))
-        given = None
-        if self._group.rebalance_listener.post_rebalance_callback is not None:
-            given = yield self._call_back(
-                self._group.rebalance_listener.post_rebalance_callback, _run_generator, set(old), set(self.tps)
-            )
-        raise gen.Return(given)
+        raise gen.Return((yield self._load_offsets()))
 
-    def _check_offsets(self, given):
-        """{(topic, partition): offset} of what a post_rebalance_callback gave; other things are told."""
-        try:
-            offsets = dict(given or {})
-            for (topic, partition), offset in offsets.items():
-                settings.offset("the offset for %s[%d]" % (topic, partition), offset)
-            return offsets
-        except (TypeError, ValueError, KielError) as error:
-            text = "post_rebalance_callback must return {(topic, partition): offset} or None, not %r: %s"
-            self._group.tell(ConfigurationError(text % (given, error)))
-            return {}
+    @gen.coroutine
+    def _load_offsets(self):
+        """Call post_rebalance_callback. Returns its {tp: offset}, or None if it failed."""
+        old, self._announced = self._announced, self.tps
+        callback = self._group.rebalance_listener.post_rebalance_callback
+        if callback is None:
+            raise gen.Return({})
+        raise gen.Return((yield self._call_back(callback, _checked_offsets, set(old), set(self.tps))))
 
-    def _find_offsets(self, tps):
-        """Beside what comes next, for it may take long: begin with each of `tps` when it is known where."""
-        self._tasks.spawn(self._begin_with(self._group.offsets.commits.tenures(tps)))
+    def _start_at(self, given):
+        """Start the new partitions after post_rebalance_callback. If that failed, they wait for another attempt."""
+        if self._consumer.closing:
+            return
+        if given is None:
+            self._announced -= self._unloaded
+            if self._unloaded and not self._is_retrying:
+                self._is_retrying = True
+                self._tasks.spawn(self._load_later())
+            return
+        tps, self._unloaded, self._load_failures = self._unloaded, set(), 0
+        self._seek_starting(given)
+        readers, starting = [self._assignment.reader(tp) for tp in tps], self._assignment.starting
+        if not self._assignment.overrides.has("determine_offsets"):
+            starting.release(readers)
+            self.find_offsets(readers)
+            return
+        for reader in readers:
+            starting.queue(reader.topic, [reader])
+        for topic in sorted({topic for topic, _ in tps}):
+            starting.start(topic, None, self.find_offsets, self._step_failed)
+
+    @gen.coroutine
+    def _load_later(self):
+        yield self._tasks.sleep_unless_closing(self._tasks.backoff(self._load_failures))
+        self._is_retrying, self._load_failures = False, self._load_failures + 1
+        self._do(Ownership._load_again)
+
+    @gen.coroutine
+    def _load_again(self):
+        if self._unloaded and not self._consumer.closing:
+            self._start_at((yield self._load_offsets()))
+
+    def _seek_starting(self, given):
+        """Apply the callback's offsets. A running partition may have moved on since its offset was loaded."""
+        running = {}
+        for tp, offset in given.items():
+            reader = self._assignment.reader(tp)
+            if reader is not None and reader.is_starting:
+                self._consumer.seek(tp[0], tp[1], offset)
+            elif reader is not None:
+                running[tp] = reader.position != offset
+        advice = "return offsets only for consumer.starting_partitions, and use seek() to move a running partition"
+        if any(running.values()) and not self._group.is_processing:
+            text = "group %s: post_rebalance_callback returned offsets that would move running partitions (%s); %s"
+            self._group.tell(UsageError(text % (self._group.name, _in_words(set(running)), advice)))
+        elif running:
+            self._assignment.overrides.warn_once("offsets for running partitions are ignored; %s" % advice)
+
+    def _step_failed(self, error):
+        # NoOffsetsError is the original way to say "not yet", and any other error would end process().
+        if not (isinstance(error, NoOffsetsError) or self._group.is_processing):
+            self._group.tell(error)
+
+    def find_offsets(self, readers):
+        """Start those of these readers that have no position at their committed offsets, in the background."""
+        readers = set(readers) - self._looking_up
+        self._looking_up |= readers
+        looking_up = self._begin_with(self._group.offsets.commits.tenures([(r.topic, r.partition) for r in readers]))
+        looking_up.add_done_callback(lambda _: self._looking_up.difference_update(readers))
+        self._tasks.spawn(looking_up)
 
     @gen.coroutine
     def _begin_with(self, tenures):
@@ -370,16 +420,19 @@ class Ownership(object):
 
     @gen.coroutine
     def _call_back(self, callback, check, *partitions):
-        """What the application's callback gives; an error of it is logged, and told by the next call."""
+        """Return `check` of the callback's result, or None if it failed. The next call raises its error."""
         name, answer = getattr(callback, "__name__", callback), None
         self.is_calling_back = True
         try:
             answer = self._run(callback, partitions)
             if callbacks.is_awaitable(answer):
                 answer = yield self._answered(name, callbacks.as_future(answer))
-            answer = check(answer)
+            answer = None if answer is _LATE else check(answer)
         except Exception as error:
-            log.exception("group %s: rebalance callback %s failed", self._group.name, name)
+            if self._load_failures and check is _checked_offsets:
+                self._assignment.overrides.warn(name, "group %s" % self._group.name, error)
+            else:
+                log.exception("group %s: rebalance callback %s failed", self._group.name, name)
             self._group.tell(error)
             answer = None
         finally:
@@ -395,14 +448,12 @@ class Ownership(object):
 
     @gen.coroutine
     def _answered(self, name, answer):
-        """What a coroutine gives; None where it takes too long, or longer than the client lasts."""
-        consumer, over = self._consumer, futures.Bell()
-        answer.add_done_callback(lambda _: over.ring())
-        deadline = clock.now() + self.callback_seconds
-        while not answer.done() and not consumer.cluster.stopped and clock.now() < deadline:
-            yield over.wait(CALLBACK_CHECK_SECONDS)
+        """What a coroutine gives; _LATE where it takes too long, or longer than the client lasts."""
+        consumer, over = self._consumer, self._tasks.sleep_unless_closed(self.callback_seconds)
+        answer.add_done_callback(lambda _: futures.resolve(over, None))
+        yield over
         if not answer.done():
-            why = "the consumer was closed" if consumer.cluster.stopped else "%g s" % self.callback_seconds
+            why = "the consumer was closed" if self._tasks.has_closed else "%g s" % self.callback_seconds
             log.warning(
                 "group %s: rebalance callback %s is still running after %s; continuing without it",
                 self._group.name,
@@ -410,7 +461,7 @@ class Ownership(object):
                 why,
             )
             consumer.loop.add_future(answer, lambda ended: self._came_late(name, ended))
-            return
+            raise gen.Return(_LATE)
         if answer.cancelled():
             raise UsageError("rebalance callback %s was cancelled" % name)
         raise gen.Return(answer.result())
@@ -422,6 +473,19 @@ class Ownership(object):
 
 def _check_finished(result):
     return callbacks.refuse_generator("pre_rebalance_callback", result)
+
+
+def _checked_offsets(result):
+    """Return the result of a post_rebalance_callback as {(topic, partition): offset}."""
+    given = _run_generator(result)
+    try:
+        offsets = dict(given or {})
+        for (topic, partition), offset in offsets.items():
+            settings.offset("the offset for %s[%d]" % (topic, partition), offset)
+    except (TypeError, ValueError, KielError) as error:
+        text = "post_rebalance_callback must return {(topic, partition): offset} or None, not %r: %s"
+        raise ConfigurationError(text % (given, error))
+    return offsets
 
 
 def _run_generator(result):

@@ -20,7 +20,7 @@ class Polling(object):
         self._loop, self._now = loop, now
         self._is_waiting, self._is_holding, self._drain_seconds = is_waiting, is_holding, drain_seconds
         self._came, self._went = came, went
-        self.is_here = self._is_awaited = False
+        self.is_here = self.is_awaited = False
         self._taking = set()
         self._went_at, self._created_at = float("-inf"), now()
         self._drain_timer, self._is_overdue = None, False
@@ -28,7 +28,7 @@ class Polling(object):
     def looks(self, key, takes):
         """A call looks for records, and is about to take some, or not."""
         if takes:
-            if self._is_awaited:
+            if self.is_awaited:
                 # It has come back for more: what a rebalance waits for, though there is something else to hand out.
                 self.consider()
             self._taking.add(key)
@@ -67,7 +67,7 @@ class Polling(object):
 
     def await_application(self, waits):
         """Say whether a rebalance waits for the application; this is said again and again."""
-        self._is_awaited = waits
+        self.is_awaited = waits
         if waits and self._drain_timer is None and not self._is_overdue:
             self._drain_timer = self._loop.call_later(self._drain_seconds, self._overdue)
         elif not waits:

@@ -74,7 +74,7 @@ class StrandedRetries(object):
     def _lags(self):
         # type: () -> Any
         group = self._group
-        broker_id = yield group.client.determine_coordinator()
+        broker_id = yield group.coordinator.wait()
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group.name, topics=None)])
         result = (yield group.client.send({broker_id: request}, lane=LANE))[broker_id]
         if isinstance(result, KielError):

@@ -36,8 +36,10 @@ class Subscription(object):
 
     def check(self, topic):
         """UsageError unless the topic belongs to the subscription."""
+        if topic in self.topics and self._pattern is None:
+            return
         settings.check_topic(topic)
-        if not (self._matches(topic) if self._pattern is not None else topic in self.topics):
+        if self._pattern is None or not self._matches(topic):
             raise UsageError("this consumer is not subscribed to topic %s; its topics are %r" % (topic, self.topics))
 
     @property

@@ -9,7 +9,6 @@ import logging
 from tornado import gen
 
 from kiel import clock
-from kiel.cluster import coordinator
 from kiel.coordination import group_offsets
 from kiel.coordination.member_interface import Member
 from kiel.exc import BrokerError, KielError
@@ -261,6 +260,12 @@ class ZookeeperMember(Member):
             )
             self._group.tell(error)
 
+    def set_coordinator(self, broker_id):
+        self.coordinator_id = broker_id
+        if broker_id is None:
+            self.find_coordinator()
+        return True
+
     def find_coordinator(self):
         """Look up anew which broker it is."""
         self.coordinator_id = None
@@ -272,11 +277,12 @@ class ZookeeperMember(Member):
     def _find_coordinator(self):
         client, attempt = self._client, 0
         while self.coordinator_id is None and not client.cluster.stopped:
-            found = yield coordinator.find(
+            found = yield self.look_up(
                 client, GROUP, self._group.name, group_offsets.LANE, min(LOOK_UP_MS, client.request_timeout_ms)
             )
             if not isinstance(found, KielError):
                 self.coordinator_id = found
+                self._group.member_changed()
                 break
             if verdict.word(found) == "refused":
                 self._group.tell(found)

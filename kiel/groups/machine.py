@@ -206,6 +206,18 @@ class MembershipMachine(object):
         # type: (Any) -> None
         self._back_by = self.now + self.settings.max_poll_interval
 
+    def note_poll(self, now, is_waiting, next_tick):
+        # type: (float, bool, float) -> bool
+        """Stand in for ApplicationBack or ApplicationTook. Returns False, and changes nothing, if the event is needed.
+
+        It is not needed while the member is stable and has a Tick coming before the poll interval could expire.
+        """
+        back_by = now + self.settings.max_poll_interval
+        if self.state != "stable" or self.is_in_doubt or not (is_waiting or next_tick <= back_by):
+            return False
+        self._back_by = None if is_waiting else back_by
+        return True
+
     def _is_back(self):
         # type: () -> bool
         return self._back_by is None

@@ -9,19 +9,17 @@ import asyncio
 from typing import Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import clock, futures
-from kiel.consuming.deserializer_holds import Holds, HoldStatus, report
+from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, Holds, HoldStatus, classify, report
 from kiel.consuming.deserializing import (
     RecordDeserializer,
     RunningCallback,
     deserialize,
     is_shared,
-    is_transient,
 )
-from kiel.exc import DeserializationError, SchemaError
+from kiel.exc import DeserializationError
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import PartitionHold, Task
 from kiel.protocol.records import with_content
-from kiel.serde import NotReady
 
 
 class Deserialization:
@@ -80,13 +78,10 @@ class Deserialization:
     def _failed(
         self, tasks: List[Task], index: int, cause: Exception, reject: Callable[[Task, DeserializationError], None]
     ) -> None:
-        task = tasks[index]
-        if isinstance(cause, SchemaError):
+        task, kind = tasks[index], classify(cause)
+        if kind == UNUSABLE_SCHEMA:
             raise cause
-        if isinstance(cause, NotReady):
-            upcoming = (each.record for each in task.partition.tasks.values())
-            self._holds.request_schemas(cause, self._deserializer, upcoming)
-        if is_transient(cause):
+        if kind == OUTAGE:
             self._hold(self._remove_rest(tasks, index), cause)
             return
         self._release(task)
@@ -114,11 +109,13 @@ class Deserialization:
         before = task.partition.hold
         if before is not None and before.is_blocking and before.task not in tasks:
             # A concurrent call has failed first.
+            self._holds.adopt_requests(cause)
             self._tracker.cancelled(tasks)
             return
         status = HoldStatus(self._holds, task.tp, task.offset) if before is None else before.status
         status.offset = task.offset
-        self._tracker.hold(PartitionHold(task, status), tasks, now + status.failed(cause))
+        seconds = status.failed(cause, self._deserializer, (each.record for each in task.partition.tasks.values()))
+        self._tracker.hold(PartitionHold(task, status), tasks, now + seconds)
 
     def _release(self, task: Task) -> None:
         hold = task.partition.hold

@@ -14,6 +14,8 @@ class OffsetCommitResponsePartition(Struct):
         Field("error_code", Int16),
     )
 
+    partition_id = property(lambda self: self.partition_index)  # kiel 0.9's name
+
 
 class OffsetCommitResponseTopic(Struct):
     parts = (

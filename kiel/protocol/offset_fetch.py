@@ -24,6 +24,10 @@ class OffsetFetchResponsePartition(Struct):
         Field("error_code", Int16),
     )
 
+    # kiel 0.9's names
+    partition_id = property(lambda self: self.partition_index)
+    offset = property(lambda self: self.committed_offset)
+
 
 class OffsetFetchResponseTopic(Struct):
     parts = (

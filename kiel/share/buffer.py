@@ -8,11 +8,10 @@ import time
 from typing import Any, Callable, Deque, Dict, List, Optional
 
 from kiel import callbacks, clock, constants
-from kiel.consuming.deserializer_holds import Holds, HoldStatus, report
-from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, deserialize, is_transient
+from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Holds, HoldStatus, classify, report
+from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, deserialize
 from kiel.consuming.topic_warnings import TopicWarnings
-from kiel.exc import DeserializationError, SchemaError
-from kiel.serde import NotReady
+from kiel.exc import DeserializationError
 from kiel.share.lock_tracker import REJECT, RELEASE
 from kiel.share.record_decoder import RecordSlice
 
@@ -55,6 +54,7 @@ class ShareBuffer:
         self._raw: List[RawSlice] = []
         self._deserializer = RecordDeserializer(self._client.deserializer, self._client.key_deserializer)
         self._warnings = TopicWarnings(log)
+        self._schema_error: Optional[Exception] = None  # raised once the preceding records are delivered
         self.ready: Deque[RecordSlice] = collections.deque()
 
     def __len__(self) -> int:
@@ -75,7 +75,7 @@ class ShareBuffer:
         """Remove and return all records, with raw values."""
         slices = [*self.ready, *[each.take(len(each.records)) for each in self._raw]]
         self.ready.clear()
-        self._raw = []
+        self._raw, self._schema_error = [], None
         for each in slices:
             each.restore_raw_values()
         return slices
@@ -101,6 +101,9 @@ class ShareBuffer:
                 self._step(raw, slice_end)
                 has_time = time.monotonic() < slice_end
         self._raw = [each for each in self._raw if each.records]
+        if self._schema_error is not None and not self.ready:
+            error, self._schema_error = self._schema_error, None
+            raise error
         return min([each.due for each in self._raw], default=math.inf)
 
     def _step(self, raw: RawSlice, slice_end: float) -> None:
@@ -129,14 +132,12 @@ class ShareBuffer:
         raw.running.future.add_done_callback(lambda _: self._wake())
 
     def _failed(self, raw: RawSlice, cause: Exception) -> None:
-        record, on_error = next(raw.records.records()), self._client.on_error
-        if isinstance(cause, SchemaError):
-            raise cause
-        if isinstance(cause, NotReady):
-            self._holds.request_schemas(cause, self._deserializer, raw.records.records())
-        if is_transient(cause):
+        record, on_error, kind = next(raw.records.records()), self._client.on_error, classify(cause)
+        if kind != BAD_RECORD:
             raw.hold = raw.hold or HoldStatus(self._holds, (record.topic, record.partition), record.offset)
-            raw.retry_at = clock.now() + raw.hold.failed(cause)
+            raw.retry_at = clock.now() + raw.hold.failed(cause, self._deserializer, raw.records.records())
+            if kind == UNUSABLE_SCHEMA:
+                self._schema_error = cause
             return
         raw.error = DeserializationError(record, cause)
         if on_error == "raise":

@@ -245,7 +245,7 @@ def _pause_delivery(consumer: Any) -> List[str]:
     if isinstance(consumer, ShareConsumer):
         consumer._delivery.is_paused = True
         return sorted({each.acquisition.tp.topic for each in consumer._delivery.batch})
-    for topic, partitions in consumer.allocation.items():
+    for topic, partitions in consumer._assignment.partitions().items():
         if len(consumer.paused(topic)) < len(partitions):
             consumer.pause(topic)
     return [each for each in consumer._assignment.unacked if consumer._assignment.has_unacked(each)]

@@ -47,6 +47,13 @@ HINTS = {
 }
 
 
+class _Allocation(dict):
+    """An unassigned topic has no key, and gives an empty list."""
+
+    def __missing__(self, topic):
+        return []
+
+
 class PartitionAllocator(object):
     """One member of a ZooKeeper-coordinated group. Every member computes the same assignment from the member list.
 
@@ -83,8 +90,8 @@ class PartitionAllocator(object):
         self.consumer_name = check_name("the consumer name (consumer_name or client_id)", consumer_name)
         self.allocator_fn = settings.function("allocator_fn", allocator_fn)
         self.members = self.partitions = self.places = frozenset()
-        self._on_rebalance = self._guarded("on_rebalance", on_rebalance)
-        self._on_error = self._guarded("on_error", on_error)
+        self.on_rebalance, self._error_callback = on_rebalance or (lambda: None), on_error
+        self._attach(None, None)
         self._callbacks = set()  # asyncio keeps only weak references to running tasks
         self._topics = topics
         seconds = settings.number("session_timeout_ms", session_timeout_ms, 100) / 1000.0
@@ -111,10 +118,13 @@ class PartitionAllocator(object):
         """Join the group, and add `seed_partitions` ({topic: [numbers]}) to the partitions that it assigns.
 
         Raises ZooKeeperError after `timeout_ms`, or immediately if every address refuses the connection. A cancelled
-        call keeps joining in the background until you call ``stop``.
+        call keeps joining in the background until you call ``stop``. A repeated call only adds its partitions.
         """
-        if self._running is not None or self._is_stopping:
-            raise UsageError("this allocator was already started or stopped; create a new one")
+        if self._is_stopping:
+            raise UsageError("this allocator was stopped; create a new one")
+        if self._running is not None:
+            yield self._add_seeds(shares.join(seed_partitions), timeout_ms)
+            return
         self._seeds = shares.join(seed_partitions)
         self.link.start()
         self._running = futures.keep_quiet(self._run())
@@ -134,6 +144,17 @@ class PartitionAllocator(object):
             # (kazoo's errors often have no text.)
             text = "ZooKeeper at %s: %s" % (self.hosts, str(why) or repr(why))
             raise why if isinstance(why, KielError) else ZooKeeperError(text)
+
+    @gen.coroutine
+    def _add_seeds(self, seeds, timeout_ms):
+        deadline = clock.now() + timeout_ms / 1000.0
+        try:
+            while not (self._is_ready or self._is_stopping):
+                yield futures.within(deadline - clock.now(), self._news.wait(AGAIN_SECONDS))
+            if not seeds <= self.partitions:
+                yield futures.within(deadline - clock.now(), self._change(seeds, frozenset()))
+        except gen.TimeoutError:
+            raise ZooKeeperError("ZooKeeper at %s: no response within %d ms" % (self.hosts, timeout_ms))
 
     @gen.coroutine
     def stop(self):
@@ -163,7 +184,7 @@ class PartitionAllocator(object):
         Empty while ZooKeeper has not responded for the session timeout, since other members may own them. ``places``
         keeps the assignment, which is restored if the session has survived.
         """
-        found = {}
+        found = _Allocation()
         for topic, number in sorted(self.places if self.link.session.state != "silent" else ()):
             found.setdefault(topic, []).append(number)
         return found
@@ -216,6 +237,18 @@ class PartitionAllocator(object):
         if topics != self._topics:
             self._topics = topics
             self._look_again()
+
+    def _attach(self, on_rebalance, on_error):
+        """Add a GroupedConsumer's listeners, which are independent of the application's callbacks."""
+        self._consumer_callbacks = self._guarded("on_rebalance", on_rebalance), self._guarded("on_error", on_error)
+
+    def _on_rebalance(self):
+        self._consumer_callbacks[0]()
+        self._guarded("on_rebalance", self.on_rebalance)()
+
+    def _on_error(self, error):
+        self._consumer_callbacks[1](error)
+        self._guarded("on_error", self._error_callback)(error)
 
     def _guarded(self, name, callback):
         """`callback`, which is the application's, or nothing: an error of it ends no membership."""

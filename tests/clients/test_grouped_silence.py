@@ -169,7 +169,7 @@ def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing
         assert batch == []
         yield until(lambda: consumer.allocator.link.session.state == "silent")
         yield until(lambda: sum(reader.buffered for reader in consumer._fetcher.readers["t"].values()) > 0)
-        assert consumer._ready_record("t") is None and (yield consumer.consume_records()) == []
+        assert (yield consumer.consume_records()) == []
         logbook.expect(SILENT)
         end_silence(consumer, zookeeper)
         while len(values) < 1005:

@@ -4,8 +4,8 @@ import time
 import pytest
 from tornado import gen, ioloop
 
-from kiel import Record, SingleConsumer
-from kiel.consuming.delivery import Delivery, as_records, as_values
+from kiel import Record, SingleConsumer, futures
+from kiel.consuming.delivery import NEXT_ITERATION, Delivery, as_records, as_values
 from kiel.consuming.deserializing import RecordDeserializer
 from kiel.exc import DeserializationError
 from kiel.protocol import records
@@ -28,8 +28,11 @@ def filled(*values, **options):
     return reader
 
 
+@gen.coroutine
 def gather(one, *readers, **options):
-    return one.gather(list(readers), options.get("stopped", lambda: False))
+    for wait in one.gather(list(readers), options.get("is_overdue", lambda: False)):
+        options.get("paused", lambda: None)()
+        yield gen.moment if wait == NEXT_ITERATION else futures.ended([wait])
 
 
 @on_loop()
@@ -354,27 +357,28 @@ def test_slices_are_of_2_ms_whatever_came_before():
         now[0] += int(value) / 1000.0
         return int(value)
 
-    def stopped():
-        slice_ends.append(now[0])
-        return False
+    def paused():
+        if now[0] not in slice_ends:
+            slice_ends.append(now[0])
 
     one = delivery(deserializer=costing, clock=lambda: now[0])
-    yield gather(one, filled(*[b"0"] * 300 + [b"1"] * 21 + [b"9"]), stopped=stopped)
+    yield gather(one, filled(*[b"0"] * 300 + [b"1"] * 21 + [b"9"]), paused=paused)
     assert one.values == [0] * 300 + [1] * 21 + [9]
     lengths = [round(1000 * (end - began)) for began, end in zip([100.0] + slice_ends, slice_ends)]
     assert lengths == [2] * 10 + [1 + 9]
 
 
 @on_loop()
-def test_stopping_between_slices():
-    reader, asked = filled(*[b"%d" % number for number in range(100)]), []
+def test_skipping_stops_between_slices_when_overdue(logbook):
+    reader, asked = filled(*[b"x"] * 100), []
 
-    def stopped():
+    def is_overdue():
         asked.append(reader.position)
         return len(asked) == 2
 
-    one = delivery(deserializer=slow)
-    yield gather(one, reader, stopped=stopped)
+    one = delivery(deserializer=slow, skipped={"events": 0})
+    yield gather(one, reader, is_overdue=is_overdue)
+    logbook.expect("skipped")
     assert len(asked) == 2
     assert 0 < asked[0] < asked[1] == reader.position < 100
 

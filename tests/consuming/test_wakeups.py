@@ -1,47 +1,43 @@
-"""Waiting for news of a topic, with a Future or with a function."""
+"""Waking the call that waits for a topic."""
 from tornado import gen
 
 from kiel.consuming.wakeups import TopicWakeups
 from tests.support.loop import on_loop
+from tests.support.waiting import until
+
+
+def waiting(**seconds):
+    wakeups, woken = TopicWakeups(), []
+    for name, wait in seconds.items():
+        wakeups.set_callback(None if name == "any" else name, wait, lambda name=name: woken.append(name))
+    return wakeups, woken
 
 
 @on_loop()
-def test_whoever_waits_hears_of_the_topic_once():
-    wakeups, heard = TopicWakeups(), []
-    wakeups.set_callback("a", 5, lambda: heard.append("a"))
-    wakeups.set_callback("b", 5, lambda: heard.append("b"))
-    for_a, for_any = wakeups.wait("a", 5), wakeups.wait(None, 5)
+def test_change_wakes_the_callbacks_of_its_topic_and_of_any_topic_once():
+    wakeups, woken = waiting(a=5, b=5, any=5)
     wakeups.ring("a")
-    assert heard == []
-    assert (yield for_a) and (yield for_any)
+    assert woken == []
     yield gen.moment
-    assert heard == ["a"]
+    assert woken == ["a", "any"]
     wakeups.ring("b", is_now=True)
     wakeups.ring("b", is_now=True)
-    assert heard == ["a", "b"]
+    assert woken == ["a", "any", "b"]
     wakeups.stop()
 
 
 @on_loop()
-def test_without_news_they_hear_when_the_time_is_over():
-    wakeups, heard = TopicWakeups(), []
-    wakeups.set_callback("later", 0.1, lambda: heard.append("later"))
-    wakeups.set_callback("soon", 0.02, lambda: heard.append("soon"))
-    wakeups.set_callback("never", 0.02, lambda: heard.append("never"))
+def test_callbacks_run_at_their_timeout_unless_cancelled():
+    wakeups, woken = waiting(later=0.1, soon=0.02, never=0.02)
     wakeups.cancel_callback("never")
-    assert not (yield wakeups.wait("soon", 0.05))
-    assert heard == ["soon"]
-    yield gen.sleep(0.1)
-    assert heard == ["soon", "later"]
+    yield until(lambda: "later" in woken)
+    assert sorted(woken) == ["later", "soon"]
     wakeups.stop()
 
 
 @on_loop()
-def test_at_the_end_all_hear_at_once():
-    wakeups, heard = TopicWakeups(), []
-    wakeups.set_callback("a", 5, lambda: heard.append("a"))
-    for_b = wakeups.wait("b", 5)
+def test_stop_wakes_every_callback():
+    wakeups, woken = waiting(a=5, b=5)
     wakeups.stop()
-    assert (yield for_b)
     yield gen.moment
-    assert heard == ["a"]
+    assert sorted(woken) == ["a", "b"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple
 
 from kiel.clients.consumer import BaseConsumer
+from kiel.consuming.partition_source import PartitionSource
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 TP = Tuple[str, int]
@@ -20,6 +21,7 @@ class AssignedConsumer(BaseConsumer):
             deserializer=bytes, auto_offset_reset="earliest", prefetch_bytes=PREFETCH_BYTES,
             isolation_level="read_committed", **client_settings
         )  # fmt: skip
+        self._source = PartitionSource(self._assignment)  # type: ignore[assignment]
 
     @property
     def is_connected(self) -> bool:
@@ -30,12 +32,6 @@ class AssignedConsumer(BaseConsumer):
         """Callbacks that receive the name of a topic whose id has changed."""
         callbacks: List[Callable[[str], Any]] = self._assignment.on_topic_recreated
         return callbacks
-
-    async def determine_offsets(self, topic: str, start: Any = None) -> None:  # type: ignore[override]
-        """Do nothing: ``assign`` sets the offsets."""
-
-    async def _prepare(self, topic: str, start: Any, deadline: float) -> None:  # type: ignore[override]
-        """Do nothing: ``assign`` sets up the partitions."""
 
     async def extents(self, tps: Iterable[TP]) -> Dict[TP, Tuple[int, int]]:
         """Return {(topic, partition): (start offset, end offset)} for the partitions that have a leader."""

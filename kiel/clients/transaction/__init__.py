@@ -15,7 +15,7 @@ from kiel.exc import FencedError, TransactionAbortedError, UncertainError, Usage
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
 
-    from kiel.clients.committing import CommittingConsumer  # noqa: F401
+    from kiel.clients.group import GroupConsumer  # noqa: F401
     from kiel.clients.transaction.transaction_lock import TransactionSlot  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
@@ -36,7 +36,7 @@ class Transaction(object):
     """
 
     def __init__(self, turn, consumer, topics=None):
-        # type: (TransactionSlot, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
+        # type: (TransactionSlot, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
         self._slot, self._manager = turn, turn.manager
         self._consumer, self._consumers = consumer, TransactionConsumers(turn.manager, consumer, topics)
         self._block = None  # type: Optional[Block]

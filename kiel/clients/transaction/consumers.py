@@ -3,7 +3,7 @@ import six
 from tornado import gen
 
 from kiel import settings
-from kiel.clients.committing import CommittingConsumer
+from kiel.clients.group import GroupConsumer
 from kiel.exc import ConfigurationError, KielError, TransactionAbortedError, UsageError
 
 if False:  # type checking only: Python 2.7 has no typing module
@@ -21,7 +21,7 @@ class TransactionConsumers(object):
     """
 
     def __init__(self, manager, consumer, topics):
-        # type: (TransactionManager, Optional[CommittingConsumer], Optional[Iterable[str]]) -> None
+        # type: (TransactionManager, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
         if consumer is not None:
             check_consumer(consumer)
         self._manager, self._consumer = manager, consumer
@@ -79,15 +79,14 @@ def _checked_topics(consumer, topics):
     if not names:
         raise ConfigurationError("topics must be a non-empty list of topic names, not %s" % settings.describe(topics))
     for name in names:
-        settings.check_topic(name)
-        consumer.check_topic(name)
+        consumer._subscription.check(name)
     return names
 
 
 def check_consumer(consumer):
     # type: (Any) -> None
     """Raise unless a transaction can commit this consumer's offsets."""
-    if not isinstance(consumer, CommittingConsumer):
+    if not isinstance(consumer, GroupConsumer):
         text = "a transaction requires a consumer in a group (ManagedConsumer or GroupedConsumer), not a %s"
         raise ConfigurationError(text % type(consumer).__name__)
     consumer.check_usable()

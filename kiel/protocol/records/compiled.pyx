@@ -202,11 +202,16 @@ cdef class Columns:
 
     @property
     def headers(self):
-        for index in range(self.count):
+        return self.headers_from(0, self.count)
+
+    def headers_from(self, Py_ssize_t start, Py_ssize_t end):
+        cdef Py_ssize_t index, each
+        start, end = max(0, start), min(end, self.count)
+        for index in range(start, end):
             if self._rows[index].headers_size:
                 return [
                     tuple(_headers(_headers_of(self._rows + each), self._rows[each].headers_size))
-                    for each in range(self.count)
+                    for each in range(start, end)
                 ]
         return None
 

@@ -80,6 +80,10 @@ class Columns(object):
         self.count = len(offsets)
         self.offsets, self.timestamps, self.keys, self.values, self.headers = offsets, timestamps, keys, values, headers
 
+    def headers_from(self, start, end):
+        """Return ``headers[start:end]``, or None if it is known that these records have no headers."""
+        return self.headers and self.headers[start:end]
+
     def offset(self, index):
         """The same as ``offsets[index]``, without making a list."""
         return self.offsets[index]

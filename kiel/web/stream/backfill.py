@@ -8,7 +8,7 @@ from typing import Any, Callable, Dict, Iterator, List, Set, Tuple
 
 from kiel import clock, futures
 from kiel.clients.single import SingleConsumer
-from kiel.consuming.deserializing import is_transient
+from kiel.consuming.deserializer_holds import OUTAGE, classify
 from kiel.exc import DeadlineError, DeserializationError
 
 # A record, and its size in bytes
@@ -185,7 +185,7 @@ class Backfill:
             return list(map(self._measure, await self._consumer.consume_records(self._topic, max_records=most)))
         except DeserializationError as error:
             # The next call retries the record after an outage, and otherwise resumes after it.
-            if not is_transient(error.cause):
+            if classify(error.cause) != OUTAGE:
                 log.warning("%s; the record is not sent to browsers", error)
             return []
 

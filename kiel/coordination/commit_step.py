@@ -1,0 +1,70 @@
+"""Makes automatic commits through a subclass's ``commit_offsets``."""
+from tornado import gen, locks
+
+from kiel.exc import BrokerError, DeadlineError
+
+if False:  # for type checkers only: Python 2.7 has no typing module
+    from typing import Any, Dict, Tuple  # noqa: F401
+
+    from kiel.coordination.commits import Commits  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+
+    TP = Tuple[str, int]
+
+
+class CommitStep(object):
+    """Calls the override once at a time, under ``lock``. The offsets count as committed when it returns."""
+
+    def __init__(self, group, commits):
+        # type: (GroupContext, Commits) -> None
+        self._group, self._commits, self._overrides = group, commits, group.assignment.overrides
+        self.lock, self.is_running = locks.Lock(), False
+        self._sent, self._tenures = {}, {}  # type: Dict[TP, int], Dict[TP, int]
+
+    @property
+    def is_overridden(self):
+        # type: () -> bool
+        return self._overrides.has("commit_offsets")
+
+    @gen.coroutine
+    def run(self, sent, tenures):
+        # type: (Dict[TP, int], Dict[TP, int]) -> Any
+        """Commit {tp: offset}, and return {tp: None or the KielError}."""
+        if self._group.member.commit_generation is None:
+            raise gen.Return(dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions")))
+        self.is_running, self._sent, self._tenures = True, sent, tenures
+        self._group.assignment.fetcher.changes += 1
+        failure = None  # type: Any
+        try:
+            yield self._overrides.call("commit_offsets")
+        except BrokerError as error:
+            failure = error
+        except Exception as error:  # the override may raise anything
+            self._overrides.warn("commit_offsets", "group %s" % self._group.name, error)
+            failure = DeadlineError("commit_offsets() failed: %r" % error, error)
+        finally:
+            self.is_running, self._sent = False, {}
+            self._group.assignment.fetcher.changes += 1
+        raise gen.Return(dict.fromkeys(sent, failure))
+
+    def offsets(self):
+        # type: () -> Dict[TP, int]
+        """Return the uncommitted offsets, including those of the running call."""
+        offsets = {tp: offset for tp, offset in self._sent.items() if self._commits.stands(tp, self._tenures)}
+        offsets.update(self._commits.uncommitted())
+        return offsets
+
+    def positions(self):
+        # type: () -> Dict[str, Dict[int, int]]
+        """Return {topic: {partition: offset of the first unacknowledged record}}, for an override that stores them."""
+        assignment, found = self._group.assignment, {}  # type: Any, Dict[str, Dict[int, int]]
+        acknowledged, offsets = assignment.acknowledged, self.offsets()
+        for topic, held in assignment.fetcher.readers.items():
+            found[topic] = {}
+            for partition, reader in held.items():
+                offset = offsets.get((topic, partition), acknowledged.get(topic, {}).get(partition))
+                if offset is None and not reader.is_starting:
+                    offset = reader.origin
+                if offset is not None:
+                    found[topic][partition] = offset
+        return found

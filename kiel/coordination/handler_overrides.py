@@ -1,0 +1,51 @@
+"""Lets handlers that were written for kiel 0.9 see the responses to a member's own offset and coordinator requests.
+
+Such a handler expects the layout of version 0, and returns flags instead of calling the inherited handler.
+"""
+from tornado import gen
+
+from kiel.exc import KielError
+from kiel.protocol.coordinator import Coordinator
+from kiel.protocol.offset_fetch import OffsetFetchResponsePartition, OffsetFetchResponseTopic
+
+if False:  # for type checkers only: Python 2.7 has no typing module
+    from typing import Any, Callable  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+
+
+@gen.coroutine
+def call(group, name, default, response):
+    # type: (GroupContext, str, Callable[[Any, Any], Any], Any) -> Any
+    """Call the override `name`. Unless it returns what `default` would, `default` reads the response afterwards."""
+    overrides, result = group.assignment.overrides, None
+    _fill_original_fields(response, group.name)
+    try:
+        result = yield overrides.call(name, response)
+    except Exception as error:  # the override may raise anything
+        overrides.warnings.warn(name, "%s() raised %r; kiel reads the response itself", name, error)
+    raise gen.Return(result if isinstance(result, (dict, Coordinator, KielError)) else default(group.client, response))
+
+
+def _fill_original_fields(response, group_name):
+    # type: (Any, str) -> None
+    if response.api == "offset_commit":
+        response.named_topics()
+    elif response.api == "group_coordinator":
+        found = response.coordinator(group_name)
+        response.error_code, response.node_id = found.error_code, found.node_id
+        response.host, response.port = found.host, found.port
+    else:
+        found = response.group(group_name)
+        # Version 0 reports the group's error for each partition.
+        response.topics = found.topics or [
+            OffsetFetchResponseTopic(name=topic.name, partitions=_failed(topic.partition_indexes, found.error_code))
+            for topic in response.request.groups[0].topics
+        ]
+
+
+def _failed(partitions, code):
+    # type: (Any, int) -> Any
+    return [
+        OffsetFetchResponsePartition(partition_index=each, committed_offset=-1, error_code=code) for each in partitions
+    ]
