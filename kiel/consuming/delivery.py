@@ -2,6 +2,7 @@
 import logging
 
 from kiel import callbacks, constants
+from kiel.consuming import collector_pause
 from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Hold, classify
 from kiel.consuming.deserializing import RunningCallback, deserialize
 from kiel.consuming.partition import WORKING
@@ -45,7 +46,7 @@ class Delivery(object):
     and left in their Piece.
     """
 
-    is_interrupted = False
+    is_interrupted = _pauses_collector = False
     _error_callback = None
     _return_by = float("inf")
 
@@ -104,6 +105,19 @@ class Delivery(object):
         A generator that yields each Future to wait for, or NEXT_ITERATION. While it has no values, it ends after a
         slice if ``is_overdue()``.
         """
+        slices = self._slices(readers, is_overdue)
+        while True:
+            try:
+                wait = next(slices, None)
+            finally:
+                if self._pauses_collector:
+                    self._pauses_collector = False
+                    collector_pause.end()
+            if wait is None:
+                return
+            yield wait
+
+    def _slices(self, readers, is_overdue):
         self._slice_end = self._clock() + constants.SLICE_SECONDS
         for reader in readers:
             # Such a reader is ahead of its turn, so it only finishes its open batch.
@@ -141,6 +155,8 @@ class Delivery(object):
             records = [piece.ahead.pop() for _ in range(min(most, len(piece.ahead)))]
             self._deliver(reader, piece, [each.value for each in records] if self._form is as_values else records)
         elif hold is None or not hold.has_attempt:
+            if most >= collector_pause.MIN_RECORDS and not self._pauses_collector:
+                self._pauses_collector = collector_pause.begin()
             self._deserialize(reader, piece, most)
         elif hold.status.offset != piece.columns.offset(piece.start) or hold.deserializer is not self._deserializer:
             # Compaction has removed the record, or the deserializer was replaced.

@@ -20,7 +20,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
 
 # More would outlive the garbage collector's youngest generation, and cost more than they save.
-MAX_READ_AHEAD = 128
+MAX_READ_AHEAD = 64
 
 
 class Cursor(object):

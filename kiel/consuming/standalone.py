@@ -1,6 +1,7 @@
 """The partitions of a consumer without a group: those that its ``allocation`` lists, for the topics it consumes."""
 import logging
 
+import six
 from tornado import gen
 
 from kiel import clock, futures, settings
@@ -166,7 +167,7 @@ class Standalone(PartitionSource):
 
     def check_call(self, topic, start):
         # type: (Optional[str], Start) -> None
-        if topic not in self._starts:
+        if not isinstance(topic, six.string_types) or topic not in self._starts:
             settings.check_topic(topic)
             self._starts[topic] = start
 

@@ -430,7 +430,8 @@ class Ownership(object):
             answer = None if answer is _LATE else check(answer)
         except Exception as error:
             if self._load_failures and check is _checked_offsets:
-                self._assignment.overrides.warn(name, "group %s" % self._group.name, error)
+                text = "group %s: rebalance callback %s failed again; its partitions are held: %r"
+                self._assignment.overrides.warnings.warn(name, text, self._group.name, name, error)
             else:
                 log.exception("group %s: rebalance callback %s failed", self._group.name, name)
             self._group.tell(error)

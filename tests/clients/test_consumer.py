@@ -496,7 +496,7 @@ def test_close_from_within_on_error(cluster, writer):
     writer.write("events", [b"{"])
     consumer = yield consumer_of(cluster, on_error=on_error)
     assert isinstance((yield failure(consumer.consume("events", start=BEGINNING))), ClosedError)
-    assert closed
+    yield until(lambda: closed)
 
 
 @on_loop()
@@ -537,9 +537,9 @@ def test_before_connect(cluster, logbook):
     "name, bad",
     [
         ("deserializer", "json"),
-        ("max_wait_time", 0),
+        ("max_wait_time", -1),
         ("max_wait_time", "1000"),
-        ("min_bytes", 0),
+        ("min_bytes", -1),
         ("max_bytes", 0),
         ("max_bytes", 1.5),
         ("max_bytes", 2 ** 31),

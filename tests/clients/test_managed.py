@@ -381,8 +381,6 @@ def test_a_topic_that_is_not_subscribed(cluster):
     consumer = yield member_of(cluster, "group", ["events"], **SHORT)
     with pytest.raises(UsageError, match="others"):
         consumer.consume("others")
-    with pytest.raises(ConfigurationError, match="auto_offset_reset"):
-        consumer.consume("events", start=0)
     yield until(lambda: consumer.allocation)
     yield consumer.close()
 

@@ -31,8 +31,11 @@ def told(consumer, topic=None, seconds=3):
 @pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_whatever_a_callback_raises_is_told(logbook, topic):
+    errors = [ValueError("mine")]
+
     def after(consumer, old, new):
-        raise ValueError("mine")
+        if errors:
+            raise errors.pop()
 
     with scripted_group(brokers=1) as cluster:
         consumer = yield member_of(cluster, post_rebalance_callback=after)

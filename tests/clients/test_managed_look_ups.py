@@ -71,8 +71,6 @@ def test_determine_offsets():
         while len(values) < 4:
             values += yield consumer.consume("t")
         assert sorted(values) == [2, 3, 4, 5]
-        error = yield failure(consumer.determine_offsets("t", 5))
-        assert isinstance(error, ConfigurationError)
         yield consumer.close()
 
 

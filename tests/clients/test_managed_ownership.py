@@ -128,9 +128,11 @@ def test_nothing_is_handed_out_before_the_callback_has_ended(cluster, writer):
 @pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
 def test_a_callback_that_does_not_end_holds_up_nothing_for_ever(cluster, writer, logbook):
+    delays = [0, 8]
+
     @gen.coroutine
     def after(consumer, old, new):
-        yield gen.sleep(8)
+        yield gen.sleep(delays.pop())
 
     writer.write("events", [1, 2, 3])
     consumer = yield member_of(

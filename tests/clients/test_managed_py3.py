@@ -20,7 +20,8 @@ def test_a_callback_that_is_cancelled_is_told_of_and_holds_up_nothing(cluster, w
         calls.append(new)
         cancelled = asyncio.get_running_loop().create_future()
         cancelled.cancel()
-        await cancelled
+        if len(calls) == 1:
+            await cancelled
 
     async def main():
         options = dict(post_rebalance_callback=after, session_timeout_ms=2000)
@@ -36,7 +37,7 @@ def test_a_callback_that_is_cancelled_is_told_of_and_holds_up_nothing(cluster, w
 
     writer.write("events", [1, 2, 3])
     assert asyncio.run(asyncio.wait_for(main(), 15)) == [1, 2, 3]
-    assert len(calls) == 1
+    assert len(calls) == 2
     logbook.expect("after failed")
 
 

@@ -16,11 +16,9 @@ from cpython.long cimport PyLong_AsLongLongAndOverflow
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject_RichCompare
 from cpython.ref cimport Py_INCREF
-from cpython.unicode cimport PyUnicode_DecodeUTF8
+from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy
-
-import gc
+from libc.string cimport memcmp, memcpy
 
 from kiel import compression, exc
 from kiel.protocol.records import contents, pure
@@ -88,7 +86,7 @@ cdef class Record:
 
     cdef readonly object topic, partition, timestamp_type, key, value
     cdef int64_t _offset, _timestamp
-    # A record from a batch keeps its headers as validated, encoded bytes until they are read.
+    # A raw record keeps its headers as validated, encoded bytes until they are read.
     cdef object _headers
 
     _fields = pure.Record._fields
@@ -110,7 +108,8 @@ cdef class Record:
     def headers(self):
         with cython.critical_section(self):
             if type(self._headers) is bytes:
-                self._headers = _headers(<const uint8_t *>PyBytes_AS_STRING(self._headers), len(<bytes>self._headers))
+                encoded = <bytes>self._headers
+                self._headers = _headers(<const uint8_t *>PyBytes_AS_STRING(encoded), len(encoded), None)
             elif type(self._headers) is not list:
                 self._headers = list(self._headers or ())
             return self._headers
@@ -210,7 +209,7 @@ cdef class Columns:
         for index in range(start, end):
             if self._rows[index].headers_size:
                 return [
-                    tuple(_headers(_headers_of(self._rows + each), self._rows[each].headers_size))
+                    tuple(_headers(_headers_of(self._rows + each), self._rows[each].headers_size, None))
                     for each in range(start, end)
                 ]
         return None
@@ -230,7 +229,7 @@ cdef class Columns:
         return low
 
     def records(self, topic, partition, timestamp_type, Py_ssize_t start, list values):
-        cdef list made = []
+        cdef list made = [], previous = None
         cdef Record record
         if start < 0 or start + len(values) > self.count:
             raise IndexError("index out of range for %d records" % self.count)
@@ -240,11 +239,14 @@ cdef class Columns:
             record.topic, record.partition, record.timestamp_type = topic, partition, timestamp_type
             record._offset, record._timestamp = row.offset, row.timestamp
             record.key, record.value = _nullable_bytes(row.key, row.key_size), value
-            if row.headers_size:
-                record._headers = _nullable_bytes(_headers_of(row), row.headers_size)
             if value is None or type(value) is bytes:
+                if row.headers_size:
+                    record._headers = _nullable_bytes(_headers_of(row), row.headers_size)
                 # It can't be in a cycle. Looking at each would take the garbage collector as long as all the rest.
                 PyObject_GC_UnTrack(<void *>record)
+            elif row.headers_size:
+                # Created later, they would trigger collections that scan the whole batch of deserialized values.
+                record._headers = previous = _headers(_headers_of(row), row.headers_size, previous)
             made.append(record)
             row += 1
         return made
@@ -399,25 +401,48 @@ cdef inline const uint8_t *_headers_of(Row *row) noexcept:
     return row.value + max(row.value_size, 0)
 
 
-cdef list _headers(const uint8_t *data, Py_ssize_t end):
-    """Return [(name, value)] for the `end` bytes of a record's validated headers."""
-    cdef Py_ssize_t position, size
+cdef list _headers(const uint8_t *data, Py_ssize_t end, list previous):
+    """Return [(name, value)] for the `end` bytes of a record's validated headers.
+
+    Consecutive records tend to repeat names and whole headers, so those of the `previous` record are reused.
+    """
+    cdef Py_ssize_t position, name_size, size, index
+    cdef const uint8_t *name
     cdef uint64_t raw
-    cdef list headers = []
+    cdef tuple header
     if not end:
-        return headers
+        return []
     position = _read(data, 0, end, INT32_BYTES, &raw)
-    while position < end:
+    cdef list headers = [None] * <Py_ssize_t>_unzigzag(raw)
+    for index in range(len(headers)):
         position = _read(data, position, end, INT32_BYTES, &raw)
+        name, name_size = data + position, _unzigzag(raw)
+        position = _read(data, position + name_size, end, INT32_BYTES, &raw)
         size = _unzigzag(raw)
-        name = PyUnicode_DecodeUTF8(<const char *>data + position, size, "replace")
-        position = _read(data, position + size, end, INT32_BYTES, &raw)
-        size = _unzigzag(raw)
-        header = name, _nullable_bytes(data + position, size)
+        header = previous[index] if previous is not None and index < len(previous) else None
+        if header is None or not _is_text(header[0], name, name_size):
+            text = PyUnicode_DecodeUTF8(<const char *>name, name_size, "replace")
+            header = text, _nullable_bytes(data + position, size)
+        elif not _is_bytes(header[1], data + position, size):
+            header = header[0], _nullable_bytes(data + position, size)
         PyObject_GC_UnTrack(<void *>header)
-        headers.append(header)
+        headers[index] = header
         position += max(size, 0)
+    # Strings and bytes cannot form a cycle.
+    PyObject_GC_UnTrack(<void *>headers)
     return headers
+
+
+cdef inline bint _is_text(text, const uint8_t *data, Py_ssize_t size) except -1:
+    cdef Py_ssize_t length
+    cdef const char *encoded = PyUnicode_AsUTF8AndSize(text, &length)
+    return length == size and memcmp(encoded, data, size) == 0
+
+
+cdef inline bint _is_bytes(value, const uint8_t *data, Py_ssize_t size) noexcept:
+    if value is None:
+        return size < 0
+    return PyBytes_GET_SIZE(value) == size and memcmp(PyBytes_AS_STRING(value), data, size) == 0
 
 
 cdef inline _nullable_bytes(const uint8_t *data, Py_ssize_t size):

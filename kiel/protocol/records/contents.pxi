@@ -1,18 +1,9 @@
 # The functions of contents.py, compiled. Part of compiled.pyx.
 
-cdef extern from "Python.h":
-    long PY_VERSION_HEX
-    bint PyCFunction_Check(object)
-
 
 def convert(function, values, is_obstacle, clock, double slice_end):
-    # From Python 3.12 on, the garbage collector runs only between bytecodes, so a C deserializer's results trigger one
-    # collection per slice instead of one per hundred records. Older versions get the same by a pause.
-    cdef bint pauses = PY_VERSION_HEX < 0x030C0000 and PyCFunction_Check(function) and gc.isenabled()
     cdef list results = []
     cdef type checked = dict
-    if pauses:
-        gc.disable()
     try:
         for value in values:
             if value is not None:
@@ -26,9 +17,6 @@ def convert(function, values, is_obstacle, clock, double slice_end):
                 break
     except Exception as error:
         return results, error
-    finally:
-        if pauses:
-            gc.enable()
     return results, None
 
 

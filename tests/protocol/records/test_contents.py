@@ -1,6 +1,5 @@
 # coding: utf-8
 """Converting, copying and sizing the contents of decoded records, in the active implementation."""
-import gc
 import json
 
 import pytest
@@ -11,10 +10,10 @@ from tests.protocol.records import craft
 HEADERS = [(u"trace", b"abc"), (u"größe", None), (u"long", b"x" * 20000)]
 
 
-def decoded(data):
+def decoded(data, deserializer=bytes):
     (batch,) = records.batches(primitives.Span(data, 0, len(data)))
     (columns,) = [each for each in batch.columns() if each is not None]
-    return columns.records("t", 0, "create", 0, columns.values)
+    return columns.records("t", 0, "create", 0, [each and deserializer(each) for each in columns.values])
 
 
 def raw_record(headers=HEADERS):
@@ -50,19 +49,22 @@ def test_copy_has_its_own_headers(is_read):
     assert (raw.headers, copy.headers) == (HEADERS, [])
 
 
+def test_consecutive_records_keep_their_own_headers():
+    sent = [
+        [("a", b"1"), ("b", b"")], [("a", b"1"), ("b", None)], [("a", b"2"), ("b", None), ("c", b"3")], [],
+        [("ab", b"2")], [(u"\xe9", b"2"), ("b", b"")], [(u"\xe9", b"2"), ("b", b"")],
+    ]  # fmt: skip
+    builder = records.BatchBuilder()
+    for headers in sent:
+        builder.append(5, None, b"{}", headers)
+    found = decoded(builder.build(), json.loads)
+    assert [record.headers for record in found] == sent
+    del found[-1].headers[:]
+    assert found[-2].headers == sent[-2]
+
+
 def test_convert_skips_tombstones_and_stops_at_an_obstacle():
     assert convert(json.loads, ["1", None, "{}"]) == ([1, None, {}], None)
     assert convert(json.loads, ["1", "[2]", "3"], lambda value: isinstance(value, list)) == ([1], [2])
     values, error = convert(int, ["1", "x", "3"])
     assert values == [1] and isinstance(error, ValueError)
-
-
-@pytest.mark.parametrize("is_enabled", [True, False])
-def test_convert_leaves_the_garbage_collector_as_it_was(is_enabled):
-    (gc.enable if is_enabled else gc.disable)()
-    try:
-        assert convert(len, ["a"]) == ([1], None) and gc.isenabled() == is_enabled
-        assert convert(len, [1])[0] == [] and gc.isenabled() == is_enabled
-        assert convert(lambda _: gc.isenabled(), [1]) == ([is_enabled], None)
-    finally:
-        gc.enable()
