@@ -18,6 +18,8 @@ log = logging.getLogger(__name__)
 GROUP_PROTOCOLS = "classic", "consumer", "auto"
 
 _BUILT_IN_ASSIGNORS = CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
+# aiokafka offers only round-robin by default.
+_DEFAULT_ASSIGNORS = RangeProtocol, RoundRobinProtocol
 
 
 class ManagedConsumer(GroupConsumer):
@@ -37,7 +39,7 @@ class ManagedConsumer(GroupConsumer):
     :param topics: a list of topics, or a compiled regular expression that is matched at the start of topic names. New
         matching topics are discovered at the next metadata refresh (`metadata_max_age_ms`)
     :param membership_protocol: the assignor: a GroupMembershipProtocol class or instance, or a list of them in order of
-        preference
+        preference. The default offers range, then round-robin
     :param autocommit: commit acknowledged offsets automatically: the first immediately, then at most every
         `auto_commit_interval_ms`, and always before partitions are revoked and on close
     :param heartbeat_interval_ms: maximum interval between heartbeats
@@ -76,7 +78,7 @@ class ManagedConsumer(GroupConsumer):
         group,
         topics,
         deserializer=None,
-        membership_protocol=RangeProtocol,
+        membership_protocol=_DEFAULT_ASSIGNORS,
         autocommit=True,
         auto_commit_interval_ms=100,
         heartbeat_interval_ms=3000,
@@ -227,7 +229,7 @@ def _check_assignors(group_protocol, server_assignor, assignors):
         raise ConfigurationError(
             'server_assignor requires group_protocol="consumer" or "auto"; "classic" uses membership_protocol'
         )
-    if group_protocol == "consumer" and [type(each) for each in assignors] != [RangeProtocol]:
+    if group_protocol == "consumer" and tuple(map(type, assignors)) not in (_DEFAULT_ASSIGNORS, (RangeProtocol,)):
         raise ConfigurationError(
             'membership_protocol does not apply to group_protocol="consumer", where the broker assigns partitions; '
             "remove it, or use server_assignor"

@@ -20,6 +20,7 @@ SIDE_LANE = group_offsets.LANE
 _TOO_LATE = errors.named("INVALID_REQUEST").code
 _REBALANCE = errors.named("REBALANCE_IN_PROGRESS").code
 _OTHER_GENERATION = errors.named("ILLEGAL_GENERATION").code
+_NO_COMMON_ASSIGNOR = errors.named("INCONSISTENT_GROUP_PROTOCOL").code
 
 
 class ClassicMember(BrokerMember):
@@ -62,6 +63,16 @@ class ClassicMember(BrokerMember):
 
     def _error(self, code):
         return errors.exception(code, about="group %s" % self._group.name)
+
+    def _join_error(self, code):
+        if code != _NO_COMMON_ASSIGNOR:
+            return self._error(code)
+        text = (
+            "the other members support none of this member's assignors (%s); add theirs to membership_protocol, such "
+            "as kiel.RoundRobinProtocol or kiel.CooperativeStickyProtocol (`kiel groups describe --json` shows it). "
+            "If the group is not a consumer group, use another group id"
+        )
+        return errors.exception(code, "group %s" % self._group.name, text % ", ".join(self._protocols))
 
     # -- requests
 
@@ -171,7 +182,7 @@ class ClassicMember(BrokerMember):
 
     def _read_join(self, action, response):
         if response.error_code:
-            return events.Failed(action.attempt, self._error(response.error_code), response.member_id)
+            return events.Failed(action.attempt, self._join_error(response.error_code), response.member_id)
         if response.protocol_name not in self._protocols:
             return events.Failed(
                 action.attempt,

@@ -27,6 +27,14 @@ def test_conflicting_settings_are_rejected(options, message):
 
 
 @pytest.mark.parametrize(
+    "assignors", [kiel.RangeProtocol, [kiel.RangeProtocol()], [kiel.RangeProtocol, kiel.RoundRobinProtocol]]
+)
+def test_consumer_protocol_accepts_default_assignors(assignors):
+    consumer = kiel.ManagedConsumer("localhost", "g", ["t"], group_protocol="consumer", membership_protocol=assignors)
+    assert consumer.group_protocol == "consumer"
+
+
+@pytest.mark.parametrize(
     "versions, level, lacking",
     [
         (KAFKA_2_0, 0, "ConsumerGroupHeartbeat"),

@@ -39,6 +39,8 @@ def value(text):
         return int(number.group(1).replace(",", "")) * UNITS[number.group(2)]
     if text == "required":
         return inspect.Parameter.empty
+    if "``, ``" in text:
+        return tuple(map(value, text.split(", ")))
     return getattr(kiel, text.strip("`"), None) or ast.literal_eval(text.strip("`"))
 
 
