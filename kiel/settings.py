@@ -9,6 +9,11 @@ import six
 from kiel import constants
 from kiel.exc import ConfigurationError, UnknownSettingError
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, TypeVar
+
+    Init = TypeVar("Init", bound=Callable[..., None])
+
 MOST_OFFSET = 2 ** 63 - 1
 
 # Kafka's limit on strings, in bytes
@@ -174,11 +179,36 @@ def refuse_unknown(kind, unknown, others=()):
     `others` are names of settings that it takes beside its own arguments.
     """
     name, known = sorted(unknown)[0], names(kind).union(others)
-    sought = name.replace(".", "_").lower()
+    sought = _normalized(name)
     same = _ELSEWHERE.get(sought)
     near = [same] if same in known else difflib.get_close_matches(sought, sorted(known), 1)
     hint = "; did you mean %s?" % near[0] if near else ""
     raise UnknownSettingError("%s has no setting %s%s" % (kind.__name__, name, hint))
+
+
+def _normalized(name):
+    # type: (str) -> str
+    return name.replace(".", "_").lower()
+
+
+def hints_required(init):
+    # type: (Init) -> Init
+    """Decorate a constructor, so that another client's name for a required argument raises UnknownSettingError.
+
+    Python would report the missing argument before the constructor sees ``bootstrap_servers`` or ``group_id``.
+    """
+    code = six.get_function_code(init)
+    required = code.co_varnames[1 : code.co_argcount - len(six.get_function_defaults(init) or ())]
+
+    @six.wraps(init)
+    def checked(self, *arguments, **options):
+        missing = set(required[len(arguments) :]).difference(options)
+        misnamed = [name for name in options if _ELSEWHERE.get(_normalized(name)) in missing]
+        if misnamed:
+            refuse_unknown(type(self), misnamed)
+        init(self, *arguments, **options)
+
+    return checked
 
 
 def function(name, value):

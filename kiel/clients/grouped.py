@@ -50,6 +50,7 @@ class GroupedConsumer(GroupConsumer):
     of BaseConsumer.
     """
 
+    @settings.hints_required
     def __init__(
         self,
         brokers,

@@ -72,6 +72,7 @@ class ManagedConsumer(GroupConsumer):
 
     _has_generations = True
 
+    @settings.hints_required
     def __init__(
         self,
         brokers,

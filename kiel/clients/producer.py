@@ -93,6 +93,7 @@ class Producer(Client):
         of :doc:`kiel.schemas </schemas>`
     """
 
+    @settings.hints_required
     def __init__(
         self,
         brokers,

@@ -1,8 +1,8 @@
 """SingleConsumer: all partitions of a topic, for a process that shares them with no other."""
 import datetime
-import functools
 import logging
 
+import six
 from tornado import gen
 
 from kiel import futures, settings
@@ -22,7 +22,7 @@ ORIGINAL_ARGUMENTS = "deserializer", "max_wait_time", "min_bytes", "max_bytes"
 def _accept_original_arguments(initialize):
     """Read the positional arguments in kiel 0.9's order if the second one is a deserializer or None."""
 
-    @functools.wraps(initialize)
+    @six.wraps(initialize)
     def accept(self, *arguments, **options):
         if len(arguments) > 1 and (arguments[1] is None or callable(arguments[1])):
             if len(arguments) > 1 + len(ORIGINAL_ARGUMENTS):
@@ -30,7 +30,6 @@ def _accept_original_arguments(initialize):
             return initialize(self, arguments[0], **dict(options, **dict(zip(ORIGINAL_ARGUMENTS, arguments[1:]))))
         return initialize(self, *arguments, **options)
 
-    accept.__wrapped__ = initialize
     return accept
 
 
@@ -59,6 +58,7 @@ class SingleConsumer(BaseConsumer):
     END = LATEST
 
     @_accept_original_arguments
+    @settings.hints_required
     def __init__(self, brokers, auto_offset_reset="earliest", partitions=None, **options):
         super(SingleConsumer, self).__init__(brokers, auto_offset_reset=auto_offset_reset, **options)
         self.partitions = None if partitions is None else _check_partitions(partitions)

@@ -5,9 +5,11 @@ import threading
 import time
 
 import pytest
+import six
 from tornado import gen
 from tornado.ioloop import IOLoop
 
+import kiel
 from kiel import Producer, SingleConsumer, clock, futures
 from kiel.clients.client import Client
 from kiel.cluster import REFRESHES_PER_SECOND
@@ -119,6 +121,30 @@ def test_a_setting_that_there_is_not(kind, name, near):
         error = pytest.raises(expected, kind, "kafka", **{name: 1})
     said = "%s has no setting %s" % (kind.__name__, name)
     assert str(error.value) == (said + "; did you mean %s?" % near if near else said)
+
+
+@pytest.mark.parametrize("kind", ["Producer", "SingleConsumer", "ManagedConsumer", "GroupedConsumer"] + (
+    ["Admin", "ShareConsumer"] if six.PY3 else []
+))
+@pytest.mark.parametrize("name", ["bootstrap_servers", "bootstrap.servers"])
+def test_bootstrap_servers_gets_a_hint(kind, name):
+    with pytest.raises(kiel.UnknownSettingError, match="%s has no setting %s; did you mean brokers" % (kind, name)):
+        getattr(kiel, kind)(**{name: "kafka"})
+
+
+def test_group_id_gets_a_hint():
+    with pytest.raises(kiel.UnknownSettingError, match=r"group_id; did you mean group\?"):
+        kiel.ManagedConsumer("kafka", topics=["orders"], group_id="billing")
+    with pytest.raises(TypeError, match="argument"):
+        kiel.ManagedConsumer("kafka", topics=["orders"])
+
+
+def test_subclass_may_accept_bootstrap_servers():
+    class Ported(Producer):
+        def __init__(self, **options):
+            super(Ported, self).__init__(options.pop("bootstrap_servers"), **options)
+
+    assert Ported(bootstrap_servers="kafka:1").brokers == [("kafka", 1)]
 
 
 def test_an_address_as_brokers_have_it_is_explained():

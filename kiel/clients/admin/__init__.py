@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Dict, List, Optional, Union
 
+from kiel import settings
 from kiel.clients.admin.access import AccessAdmin, Acl
 from kiel.clients.admin.brokers import Broker, BrokerAdmin, ClusterDescription, Feature, Reassignment
 from kiel.clients.admin.configs import Config, ConfigAdmin
@@ -37,6 +38,7 @@ class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, 
     :param zk_options: ZooKeeper options, as for GroupedConsumer
     """
 
+    @settings.hints_required
     def __init__(
         self,
         brokers: Union[str, List[str]],

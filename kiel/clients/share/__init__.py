@@ -55,6 +55,7 @@ class ShareConsumer(Client):
     The other arguments are those of :class:`~kiel.clients.client.Client`.
     """
 
+    @settings.hints_required
     def __init__(
         self,
         brokers: Union[str, Sequence[str]],

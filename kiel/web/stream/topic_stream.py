@@ -48,6 +48,7 @@ class TopicStream:
         keys, or None for no key. A browser then receives only the records for its handler's ``routing_keys()``
     """
 
+    @settings.hints_required
     def __init__(
         self, brokers: Any, topic: str, render: Optional[Callable[[Any], Optional[str]]] = None, latest: int = 100,
         kept: int = 10000, kept_bytes: int = 8 * 1024 * 1024, slow: str = SKIP,
