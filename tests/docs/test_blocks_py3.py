@@ -91,6 +91,22 @@ def test_a_member(application, code):
     assert application.has_handled_each_once()
 
 
+@plays("docs/migration.rst", "async def send(")
+def test_send_applies_backpressure(application, code):
+    async def scene():
+        send = (await application.play(code[0].replace("10000", "10")))["send"]
+        async with kiel.Producer(application.brokers) as producer:
+
+            async def one(number):
+                acknowledged = await send(producer, "events", number)
+                return producer.unsent_count, await acknowledged
+
+            return await asyncio.gather(*map(one, range(100)))
+
+    counts, results = zip(*asyncio.run(scene()))
+    assert max(counts) == 10 and len({(each.partition, each.offset) for each in results}) == 100
+
+
 @plays("docs/group_protocols.rst", "while serving:")
 def test_auto_selects_the_consumer_protocol(application, code, caplog):
     test_a_member(application, code)
