@@ -11,14 +11,13 @@ Each section holds one cluster's connection options, without the leading dashes.
     sasl-mechanism = SCRAM-SHA-512
     username = ann
 """
-import codecs
 import io
 import os
 import re
 
 from six.moves import configparser
 
-from kiel import settings
+from kiel import config_files, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -95,11 +94,8 @@ def _unquoted(value):
 def _read_lines(path):
     # type: (str) -> List[str]
     try:
-        with io.open(path, "rb") as source:
-            data = source.read()
-        # Windows PowerShell writes UTF-16.
-        encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-        return list(io.StringIO(data.decode(encoding), newline=None))
+        data = config_files.read(path)
+        return list(io.StringIO(data.decode(config_files.encoding_of(data)), newline=None))
     except EnvironmentError as error:
         reason = error.strerror
     except UnicodeError:

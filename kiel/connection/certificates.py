@@ -10,7 +10,7 @@ import threading
 import six
 from tornado import netutil
 
-from kiel import settings
+from kiel import config_files, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -20,6 +20,7 @@ log = logging.getLogger(__name__)
 
 PEM_OPTIONS = ("ca_certs", "certfile", "keyfile")
 PEM_MARKER = "-----BEGIN "
+PEM_LIMIT_MIB = 16
 
 _PEM_BLOCK = re.compile(r"(-----BEGIN [A-Z0-9 ]+-----)([A-Za-z0-9+/=\s]*)(-----END [A-Z0-9 ]+-----)")
 _ENCRYPTED = 'the key is encrypted; set "password" (ssl.key.password)'
@@ -53,7 +54,7 @@ class CertificateLoader(object):
             raise ConfigurationError(
                 "%s: %s must be a path or PEM text, not %s" % (self._name, key, settings.describe(value))
             )
-        text = value.decode("latin-1") if isinstance(value, bytes) else value
+        text = decode_pem(value) if isinstance(value, bytes) else value
         if PEM_MARKER in text:
             self._texts[key] = _normalize_pem(text)
         else:
@@ -118,7 +119,8 @@ class CertificateLoader(object):
         elif ca_path and os.path.isdir(ca_path):
             context.load_verify_locations(capath=ca_path)
         else:
-            context.load_verify_locations(ca_path, cadata=self._texts.get("ca_certs"))
+            text = self._text("ca_certs")
+            context.load_verify_locations(ca_path if text is None else None, cadata=text)
         with self._as_file("certfile") as certfile, self._as_file("keyfile") as keyfile:
             try:
                 if certfile is not None:
@@ -138,18 +140,42 @@ class CertificateLoader(object):
             self._options["password"] = self._ask_password()
         return six.ensure_binary(self._options["password"])
 
+    def _text(self, key):
+        # type: (str) -> Optional[str]
+        """Return the option's PEM text, or None if it is unset or OpenSSL can read its file directly."""
+        # A pipe can be read only once.
+        if key not in self._paths or not os.path.isfile(self._paths[key]):
+            return self._texts.get(key)
+        data = config_files.read(self._paths[key], PEM_LIMIT_MIB)
+        return None if config_files.encoding_of(data) == "utf-8" else _normalize_pem(decode_pem(data))
+
     @contextlib.contextmanager
     def _as_file(self, key):
         # type: (str) -> Iterator[Optional[str]]
         """Yield the option's path, or None. The ssl module loads keys only from files."""
-        if key not in self._texts:
+        text = self._text(key)
+        if text is None:
             yield self._paths.get(key)
-            return
-        in_memory = hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
-        with os.fdopen(os.memfd_create(key), "wb") if in_memory else tempfile.NamedTemporaryFile() as target:
-            target.write(self._texts[key].encode("ascii"))
-            target.flush()
-            yield "/proc/self/fd/%d" % target.fileno() if in_memory else target.name
+        elif hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
+            with os.fdopen(os.memfd_create(key), "wb") as target:
+                target.write(text.encode("ascii"))
+                target.flush()
+                yield "/proc/self/fd/%d" % target.fileno()
+        else:
+            # Windows cannot reopen a NamedTemporaryFile while it is open.
+            descriptor, path = tempfile.mkstemp()
+            try:
+                with os.fdopen(descriptor, "wb") as target:
+                    target.write(text.encode("ascii"))
+                yield path
+            finally:
+                os.remove(path)
+
+
+def decode_pem(data):
+    # type: (bytes) -> str
+    """Decode the contents of a PEM file. Only its comments can have characters that are not ASCII."""
+    return data.decode(config_files.encoding_of(data), "replace")
 
 
 def _normalize_pem(text):

@@ -4,7 +4,7 @@ import re
 
 import six
 
-from kiel import settings
+from kiel import constants, settings
 from kiel.clients.client import Client
 from kiel.exc import ConfigurationError, text_of
 from kiel.properties import security
@@ -19,6 +19,9 @@ _TEXT, _NUMBER = PropertyFile.take, PropertyFile.take_number
 
 # About 25 days. This replaces a disabled timeout or interval.
 _LONGEST_MS = 2**31 - 1
+
+# The consumers' default prefetch_bytes, which no property sets.
+_PREFETCH_BYTES = 16 * 1024 * 1024
 
 
 def _choice(*same, **others):
@@ -136,6 +139,8 @@ def _convert(source, client, overrides):
             found[setting] = row[0](source, *row[1:])
         elif source.take(*row[1:]):
             log.info("property %s is overridden or does not apply to this client", row[1])
+    if found.get("max_bytes"):
+        found["max_bytes"] = _cap_fetch_size(found["max_bytes"], client, overrides)
     protocol = _choice("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")(source, "security.protocol") or "PLAINTEXT"
     if found.get("brokers"):
         if any(each.upper() != protocol for each in _PROTOCOL_PREFIX.findall(found["brokers"])):
@@ -152,3 +157,14 @@ def _convert(source, client, overrides):
     if not overrides.get("brokers", found.get("brokers")):
         raise ConfigurationError("the file has no bootstrap.servers; add it, or pass brokers= (--brokers)")
     return found
+
+
+def _cap_fetch_size(size, client, overrides):
+    # type: (int, Any, Dict[str, Any]) -> int
+    """Return the largest max_bytes up to `size` that `client` accepts. Larger records are still delivered."""
+    most = constants.MAX_FRAME_BYTES // 2
+    if "prefetch_bytes" in settings.names(client):
+        most = min(most, settings.whole("prefetch_bytes", overrides.get("prefetch_bytes", _PREFETCH_BYTES), 1))
+    if size > most:
+        log.info("reduced the fetch size per partition from %d to %d bytes; larger records are still read", size, most)
+    return min(size, most)

@@ -5,7 +5,7 @@ import re
 import javaproperties
 import six
 
-from kiel import settings
+from kiel import config_files, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -26,17 +26,16 @@ class PropertyFile(object):
     def __init__(self, path):
         # type: (Any) -> None
         try:
-            with open(os.path.expanduser(path), "rb") as source:
-                data = source.read()
+            data = config_files.read(os.path.expanduser(path))
         except (EnvironmentError, AttributeError, TypeError, ValueError) as error:
             reason = getattr(error, "strerror", None) or "expected a path"
             six.raise_from(ConfigurationError("cannot read the file: %s" % reason), None)
-        if b"\0" in data:
-            raise ConfigurationError("this is not a text file in UTF-8 or ISO 8859-1")
         try:
-            text = data.decode("utf-8-sig")
+            text = data.decode(config_files.encoding_of(data))
         except UnicodeError:
             text = data.decode("latin-1")
+        if "\0" in text:
+            raise ConfigurationError("this is not a text file in UTF-8, UTF-16 or ISO 8859-1")
         try:
             parsed = javaproperties.loads(_LITERAL_LINE.sub(lambda line: line.group().replace("\\", "\\\\"), text))
         except ValueError:

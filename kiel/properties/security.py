@@ -5,8 +5,8 @@ import ssl
 
 import six
 
-from kiel import sasl, settings
-from kiel.connection.certificates import PEM_MARKER
+from kiel import config_files, sasl, settings
+from kiel.connection.certificates import PEM_LIMIT_MIB, PEM_MARKER, decode_pem
 from kiel.exc import ConfigurationError
 from kiel.properties.property_file import BOOLEANS
 
@@ -26,7 +26,11 @@ _CONVERSIONS = {
 }
 
 # A JAAS entry is: LoginModule flag name=value ... ;
-_JAAS_OPTION = r"""([\w.$-]+)\s*=\s*("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s"';=]+(?=[\s;]|\Z))\s*"""
+_JAAS_QUOTED = r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'"""
+_JAAS_UNQUOTED = r"""[^\s"';=]+(?=[\s;]|\Z)"""
+_JAAS_OPTION = r"(%s|[\w.$-]+)\s*=\s*(%s|%s)\s*" % (_JAAS_QUOTED, _JAAS_QUOTED, _JAAS_UNQUOTED)
+# The group matches the values, in which // and /* start no comment.
+_JAAS_COMMENT = re.compile(r"(%s|=\s*(?!/\*|//\s)%s)|//.*|/\*[\s\S]*?(?:\*/|\Z)" % (_JAAS_QUOTED, _JAAS_UNQUOTED))
 _JAAS_ENTRY = re.compile(r"(?i)[\w.$]+\s+(?:required|requisite|sufficient|optional)\s*((?:%s)*);?\Z" % _JAAS_OPTION)
 _JAAS_ESCAPES = dict(zip("abfnrtv", "\a\b\f\n\r\t\v"))
 
@@ -64,12 +68,13 @@ def _pem_store(source, store):
     if path is None:
         return None
     try:
-        with open(os.path.expanduser(path), "rb") as stream:
-            if PEM_MARKER.encode("ascii") in stream.read():
-                return path
-    except (EnvironmentError, TypeError, ValueError):
+        if PEM_MARKER in decode_pem(config_files.read(os.path.expanduser(path), PEM_LIMIT_MIB)):
+            return path
+    except (EnvironmentError, TypeError, ValueError) as error:
         if not path.lower().endswith((".jks", ".p12", ".pfx")):
-            six.raise_from(ConfigurationError("%s: cannot read %s" % (name, settings.describe_path(path))), None)
+            reason = getattr(error, "strerror", None) or "invalid path"
+            text = "%s: cannot read %s: %s" % (name, settings.describe_path(path), reason)
+            six.raise_from(ConfigurationError(text), None)
     raise ConfigurationError(
         "%s must be a PEM file; JKS and PKCS12 are not supported. Convert it with %s" % (name, _CONVERSIONS[store])
     )
@@ -122,13 +127,19 @@ def _jaas_options(text):
     """Return the options of the login module in ``sasl.jaas.config``."""
     if text is None:
         return {}
-    entry = _JAAS_ENTRY.match(text)
+    code = _JAAS_COMMENT.sub(lambda match: match.group(1) or " ", text).strip()
+    if code != text and not code.endswith(";"):
+        raise ConfigurationError(
+            "sasl.jaas.config must end with a semicolon outside comments; a // comment includes all continued lines, "
+            "so use /* ... */"
+        )
+    entry = _JAAS_ENTRY.match(code)
     if entry is None:
         raise ConfigurationError(
             'sasl.jaas.config must be one entry of the form LoginModule required name="value" ...; '
             "end each continued line with a backslash"
         )
-    return {name: _unquote(value) for name, value in re.findall(_JAAS_OPTION, entry.group(1))}
+    return {_unquote(name): _unquote(value) for name, value in re.findall(_JAAS_OPTION, entry.group(1))}
 
 
 def _unquote(value):

@@ -147,3 +147,10 @@ def test_help_starts_with_example_and_own_options(parser):
 )
 def test_messages_name_flags(text, expected):
     assert error_rewriting.with_flags(text) == expected
+
+
+def test_huge_config_file_is_refused_unread(ini, kiel_cli):
+    with ini.open("wb") as huge:
+        huge.truncate(2**36)
+    status, _, errors = kiel_cli(None, "topics", "list")
+    assert status == 1 and "kiel.ini" in errors and "larger than 1 MiB" in errors

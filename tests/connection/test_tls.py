@@ -170,6 +170,40 @@ def test_pem_text_with_encrypted_key(authority, convert, in_memory, monkeypatch)
         tls.context("ssl_options", dict(options, password="wrong"))
 
 
+@pytest.mark.parametrize("as_path", [True, False])
+@on_loop()
+def test_utf16_pem(authority, tmpdir, as_path):
+    options = {}
+    for key, original in ("ca_certs", authority.path), ("certfile", authority.issue("client")):
+        with open(original, "rb") as source:
+            data = source.read().decode("ascii").replace("\n", "\r\n").encode("utf-16")
+        tmpdir.join(key).write_binary(data)
+        options[key] = str(tmpdir.join(key)) if as_path else data
+    with secured(authority.issue("server"), clients=authority) as broker:
+        (yield connect(broker, options)).close()
+
+
+@pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="lists open files through /proc")
+def test_temporary_key_file_is_private_closed_and_removed(authority, tmpdir, monkeypatch):
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr("tempfile.tempdir", str(tmpdir))
+    with open(authority.issue("client", password=six.b(PASSWORD))) as client:
+        options = {"certfile": client.read()}
+    seen = []
+
+    def ask_password():
+        (path,) = tmpdir.listdir()
+        open_files = [os.path.realpath("/proc/self/fd/" + each) for each in os.listdir("/proc/self/fd")]
+        # Windows would refuse to reopen the file if kiel still had it open. The one descriptor is OpenSSL's.
+        seen.append((path.stat().mode & 0o777, open_files.count(str(path.realpath()))))
+        return PASSWORD
+
+    tls.context("ssl_options", options, ask_password)
+    with pytest.raises(ConfigurationError, match="the key is encrypted"):
+        tls.context("ssl_options", options)
+    assert seen == [(0o600, 1)] and tmpdir.listdir() == []
+
+
 @on_loop()
 def test_new_connection_uses_renewed_files(tmpdir, logbook):
     old = Authority(str(tmpdir))

@@ -2,12 +2,15 @@
 import ssl
 
 import pytest
+import six
 
 import kiel
 from kiel import properties
+from kiel.connection import tls
 from tests.support.certificates import Authority
 from tests.support.secrets import PASSWORD, found_in
 
+MIB = 1024 * 1024
 BROKERS = "bootstrap.servers=a:1\n"
 PLAIN = BROKERS + "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n"
 JAAS = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required "
@@ -32,7 +35,12 @@ def load(tmpdir, monkeypatch):
     (JAAS + r'username = ann password="a\\"b\\\\c username=d";', "ann", r'a"b\c username=d'),
     (JAAS + u'username="\\u00e4" password="\xf6";', u"\xe4", u"\xf6"),
     ("sasl.password=a\\user#\\\nsasl.username=ann\n", "ann", "a\\user#\\"),
-], ids=["single quotes", "continued lines", "escapes", "unicode", "librdkafka"])  # fmt: skip
+    (JAAS + '/* username="old" */ username=ann /* Ann\'s */ password="a//b/*c*/"; // "rotated"', "ann", "a//b/*c*/"),
+    (JAAS + '// Ann\'s\\n username = a//b password = /* new */ "c";', "a//b", "c"),
+    (JAAS + "\"username\"=\"ann\" 'password' = 'b';", "ann", "b"),
+], ids=[
+    "single quotes", "continued lines", "escapes", "unicode", "librdkafka", "comments", "line comment", "quoted names",
+])  # fmt: skip
 def test_credentials_are_read_exactly(load, text, username, password):
     found = load(u"\ufeff# comment\n" + PLAIN + text)
     assert found["ssl_options"] is True
@@ -61,6 +69,44 @@ def test_each_client_gets_its_own_settings(load):
 ])  # fmt: skip
 def test_disabled_and_zero_limits_become_the_nearest_valid_value(load, line, setting, value):
     assert getattr(kiel.Producer(**load(BROKERS + line, kiel.Producer)), setting) == value
+
+
+@pytest.mark.parametrize("size, overrides, expected", [
+    (2 * MIB, {}, 2 * MIB),
+    (20 * MIB, {}, 16 * MIB),
+    (20 * MIB, {"prefetch_bytes": 32 * MIB}, 20 * MIB),
+    (2 * MIB, {"prefetch_bytes": MIB}, MIB),
+    (2**31 - 1, {"prefetch_bytes": 1024 * MIB}, 50 * MIB),
+])  # fmt: skip
+def test_large_fetch_size_is_capped(load, size, overrides, expected):
+    found = load(BROKERS + "max.partition.fetch.bytes=%d" % size, kiel.SingleConsumer, **overrides)
+    assert kiel.SingleConsumer(**found).max_bytes == expected
+
+
+@pytest.mark.skipif(six.PY2, reason="ShareConsumer requires Python 3")
+def test_share_consumer_has_no_prefetch_limit(load):
+    found = load(BROKERS + "fetch.message.max.bytes=%d" % (64 * MIB), kiel.ShareConsumer, group="g", topics=["t"])
+    assert kiel.ShareConsumer(**found).max_bytes == 50 * MIB
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+def test_files_as_windows_saves_them(load, tmpdir, encoding):
+    Authority(str(tmpdir), "ca").issue("client")
+    for path in tmpdir.join("ca.pem"), tmpdir.join("client.pem"):
+        path.write_binary((u"Alias name: \xe4\n" + path.read()).replace("\n", "\r\n").encode(encoding))
+    text = TLS + u"client.id=\xe4\nssl.truststore.location=~/ca.pem\nssl.keystore.location=~/client.pem\n"
+    found = load(text.replace("\n", "\r\n").encode(encoding))
+    assert found["client_id"] == u"\xe4" and len(tls.context("ssl_options", found["ssl_options"]).get_ca_certs()) == 1
+
+
+def test_huge_files_are_refused_unread(load, tmpdir):
+    with tmpdir.join("huge.pem").open("wb") as huge:
+        huge.truncate(2**36)
+    with pytest.raises(kiel.ConfigurationError, match="larger than 1 MiB"):
+        properties.load("~/huge.pem")
+    for name in "ssl.truststore.location", "ssl.ca.location", "ssl.certificate.location":
+        with pytest.raises(kiel.ConfigurationError, match="larger than 16 MiB"):
+            kiel.Producer(**load(TLS + name + "=~/huge.pem"))
 
 
 def test_pipelining_and_group_protocol_properties(load):
@@ -118,7 +164,8 @@ def test_kerberos_options(load):
     ("bootstrap.servers=", "no bootstrap.servers"),
     ("config.providers=file", "config.providers is not supported"),
     ("client.id=\\u" + PASSWORD, "escape"),
-    (u"acks=1".encode("utf-16"), "not a text file"),
+    (PLAIN + JAAS + 'username=a password=%s // note \\\n tokenauth=true;' % PASSWORD, "semicolon outside comments"),
+    (b"PK\x03\x04\0\0", "not a text file"),
 ], ids=lambda value: "")  # fmt: skip
 def test_error_names_the_problem_but_no_value(load, text, hint):
     with pytest.raises(kiel.ConfigurationError, match="client.properties.*" + hint) as raised:
