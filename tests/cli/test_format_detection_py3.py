@@ -254,7 +254,33 @@ def test_a_first_row_of_many_lines():
 
 
 def test_a_table_of_one_column():
-    assert documents("name\nAnn\nBob\n") == [{"name": "Ann"}, {"name": "Bob"}]
+    assert documents("name\nAnn\n  \nBob\n") == [{"name": "Ann"}, {"name": "Bob"}]
+
+
+@pytest.mark.parametrize("step", [None, 1])
+def test_title_above_one_column_is_not_the_header(step):
+    text = "Subscribers\n\nname\nAnn\nBob\n"
+    assert "--header-line 1, or --header-line 3" in failure(text, "people.csv", step=step)
+    assert documents(text, header=3) == [{"name": "Ann"}, {"name": "Bob"}]
+    assert documents("name\n\nAnn\nBob\n", header=1) == [{"name": "Ann"}, {"name": "Bob"}]
+    assert documents("name\r\r\nAnn\r\r\nBob\r\r\n") == [{"name": "Ann"}, {"name": "Bob"}]
+
+
+@pytest.mark.parametrize("names", [["Ann", "Bob;Rob", "Cid"], ["Ann", "Bob", "Cid|Sid"]])
+def test_delimiter_in_a_few_values_of_one_column(names):
+    assert documents("\n".join(["name"] + names)) == [{"name": name} for name in names]
+
+
+@pytest.mark.parametrize("rows", ["Ann;Anna\nBob;Rob", "Ann\nBob;Rob", "Ann\nBob\n\nCid;Sid"])
+def test_advised_header_line_keeps_all_rows_of_one_column(rows):
+    text = "name\n%s\n" % rows
+    assert "as in --header-line 1," in failure(text, "people.csv")
+    assert documents(text, header=1) == [{"name": name} for name in rows.split()]
+
+
+def test_unquoted_comma_in_one_column_rejects_only_its_row():
+    sent, _, _, ((line, cause),) = read("name\nAnn\nRoe, Bob\nCid\n", "people.csv")
+    assert (len(sent), line) == (2, 3) and "quote the value" in cause
 
 
 def test_a_header_alone_has_no_records():
@@ -270,19 +296,46 @@ def test_a_row_that_does_not_fit_is_refused_with_its_line():
     ]
 
 
-def test_a_quote_that_is_not_closed_costs_its_own_line_alone():
-    for step in (None, 1, 9):
-        found = read('id,name\n1,"Ann\n2,Bob\n3,"Cid"\n4,"Dan"\n', "people.csv", step)
-        assert [json.loads(value)["id"] for value in found[0]] == ["2", "3", "4"]
-        assert [line for line, _ in found[3]] == [2]
-        assert found[3][0][1].startswith("unclosed quote")
-
-
-def test_a_quote_that_is_never_closed_ends_somewhere(monkeypatch):
+@pytest.mark.parametrize("step", [None, 1, 9])
+@pytest.mark.parametrize("before", ["", "0,Zoe\n"])
+@pytest.mark.parametrize(
+    "row",
+    [
+        '1,"Ann" Lee',
+        '1,"Ann\n8,inner\n9,inner" Lee',
+        '1,"Ann\nsaid "hi", and\n8,inner\nleft"',
+        '1,"Ann "the" best\n8,inner\nLee"',
+        '"1"x,"Ann\n8,inner\n"',
+        '1,"%s\n8,""inner""\n9,inner\n"' % ("x" * 101),
+        '1,"Ann\n%s"' % ("8,inner\n" * 30),
+    ],
+    ids=range(7),
+)
+def test_lines_of_a_rejected_row_are_not_rows(row, before, step, monkeypatch):
     monkeypatch.setattr(csv_to_json, "LONGEST_CELL", 100)
-    text = 'id,name\n1,"Ann\n' + "2,Bob\n" * 100
-    found = read(text, "people.csv", 50)
-    assert len(found[0]) == 100 and [line for line, _ in found[3]] == [2]
+    text = "id,name\n%s%s\n2,Bob\n" % (before, row)
+    sent, _, lines, ((line, cause),) = read(text, "people.csv", step)
+    assert [json.loads(value)["name"] for value in sent] == ["Zoe"] * bool(before) + ["Bob"]
+    assert (line, lines[-1]) == (3 if before else 2, text.count("\n"))
+    assert ("next %d line" % row.count("\n") in cause) == ("\n" in row)
+
+
+@pytest.mark.parametrize("step", [None, 1, 9])
+@pytest.mark.parametrize("rest", ["3,Cid\n4,Dan\n5,Eve\n", '3,"Cid"\n4,"Dan\n5,inner"\n'])
+def test_unclosed_quote_rejects_the_rest_of_the_file(rest, step):
+    sent, _, _, ((line, cause),) = read('id,name\n1,Ann\n2,"Bob\n' + rest, "people.csv", step)
+    assert [json.loads(value) for value in sent] == [ANN]
+    assert line == 3 and cause.startswith("unclosed quote") and "next 3 line" in cause
+
+
+@pytest.mark.parametrize("start, line", [('id,name\n1,"Ann\n', 2), ('"id,name\n', 1)])
+def test_unclosed_quote_in_an_endless_pipe_is_reported(monkeypatch, start, line):
+    monkeypatch.setattr(csv_to_json, "LONGEST_CELL", 100)
+    monkeypatch.setattr(csv_to_json, "LONGEST_LINE", 1000)
+    reader = format_detection.Reader("standard input", format_detection.Settings(format="csv"))
+    with pytest.raises(UsageError, match="line %d: unclosed quote" % line):
+        for chunk in [start] + ["2,Bob\n" * 10] * 30:
+            assert not reader.read(chunk.encode(), False).values
 
 
 @pytest.mark.parametrize(
@@ -305,6 +358,7 @@ def test_what_is_ambiguous_is_not_guessed_at(text, part):
 
 def test_what_is_ambiguous_can_be_named():
     assert documents("People\n" + TABLE, header=2) == [ANN, BOB]
+    assert read("People\n2024\n\n" + TABLE, "people.csv", header=2)[2] == [5, 6]
     assert documents("People, 2024\nid,name,age\n1,Ann,7\n", header=2) == [{"id": "1", "name": "Ann", "age": "7"}]
     assert documents("name\nDoe, Ann\nRoe, Bob\n", delimiter="\t") == [{"name": "Doe, Ann"}, {"name": "Roe, Bob"}]
     assert documents(",name\na,Ann\n", header=1) == [{"index": "a", "name": "Ann"}]

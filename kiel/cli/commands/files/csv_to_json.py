@@ -13,6 +13,7 @@ import re
 from typing import Iterator, List, NamedTuple, Optional, Tuple
 
 from kiel.cli.commands.files.line_formats import NOTHING, Pair, Records, Refused, records_of, shown, to_bytes
+from kiel.cli.commands.files.text_decoding import LONGEST_LINE
 from kiel.exc import UsageError
 
 # The delimiters that spreadsheets use.
@@ -21,7 +22,7 @@ DELIMITERS = ",;\t|"
 # The number of lines sampled to detect the header.
 SAMPLE = 200
 
-# A larger cell is assumed to have an unclosed quote.
+# A row with a larger cell is rejected.
 LONGEST_CELL = 1024 * 1024
 
 # A cell with only these characters is a number or a date, not a column name.
@@ -36,8 +37,44 @@ class _NeedMoreInput(Exception):
     """The next line has not been read yet."""
 
 
+class InvalidRow:
+    """A row with a quoting error or an oversized cell. It finds its own end, so that no line of it becomes a row.
+
+    The row ``is_open`` while a quoted cell continues, or while its quotes are unbalanced, as when a cell has
+    unescaped ones.
+    """
+
+    def __init__(self, error: csv.Error, first_line: str, delimiter: str, is_spaced: bool) -> None:
+        reason = "unclosed quote, or text after a closing quote (%s)" % error
+        if "field limit" in str(error):
+            reason = "unclosed quote, or a cell of more than %d characters" % LONGEST_CELL
+        self._text = "%s: %s" % (reason, shown(first_line.rstrip("\n")))
+        # The group is empty if the cell continues on the next line.
+        start = "(?:^|%s)%s" % (re.escape(delimiter), " *" if is_spaced else "")
+        self._quoted_cell = re.compile(start + '"[^"]*(?:""[^"]*)*("?)')
+        self._is_quoted = False
+        self._quotes = self._line_count = self.size = 0
+        self.is_open = True
+
+    def extend(self, lines: List[str], index: int) -> int:
+        """Take this row's lines from `index` on, and return the index after them."""
+        while self.is_open and index < len(lines):
+            line = lines[index]
+            self._is_quoted = "" in self._quoted_cell.findall('"' * self._is_quoted + line)
+            self._quotes += line.count('"')
+            self.is_open = self._is_quoted or self._quotes % 2 == 1
+            self._line_count += 1
+            self.size += len(line)
+            index += 1
+        return index
+
+    def __str__(self) -> str:
+        more = self._line_count - 1
+        return self._text + ("; also skipped the next %d line(s), which may belong to this row" % more if more else "")
+
+
 # (index of the first line, index after the last line, cells, parse error or None)
-RowParts = Tuple[int, int, List[str], Optional[str]]
+RowParts = Tuple[int, int, List[str], Optional[InvalidRow]]
 
 
 class CsvRow(NamedTuple):
@@ -46,7 +83,7 @@ class CsvRow(NamedTuple):
     begin: int
     end: int
     cells: List[str]
-    error: Optional[str]
+    error: Optional[InvalidRow]
 
     @property
     def filled(self) -> int:
@@ -68,10 +105,7 @@ def _with_end(lines: List[str], begin: int, is_last: bool) -> Iterator[str]:
 
 
 def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
-    """Yield the rows in `lines`, except for an incomplete final row.
-
-    A quoting error rejects only the row's first line. Parsing resumes at the next line.
-    """
+    """Yield the rows in `lines`. An incomplete final row is omitted, unless it is already invalid."""
     begin = 0
     csv.field_size_limit(LONGEST_CELL)
     while begin < len(lines):
@@ -88,9 +122,10 @@ def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = Fals
         except _NeedMoreInput:
             return
         except csv.Error as error:
-            text = "unclosed quote, or text after a closing quote (%s): %s"
-            yield begin, begin + 1, [], text % (error, shown(lines[begin].rstrip("\n")))
-            begin += 1
+            invalid = InvalidRow(error, lines[begin], delimiter, is_spaced)
+            end = invalid.extend(lines, begin)
+            yield begin, end, [], invalid
+            begin = end
 
 
 class CsvParser:
@@ -102,6 +137,8 @@ class CsvParser:
         # The buffered lines that do not form a complete row yet, and the line number of the first.
         self._lines: List[str] = []
         self._first = 1
+        # (line number, row) of an invalid row that continues beyond the lines read so far
+        self._unfinished: Optional[Tuple[int, RowParts]] = None
         self._is_begun = self._is_spaced = False
         self._width = self._key_at = 0
         self._template = ""
@@ -118,15 +155,30 @@ class CsvParser:
             self._is_begun = self._begin(is_last)
             if not self._is_begun:
                 return NOTHING
-        found, first = list(rows(self._lines, is_last, self._delimiter or ",", self._is_spaced)), self._first
-        if found:
-            self._drop(found[-1][1])
-        return records_of([(first + row[0], row) for row in found], self._make, self._key is not None)
+        return records_of(self._take_rows(is_last), self._make, self._key is not None)
+
+    def _take_rows(self, is_last: bool) -> List[Tuple[int, RowParts]]:
+        """Remove the complete rows from the buffer, and return each with its line number."""
+        found = []
+        if self._unfinished is not None:
+            number, (_, _, _, invalid) = self._unfinished
+            assert invalid is not None
+            if invalid.size > LONGEST_LINE:
+                raise UsageError("line %d: %s; stopped reading" % (number, invalid))
+            self._drop(invalid.extend(self._lines, 0))
+            found.append(self._unfinished)
+        parsed = list(rows(self._lines, is_last, self._delimiter or ",", self._is_spaced))
+        found += [(self._first + row[0], row) for row in parsed]
+        if parsed:
+            self._drop(parsed[-1][1])
+        invalid = found[-1][1][3] if found else None
+        self._unfinished = found.pop() if invalid is not None and invalid.is_open and not is_last else None
+        return found
 
     def _make(self, row: RowParts) -> Optional[Pair]:
         _, _, cells, error = row
         if error is not None:
-            raise Refused(error)
+            raise Refused(str(error))
         width = self._width
         if len(cells) != width:
             if not "".join(cells).strip():
@@ -134,9 +186,11 @@ class CsvParser:
             if len(cells) < width or any(cells[width:]):
                 what = "the row has %d column%s but the header has %d: %s"
                 text = shown((self._delimiter or ",").join(cells))
+                if width == 1:
+                    text += "; quote the value, or set a --delimiter that it does not contain"
                 raise Refused(what % (len(cells), "" if len(cells) == 1 else "s", width, text))
             cells = cells[:width]
-        elif not any(cells):
+        elif not any(cells) or (width == 1 and cells[0].isspace()):
             return None
         value = to_bytes(self._template % tuple(map(_to_json, cells)), self._encoding)
         return None if self._key is None else cells[self._key_at].encode("utf-8"), value
@@ -160,7 +214,7 @@ class CsvParser:
         found = self._find(self._lines[:SAMPLE], is_last and len(self._lines) <= SAMPLE)
         if found is None and len(self._lines) > SAMPLE:
             # One of the first rows extends beyond the sample.
-            found = self._find(self._lines, is_last)
+            found = self._find(self._lines, is_last or sum(map(len, self._lines)) > 2 * LONGEST_CELL)
         if found is not None:
             self._use_header(found)
         return found is not None
@@ -176,10 +230,18 @@ class CsvParser:
             for each in self._delimiter or DELIMITERS
         }
         headers = [header for header in itertools.starmap(_header, tables.items()) if header is not None]
+        if self._header is not None:
+            # --header-line names the header, or a title that clearly precedes a table.
+            headers = [
+                header for header in headers
+                if header.row is tables[header.delimiter][0]
+                or header.is_fitting and _is_clear(header, tables[header.delimiter])
+            ]  # fmt: skip
         if not (is_all or any(header.is_followed for header in headers)):
             # Wait for two rows before assuming a single column.
             if headers or min(map(len, tables.values())) < 2:
                 return None
+        headers = [header for header in headers if not _is_value(header, tables[header.delimiter])]
         pool = [header for header in headers if header.is_fitting] or headers
         first = min((header.row.begin for header in pool), default=0)
         pool = [header for header in pool if header.row.begin == first]
@@ -188,36 +250,33 @@ class CsvParser:
             text = "the delimiter in line %d could be %s; set --delimiter"
             raise UsageError(text % (self._first + first, between))
         if pool:
-            self._check_unambiguous(pool[0], tables[pool[0].delimiter], sample)
+            table = tables[pool[0].delimiter]
+            if self._header is None and not _is_clear(pool[0], table):
+                raise self._ambiguous(pool[0].row, table, sample)
             return pool[0]
-        delimiter, table = next(iter(tables.items()))
+        return self._single_column(*next(iter(tables.items())), sample, is_all)
+
+    def _single_column(self, delimiter: str, table: List[CsvRow], sample: List[str], is_all: bool) -> Optional[_Header]:
+        """Return the header of a table that no delimiter splits, or None if there are too few rows to detect it."""
         if table and table[0].error is not None:
             raise UsageError("line %d: %s" % (self._first + table[0].begin, table[0].error))
+        blank_lines = [below.begin - above.end for above, below in zip(table, table[1:3])]
+        if self._header is None and blank_lines and blank_lines[0]:
+            # Unless all rows are spaced out, the first is either a title, or a header above an empty value.
+            if len(blank_lines) < 2 and not is_all:
+                return None
+            if blank_lines[0] > blank_lines[-1]:
+                raise self._ambiguous(table[1], table, sample)
         return _Header(delimiter, table[0], True, True) if table else None
 
-    def _check_unambiguous(self, header: _Header, table: List[CsvRow], sample: List[str]) -> None:
-        """Raise UsageError if the header line is ambiguous."""
-        if self._header is not None and header.row is table[0]:
-            return
-        row = header.row
-        above = table[: table.index(row)]
-        is_numbers = [not cell.strip(_OF_NUMBERS) for cell in row.cells if cell.strip()]
-        if above:
-            # A title is either the only value in a full-width row, or separated from the table by a blank line.
-            is_apart = len(above[-1].cells) == len(row.cells) or above[-1].end < row.begin
-            is_clear = is_apart and not any(is_numbers)
-        elif row.filled == 1:
-            # Unless index numbers or dates follow, this may be a title above the last column.
-            is_clear = not any(cell.strip(_OF_NUMBERS) for each in table[1:2] for cell in each.cells[:1])
-        else:
-            # pandas numbers the columns of a DataFrame that has no column names.
-            is_clear = not all(is_numbers) or row.cells == ["", *map(str, range(len(row.cells) - 1))]
-        if not is_clear or (header.is_followed and not header.is_fitting):
-            shown_lines = "; ".join(
-                "line %d: %s" % (self._first + each.begin, shown(sample[each.begin].rstrip("\n"))) for each in table[:3]
-            )
-            text = "cannot detect the CSV header; specify it, as in --header-line %d (%s)"
-            raise UsageError(text % (self._first + row.begin, shown_lines))
+    def _ambiguous(self, candidate: CsvRow, table: List[CsvRow], sample: List[str]) -> UsageError:
+        advice = "--header-line %d" % (self._first + table[0].begin)
+        if candidate is not table[0]:
+            advice += ", or --header-line %d to skip the lines above that one" % (self._first + candidate.begin)
+        lines = "; ".join(
+            "line %d: %s" % (self._first + each.begin, shown(sample[each.begin].rstrip("\n"))) for each in table[:3]
+        )
+        return UsageError("cannot detect the CSV header; specify it, as in %s (%s)" % (advice, lines))
 
     def _use_header(self, header: _Header) -> None:
         line, number = self._lines[header.row.begin], self._first + header.row.begin
@@ -269,3 +328,32 @@ def _header(delimiter: str, table: List[CsvRow]) -> Optional[_Header]:
     after, width = table[position + 1 :], len(_trimmed(table[position].cells))
     fitting = sum(1 for row in after if len(row.cells) >= width and not any(row.cells[width:]))
     return _Header(delimiter, table[position], bool(after), 0 < len(after) <= 2 * fitting)
+
+
+def _is_value(header: _Header, table: List[CsvRow]) -> bool:
+    """Whether the candidate is one of the few values in a single column that contain its delimiter."""
+    position = table.index(header.row)
+    if header.is_fitting or position == 0 or table[position - 1].end < header.row.begin:
+        return False
+    return 2 * sum(len(row.cells) > 1 for row in table) < len(table) - 1
+
+
+def _is_clear(header: _Header, table: List[CsvRow]) -> bool:
+    """Whether the candidate is certainly the header."""
+    row = header.row
+    above = table[: table.index(row)]
+    is_numbers = [not cell.strip(_OF_NUMBERS) for cell in row.cells if cell.strip()]
+    if above:
+        # A title is either the only value in a full-width row, or separated from the table by a blank line.
+        is_apart = len(above[-1].cells) == len(row.cells) or above[-1].end < row.begin
+        # Without rows below it, a candidate after several lines may be the last value of a single column.
+        is_clear = is_apart and not any(is_numbers) and (header.is_followed or len(above) == 1)
+    elif row.filled == 1:
+        # Unless index numbers or dates follow, this may be a title above the last column.
+        is_clear = not any(cell.strip(_OF_NUMBERS) for each in table[1:2] for cell in each.cells[:1])
+    else:
+        # pandas numbers the columns of a DataFrame that has no column names.
+        is_clear = not all(is_numbers) or row.cells == ["", *map(str, range(len(row.cells) - 1))]
+    # Invalid rows are reported individually, and say nothing about the header.
+    is_contradicted = not header.is_fitting and not all(each.error for each in table[len(above) + 1 :])
+    return is_clear and not is_contradicted
