@@ -73,6 +73,8 @@ class Printer:
 
     def check(self) -> None:
         """Raise BrokenPipeError if the pipe is closed, which would otherwise go unnoticed until the next write."""
+        if not hasattr(select, "poll"):  # Windows
+            return
         poll = select.poll()
         poll.register(self._target, 0)
         if any(event & select.POLLERR for _, event in poll.poll(0)):
