@@ -27,7 +27,7 @@ FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
 FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
-GROUND |= {"__version__", "tracing", "callbacks", "serde", "config_files"}
+GROUND |= {"__version__", "tracing", "callbacks", "serde", "config_files", "signals"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", "web")

@@ -10,7 +10,7 @@ from typing import Any, Dict, List, Optional, Set
 from tornado import process
 from tornado.httpserver import HTTPServer
 
-from kiel import clock, futures, settings
+from kiel import clock, futures, settings, signals
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
@@ -22,8 +22,6 @@ from kiel.web.active_requests import ActiveRequests
 from kiel.web.stream.topic_stream import TopicStream
 
 log = logging.getLogger(__name__)
-
-SIGNALS = signal.SIGTERM, signal.SIGINT
 
 # Supervisors commonly kill a process 30 s after SIGTERM.
 TIMEOUT_MS = 25000
@@ -273,8 +271,8 @@ class _Signals:
         # Only forked workers watch their parent; other processes may outlive theirs.
         self._parent = original_parent_id() if process.task_id() is not None else None
         self._stopped: asyncio.Future[str] = self._loop.create_future()
-        for number in SIGNALS:
-            self._loop.add_signal_handler(number, self._on_signal, number)
+        for number in signals.STOP_SIGNALS:
+            signals.add_handler(self._loop, number, self._on_signal)
 
     def _on_signal(self, number: signal.Signals) -> None:
         if not self._stopped.done():
@@ -285,8 +283,8 @@ class _Signals:
         try:
             return await self._wait(awaited)
         finally:
-            for number in SIGNALS:
-                self._loop.remove_signal_handler(number)
+            for number in signals.STOP_SIGNALS:
+                signals.remove_handler(self._loop, number)
 
     async def _wait(self, awaited: List[asyncio.Future[Any]]) -> str:
         while not self._stopped.done():

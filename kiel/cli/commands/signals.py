@@ -6,13 +6,15 @@ import asyncio
 import signal
 from typing import Any, Coroutine, List
 
+from kiel import signals
+
 
 async def until_stopped(work: Coroutine[Any, Any, Any]) -> Any:
     """Return the result of `work`. A signal cancels it and returns 128 + its number. A second signal does not wait."""
     loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
     received: List[int] = []
     # A script's background jobs ignore SIGINT. Keep ignored signals ignored.
-    watched = [each for each in (signal.SIGINT, signal.SIGTERM) if signal.getsignal(each) is not signal.SIG_IGN]
+    watched = [each for each in signals.STOP_SIGNALS if signal.getsignal(each) is not signal.SIG_IGN]
 
     def stop(number: int) -> None:
         received.append(number)
@@ -21,10 +23,10 @@ async def until_stopped(work: Coroutine[Any, Any, Any]) -> Any:
 
     def unwatch() -> None:
         for each in watched:
-            loop.remove_signal_handler(each)
+            signals.remove_handler(loop, each)
 
     for each in watched:
-        loop.add_signal_handler(each, stop, each)
+        signals.add_handler(loop, each, stop)
     try:
         return await task
     except asyncio.CancelledError:
