@@ -68,7 +68,7 @@ setup(
         "python-snappy; python_version >= '3'",
         "lz4; python_version >= '3'",
         "zstandard; python_version >= '3'",
-        "crc32c; python_version >= '3'",
+        "google-crc32c>=1.5; python_version >= '3'",
     ],
     extras_require={
         # Python 2.7 has no wheel of it: building it takes a compiler and the snappy library's headers.
@@ -106,6 +106,7 @@ setup(
         "Framework :: Pytest",
         "Intended Audience :: Developers",
         "Operating System :: POSIX",
+        "Operating System :: POSIX :: Linux",
         "Programming Language :: Python :: 2.7",
         "Programming Language :: Python :: 3",
         "Programming Language :: Python :: 3.8",

@@ -84,6 +84,7 @@ def test_each_way_to_install_it(clone, version, from_git, tmp_path):
         assert sorted(call(python, program).splitlines()) == ["{'number': %d}" % number for number in range(3)]
         assert call(python, "-c", WHICH).strip() == expected
 
-    install("git+file://%s" % clone if from_git else wheel, "compiled")
-    install(sdist, "pure", "--force-reinstall", "--no-deps", CC="false")
+    # The dependencies must install without a compiler, too.
+    install(sdist, "pure", CC="false")
+    install("git+file://%s" % clone if from_git else wheel, "compiled", "--force-reinstall", "--no-deps")
     install(pure, "pure", "--force-reinstall", "--no-deps")

@@ -1,4 +1,4 @@
-/* CRC-32C with the SSE 4.2 instruction. Other processors use the crc32c package instead. */
+/* CRC-32C with the SSE 4.2 instruction. Other processors use the google-crc32c package instead. */
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>

@@ -1,4 +1,4 @@
-"""CRC-32C by the compiled extension on x86-64, else by PyPI's crc32c (which is slow to import), else in Python.
+"""CRC-32C by the compiled extension on x86-64, else by google-crc32c's extension, else in Python.
 
 ``crc32c(data, value=0)`` is the checksum of ``data`` going on from ``value``, and ``piece_bytes`` is as much
 as one call should be given so that it takes about a millisecond at most.
@@ -6,12 +6,22 @@ as one call should be given so that it takes about a millisecond at most.
 
 from __future__ import absolute_import
 
+import warnings
+
 from kiel.protocol.records import chosen
 
 crc32c, piece_bytes = chosen.hardware_crc32c, 1024 * 1024
 if crc32c is None:
     try:
-        from crc32c import crc32c
+        # Without its extension, the package warns and uses Python code that is slower than crc32c_pure.
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", RuntimeWarning)
+            from google_crc32c.cext import extend
+
+        def crc32c(data, value=0):
+            # The extension accepts no memoryview or bytearray.
+            return extend(value, bytes(data))
+
     except ImportError:
         from kiel.protocol.records.crc32c_pure import crc32c
 

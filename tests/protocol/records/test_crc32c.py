@@ -1,8 +1,13 @@
+import os
+import runpy
+import sys
+
 import pytest
+import six
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kiel.protocol.records import crc32c, crc32c_pure
+from kiel.protocol.records import chosen, crc32c, crc32c_pure
 
 both = pytest.mark.parametrize("checksum", [crc32c.crc32c, crc32c_pure.crc32c], ids=["chosen", "pure"])
 
@@ -45,3 +50,26 @@ def test_pieces(pieces):
         for piece in pieces:
             value = checksum(piece, value)
         assert value == whole
+
+
+def without_extension(monkeypatch):
+    """Return the names that the module defines where kiel's own checksum is not compiled."""
+    monkeypatch.setattr(chosen, "hardware_crc32c", None)
+    return runpy.run_path(os.path.splitext(crc32c.__file__)[0] + ".py")
+
+
+@pytest.mark.skipif(six.PY2, reason="google-crc32c is installed only on Python 3")
+@pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
+def test_library_replaces_the_extension(monkeypatch, kind):
+    pytest.importorskip("google_crc32c.cext")
+    checksum = without_extension(monkeypatch)["crc32c"]
+    assert checksum is not crc32c_pure.crc32c
+    assert checksum(kind(b"6789"), checksum(kind(b"12345"))) == 0xE3069283
+
+
+def test_python_replaces_a_library_without_its_extension(monkeypatch, recwarn):
+    for name in "google_crc32c", "google_crc32c.cext":
+        monkeypatch.delitem(sys.modules, name, raising=False)
+    monkeypatch.setitem(sys.modules, "google_crc32c._crc32c", None)
+    assert without_extension(monkeypatch)["crc32c"] is crc32c_pure.crc32c
+    assert not recwarn.list
