@@ -158,6 +158,14 @@ def flag(name, value):
     return value
 
 
+def acknowledge_flag(value):
+    """Return the first argument of a consumer's close(), unless it looks like the timeout that a Producer's takes."""
+    if isinstance(value, numbers.Number) and value not in (0, 1):
+        text = "the first argument of a consumer's close() is `acknowledge`, not a timeout; use close(timeout_ms=%r)"
+        raise ConfigurationError(text % value)
+    return value
+
+
 def one_of(name, value, choices):
     """`value` if it is among `choices`."""
     if value not in choices:
@@ -169,8 +177,12 @@ def one_of(name, value, choices):
 def names(kind):
     """The names of all settings of a client's class: its arguments, and those of its base classes."""
     makers = [each.__init__ for each in kind.__mro__ if each is not object and "__init__" in vars(each)]
-    made = [six.get_function_code(getattr(each, "__wrapped__", each)) for each in makers]
+    made = [six.get_function_code(_undecorated(each)) for each in makers]
     return {name for code in made for name in code.co_varnames[1 : code.co_argcount]}
+
+
+def _undecorated(function):
+    return _undecorated(function.__wrapped__) if hasattr(function, "__wrapped__") else function
 
 
 def refuse_unknown(kind, unknown, others=()):

@@ -173,6 +173,7 @@ class BaseConsumer(OffsetLookup):
         The last delivered batch is acknowledged only if `acknowledge` is true. A member of a consumer group commits
         the acknowledged offsets (with `autocommit`) and leaves the group immediately.
         """
+        settings.acknowledge_flag(acknowledge)
         return self._at_home(lambda: self._close(timeout_ms, acknowledge))
 
     @gen.coroutine

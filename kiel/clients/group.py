@@ -7,6 +7,7 @@ import six
 from tornado import gen
 
 from kiel import clock, futures, settings
+from kiel.clients import unclosed
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.snapshots import ReportingSet
 from kiel.cluster import coordinator
@@ -248,14 +249,22 @@ class GroupConsumer(BaseConsumer):
             unknown = sorted(partitions.difference(known))
             raise UsageError("topic %s has no partitions %r; its partitions are %r" % (topic, unknown, sorted(known)))
 
+    @gen.coroutine
+    def _connect(self):
+        yield super(GroupConsumer, self)._connect()
+        unclosed.leave_before_reload(self)
+
     # -- partitions that come and go
 
     def _started(self, tp, offset, timestamp):
-        """Its reading has begun at an offset that was found by a timestamp."""
+        """Its reading has begun at an offset that was found by a timestamp; None after a reset or truncation."""
         in_hand = self._assignment.unacked.get(tp[0], {})
         if tp[1] in in_hand:
             # Reading went on elsewhere, since its next offset isn't there: to commit that later would lead back to it.
             in_hand[tp[1]] = (offset, in_hand[tp[1]][1])
+        elif timestamp is None:
+            # The acknowledged offset no longer exists, so a manual commit must not repeat it.
+            self.acknowledged.setdefault(tp[0], {})[tp[1]] = offset
         self._group.ownership.started(tp, offset, timestamp)
 
     def _forget_offsets(self, topic):

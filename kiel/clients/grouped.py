@@ -16,6 +16,9 @@ from kiel.zookeeper import PartitionAllocator, naive_allocator
 # What `topics` is where none are named
 ALL = re.compile("")
 
+# How long Tornado's autoreload waits for the ZooKeeper session to end
+RELOAD_SECONDS = 2.0
+
 
 class GroupedConsumer(GroupConsumer):
     """A member of a consumer group that is coordinated through ZooKeeper, with a pluggable allocator::
@@ -167,9 +170,11 @@ class GroupedConsumer(GroupConsumer):
                 self._group.member.leave()
                 yield self._group.ownership.finished()
         finally:
-            if self._group.polling is not None:
-                self._group.polling.stop()
+            self._group.stop()
             yield self.allocator.stop()
+
+    def _before_reload(self):
+        self.allocator._abandon_within(RELOAD_SECONDS)
 
     def _abandon(self):
         super(GroupedConsumer, self)._abandon()

@@ -192,6 +192,10 @@ class ManagedConsumer(GroupConsumer):
             if self.closing:
                 self._stop()
 
+    def _before_reload(self):
+        if self._group.member is not None:
+            self._group.member.leave_now()
+
     def _abandon(self):
         super(ManagedConsumer, self)._abandon()
         self._stop()
@@ -199,7 +203,7 @@ class ManagedConsumer(GroupConsumer):
     def _stop(self):
         if self._group.member is not None:
             self._group.member.stop()
-            self._group.polling.stop()
+            self._group.stop()
             self._watchdog.stop()
 
     # -- answers

@@ -77,7 +77,7 @@ class _Assignable(ReportingDict):  # type: ignore[misc,valid-type]
             self[key] = value
         return self[key]
 
-    def __ior__(self, other):  # type: ignore[misc]
+    def __ior__(self, other):
         # type: (Any) -> Any
         self.update(other)
         return self

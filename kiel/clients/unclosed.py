@@ -7,12 +7,13 @@ import weakref
 from kiel import futures, process
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, MutableSet  # noqa: F401
+    from typing import Any, List, MutableSet  # noqa: F401
 
 # How long the end of asyncio.run() waits for a close() that is in progress
 CLOSE_SECONDS = 3.0
 
 _connected = weakref.WeakSet()  # type: MutableSet[Any]
+_members = []  # type: List[MutableSet[Any]]  # one set, once the reload hook is installed
 
 
 class _ShutdownHook(object):
@@ -46,6 +47,24 @@ def watch(client):
     hook = _ShutdownHook(client)
     hooks.firstiter(hook)  # type: ignore[arg-type]
     return hook
+
+
+def leave_before_reload(member):
+    # type: (Any) -> None
+    """Have Tornado's autoreload call the group member's ``_before_reload``. It runs neither close() nor atexit."""
+    if not _members:
+        from tornado import autoreload
+
+        _members.append(weakref.WeakSet())
+        autoreload.add_reload_hook(_before_reload)
+    _members[0].add(member)
+
+
+def _before_reload():
+    # type: () -> None
+    for member in list(_members[0]):
+        if not member.closing and member._process == process.current_id() and member._is_on_loop():
+            member._before_reload()
 
 
 def forget(client):

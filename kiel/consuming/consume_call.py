@@ -13,7 +13,6 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     from kiel.clients.consumer import BaseConsumer  # noqa: F401
     from kiel.consuming.delivery import Delivery  # noqa: F401
-    from kiel.consuming.handover import Handover  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
     from kiel.consuming.starting import Start  # noqa: F401
@@ -43,8 +42,8 @@ class ConsumeCall(object):
         self._is_running = False
 
     def start(self, future, start, check):
-        # type: (Handover, Start, Optional[Future[Any]]) -> None
-        """Begin the call, which resolves `future`. `check` is the running ``check_topic``, if any."""
+        # type: (Any, Start, Optional[Future[Any]]) -> None
+        """Begin the call, which resolves the Handover `future`. `check` is the running ``check_topic``, if any."""
         assignment = self._assignment
         self._future, self._topic = future, self._requested
         future.give_back, future.on_cancel = self._redeliver, self.interrupt

@@ -13,11 +13,10 @@ from kiel import clock, futures
 from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.consuming import delivery
 from kiel.consuming.broker_loop import BrokerLoop
-from kiel.consuming.decompression_budget import OpenBatches
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.end_offsets import EndOffsets
 from kiel.consuming.partition import Gate, PartitionReader
-from kiel.consuming.ready_partitions import ReadyPartitions
+from kiel.consuming.ready_partitions import OpenBatches, ReadyPartitions
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.consuming.wakeups import TopicWakeups
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError

@@ -4,8 +4,8 @@ import operator
 
 import six
 
-from kiel.consuming.decompression_budget import OpenBatches
 from kiel.consuming.epochs import UNKNOWN, Epochs
+from kiel.consuming.ready_partitions import OpenBatches
 from kiel.consuming.wait_policy import FETCHES, POSITIONS
 from kiel.exc import (
     CorruptRecordError,
@@ -144,7 +144,7 @@ class PartitionReader(object):
     ``hold`` is the Hold on its next record, or None, and ``held`` is true while that waits. ``open_bytes`` is the
     decompressed size of the batch being read, which `open_batches` accounts for, and ``piece`` its current Piece.
     Nothing is fetched while it ``is_starting``: the application may still choose its position. ``origin`` is the
-    position after the last seek.
+    position after the last seek, and ``reset_from`` the out-of-range offset that a pending ``reset`` replaces.
     """
 
     buffered, error, not_before = _watched("_buffered"), _watched("_error"), _watched("_not_before")
@@ -163,7 +163,7 @@ class PartitionReader(object):
         self.position = self.origin = None
         self.is_starting = False
         self.fetch_offset = None
-        self.reset = None
+        self.reset = self.reset_from = None
         self.moves = 0
         self.paused, self.paused_by = False, frozenset()
         self.hold, self._held = None, False
@@ -205,7 +205,7 @@ class PartitionReader(object):
     def _move(self, position, reset, epoch=None):
         self.moves += 1
         self._epochs.move(self.position, position, epoch)
-        self.position, self.origin, self.reset = position, position, reset
+        self.position, self.origin, self.reset, self.reset_from = position, position, reset, None
         # (Whoever watches hears of all of it at the end.)
         self._error, self._not_before = None, 0
         self.failures, self.failing_since = 0, None

@@ -14,7 +14,7 @@ from kiel.consuming import offsets, partition_errors
 from kiel.consuming.epochs import UNKNOWN
 from kiel.exc import BrokerConnectionError, KielError, NoOffsetsError, UnsupportedVersionError
 from kiel.protocol import errors
-from kiel.protocol.list_offsets import LATEST
+from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.protocol.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
@@ -48,17 +48,24 @@ class Positions(object):
         wanted = {(reader.topic, reader.partition): reader.reset for reader in readers}
         # (Of a partition that is fetched from elsewhere the leader alone knows the offsets.)
         found, results = yield offsets.ask(self._client, wanted)
-        yield futures.in_slices(self._place_all(readers, moves, found))
+        # The oldest retained offset tells how many records a reset to the end skips.
+        skipping = [
+            (reader.topic, reader.partition) for reader in readers
+            if reader.reset_from is not None and reader.reset == LATEST
+        ]
+        oldest, _ = (yield offsets.ask(self._client, dict.fromkeys(skipping, EARLIEST))) if skipping else ({}, None)
+        yield futures.in_slices(self._place_all(readers, moves, found, oldest))
         self._fetcher.room.ring()
         raise gen.Return(_failure(results))
 
-    def _place_all(self, readers, moves, found):
+    def _place_all(self, readers, moves, found, oldest):
         for reader in readers:
             if reader.moves == moves[reader]:
-                self._place(reader, found[reader.topic, reader.partition])
+                tp = reader.topic, reader.partition
+                self._place(reader, found[tp], oldest.get(tp, found[tp]))
             yield
 
-    def _place(self, reader, result):
+    def _place(self, reader, result, oldest):
         if isinstance(result, BrokerConnectionError) and not result.permanent:
             return
         if isinstance(result, KielError):
@@ -70,6 +77,9 @@ class Positions(object):
             reader.seek_by(LATEST)
         else:
             timestamp = reader.reset
+            if reader.reset_from is not None:
+                _log_reset(reader, result.offset, oldest)
+                timestamp = None
             reader.seek(result.offset, result.leader_epoch)
             self._fetcher.assignment.started((reader.topic, reader.partition), result.offset, timestamp)
 
@@ -166,8 +176,17 @@ class Positions(object):
         elif policy == "none":
             self._fetcher.fail(reader, NoOffsetsError('%s, and auto_offset_reset is "none"; call seek()' % where))
         else:
-            log.warning("%s; resetting to the %s offset", where, policy)
+            offset = reader.fetch_offset
             reader.seek_by(offsets.RESETS[policy])
+            reader.reset_from = offset
+
+
+def _log_reset(reader, offset, oldest):
+    log.warning(
+        "%s[%d]: offset %d is out of range; resetting to the %s offset, %d, which skips %s retained records",
+        reader.topic, reader.partition, reader.reset_from, "latest" if reader.reset == LATEST else "earliest", offset,
+        "all" if isinstance(oldest, KielError) else max(0, offset - oldest.offset),
+    )  # fmt: skip
 
 
 def _standing(reader):

@@ -7,6 +7,7 @@ from tornado import gen, util
 
 from kiel import backoff, clock, futures
 from kiel.cluster import coordinator
+from kiel.coordination.group_offsets import LANE as OFFSETS_LANE
 from kiel.coordination.group_offsets import CommitGeneration
 from kiel.coordination.member_interface import Member
 from kiel.exc import BrokerConnectionError, KielError
@@ -174,6 +175,20 @@ class BrokerMember(Member):
         while self.machine.state != "left" and not self._client.cluster.stopped:
             yield self._changed.wait(self._session_timeout_ms / 1000.0)
 
+    def leave_now(self):
+        # type: () -> None
+        """Write a request to leave on an open connection, because the process is about to be replaced."""
+        machine = self.machine
+        # A JoinGroup in flight would delay it on the member's own connection.
+        lanes = [each for each in (OFFSETS_LANE, LANE) if self._client.cluster.connected(machine.coordinator, each)]
+        if lanes and machine.member_id and not machine.settings.static:
+            request = self._build_leave(actions.SendLeave(0, machine.member_id))
+            futures.keep_quiet(self._client.send({machine.coordinator: request}, self._answer_ms, lanes[0]))
+
+    def _build_leave(self, action):
+        # type: (Any) -> Any
+        raise NotImplementedError
+
     def stop(self):
         # type: () -> None
         """Stop the timer and wake ``leave()``."""
@@ -193,6 +208,11 @@ class BrokerMember(Member):
         # type: () -> None
         if not self._note_poll(False):
             self.want(events.ApplicationTook())
+
+    def application_idle(self):
+        # type: () -> None
+        if self.news_to_come() is None:
+            self.post(events.ApplicationIdle())
 
     def _note_poll(self, is_waiting):
         # type: (bool) -> bool

@@ -7,6 +7,7 @@ from kiel.consuming.partition_source import PartitionSource
 from kiel.coordination.coordinator_step import CoordinatorStep
 from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
+from kiel.coordination.idle_application import IdleCheck
 from kiel.coordination.ownership import Ownership
 from kiel.coordination.polling import Polling
 from kiel.coordination.stranded_retries import StrandedRetries
@@ -46,7 +47,7 @@ class GroupContext(PartitionSource):
         self.stranded_retries = StrandedRetries(self)
         self.coordinator = CoordinatorStep(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
-        self._errors = ErrorPacing()
+        self._errors, self._idle_check = ErrorPacing(), IdleCheck(self)
         self._refusals_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
         assignment.on_acknowledged.append(self._commit_acknowledged)
 
@@ -147,7 +148,15 @@ class GroupContext(PartitionSource):
             self.assignment.take_back(self.member.in_doubt)
         self.ownership.withhold()
         self.polling.await_application(self.member.awaits_application)
+        self._idle_check.follow(self.member.awaits_application and not self.client.closing)
         self.assignment.fetcher.wake()
+
+    def stop(self):
+        # type: () -> None
+        """Stop the timers."""
+        if self.member is not None:
+            self.polling.stop()
+            self._idle_check.follow(False)
 
     # -- the PartitionSource
 

@@ -66,6 +66,10 @@ class Member(object):
         # type: () -> None
         """Called when the application receives a batch or stops waiting."""
 
+    def application_idle(self):
+        # type: () -> None
+        """Called while a rebalance waits for an application that has nothing unfinished, but makes no call."""
+
     def acknowledged(self):
         # type: () -> None
         """Called when the application acknowledges some or all of its delivered records."""

@@ -9,7 +9,7 @@ from kiel.producing.transaction_protocol import GroupMetadata
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Collection, Dict, Optional, Set, Tuple  # noqa: F401
 
-    from kiel.consuming.batch_task_tracker import Owner  # noqa: F401
+    from kiel.consuming.delivered_offsets import Owner  # noqa: F401
     from kiel.coordination.commits import Committed  # noqa: F401
 
     TP = Tuple[str, int]

@@ -21,6 +21,7 @@ Leave = _event("Leave")  # for good, from whatever state
 SubscriptionChanged = _event("SubscriptionChanged", "topics")  # all topics now; also when only their partitions changed
 TopicsNamed = _event("TopicsNamed", "names")  # {topic id: name} from the latest metadata
 ApplicationBack = _event("ApplicationBack")  # a call for the next batch has come, and no batch is in its hands
+ApplicationIdle = _event("ApplicationIdle")  # it makes no call, but has nothing unfinished either
 ApplicationTook = _event("ApplicationTook")  # a call has ended: with a batch, with an empty list or with an error
 
 # Answers of the coordinator, and of those who know it

@@ -69,13 +69,14 @@ class MembershipMachine(object):
         self._send_at = self._restart_at = self._leave_by = self._failing_since = float("-inf")
         self._renewed_until = self._rebalanced_at = float("-inf")
         self._back_by = None  # type: Optional[float]  # None while the application waits for records
+        self._is_idle = False  # only while ApplicationIdle is handled
         self._departure = None  # type: Optional[str]  # the trigger of a pending departure
         self._actions = []  # type: List[Any]
 
     def handle(self, now, event):
         # type: (float, Any) -> List[Any]
         """Apply `event` and return the actions to perform."""
-        self.now, self._actions = now, []
+        self.now, self._actions, self._is_idle = now, [], False
         attempt = getattr(event, "attempt", None)
         if attempt is None or attempt in [action.attempt for action in self.outstanding]:
             self._apply(event)
@@ -201,6 +202,14 @@ class MembershipMachine(object):
             self._move(self.triggers.poll)
             if self.state == "fenced":
                 self._actions.append(Tell(self.error))
+
+    def _application_idle(self, event):
+        # type: (Any) -> None
+        self._is_idle = True
+
+    def _may_revoke(self):
+        # type: () -> bool
+        return self._back_by is None or self._is_idle
 
     def _application_took(self, event):
         # type: (Any) -> None

@@ -175,6 +175,11 @@ class PartitionAllocator(object):
             self._is_stopping = True
             self.link.abandon()
 
+    def _abandon_within(self, seconds):
+        """Like ``abandon``, but block until the session has ended, because the process is about to be replaced."""
+        self.abandon()
+        self.link.join(seconds)
+
     # -- what this member has
 
     @property

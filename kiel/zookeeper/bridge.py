@@ -65,7 +65,7 @@ class Bridge(object):
     """
 
     def __init__(self, hosts, session_seconds, options, on_state):
-        self._loop, self._asked = None, set()
+        self._loop, self._thread, self._asked = None, None, set()
         self._told, self._is_coming = collections.deque(), False  # what the loop hears next, and whether it was told to
         self._turn, self._has_ended, self.was_refused = threading.Lock(), False, False
         # kazoo's own would wait up to an hour after a long time without ZooKeeper.
@@ -144,10 +144,15 @@ class Bridge(object):
         self._has_ended = True
         return self._do(self._client.stop, self._client.close)
 
+    def join(self, seconds):
+        """Block until the last start or stop has finished, for at most `seconds`."""
+        if self._thread is not None:
+            self._thread.join(seconds)
+
     def _do(self, *steps):
         """kazoo waits in these, so that they need a thread, which is there for nothing else."""
         done = Future()
-        thread = threading.Thread(target=self._wait_for, args=(done, steps), name="kiel-zookeeper")
+        thread = self._thread = threading.Thread(target=self._wait_for, args=(done, steps), name="kiel-zookeeper")
         thread.daemon = True
         thread.start()
         return done

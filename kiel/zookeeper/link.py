@@ -86,6 +86,10 @@ class Link(object):
         self._has_ended = True
         self._bridge.stop()
 
+    def join(self, seconds):
+        """Block until ``abandon`` has ended the session, for at most `seconds`."""
+        self._bridge.join(seconds)
+
     @gen.coroutine
     def stop(self):
         """End the session: whether that is done, or is still tried when STOP_SECONDS have passed."""

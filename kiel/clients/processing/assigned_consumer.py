@@ -21,7 +21,7 @@ class AssignedConsumer(BaseConsumer):
             deserializer=bytes, auto_offset_reset="earliest", prefetch_bytes=PREFETCH_BYTES,
             isolation_level="read_committed", **client_settings
         )  # fmt: skip
-        self._source = PartitionSource(self._assignment)  # type: ignore[assignment]
+        self._source = PartitionSource(self._assignment)
 
     @property
     def is_connected(self) -> bool:

@@ -7,7 +7,7 @@ from tornado.concurrent import Future
 
 from kiel import futures
 from kiel.clients.transaction.consumers import TransactionConsumers, check_consumer
-from kiel.consuming.batch_task_tracker import Owner
+from kiel.consuming.delivered_offsets import Owner
 from kiel.consuming.handover import Handover
 from kiel.coordination import arguments
 from kiel.exc import FencedError, TransactionAbortedError, UncertainError, UsageError

@@ -9,7 +9,7 @@ from kiel.exc import ConfigurationError, KielError, TransactionAbortedError, Usa
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Iterator, List, Optional, Tuple  # noqa: F401
 
-    from kiel.consuming.batch_task_tracker import Owner  # noqa: F401
+    from kiel.consuming.delivered_offsets import Owner  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
 

@@ -276,7 +276,7 @@ class Membership(MembershipMachine):
         return self.owned
 
     def _may_give_up(self):
-        return self._back_by is None or not self._to_give_up()
+        return self._may_revoke() or not self._to_give_up()
 
     def _has_given_up(self):
         return self._task is None and not _GIVES_UP[self.state](self)
@@ -406,6 +406,7 @@ _HANDLERS = {
     events.Leave: Membership._leave,
     events.SubscriptionChanged: Membership._subscription_changed,
     events.ApplicationBack: Membership._application_back,
+    events.ApplicationIdle: Membership._application_idle,
     events.ApplicationTook: Membership._application_took,
     events.CoordinatorFound: Membership._coordinator_found,
     events.Joined: Membership._joined,

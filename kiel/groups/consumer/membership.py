@@ -261,7 +261,7 @@ class HeartbeatMembership(MembershipMachine):
 # {state: (trigger, condition)}: the transitions that need no event
 _AUTOMATIC = {
     "stable": ("assignment reduced", lambda self: bool(self.giving_up)),
-    "reconciling": ("batch acknowledged", lambda self: self._is_back() or not self.giving_up),
+    "reconciling": ("batch acknowledged", lambda self: self._may_revoke() or not self.giving_up),
     "revoking": ("revoked", lambda self: self._task is None),
     "prepare leaving": ("revoked", HeartbeatMembership._has_revoked_all),
     "prepare stale": ("revoked", HeartbeatMembership._has_revoked_all),
@@ -284,6 +284,7 @@ _HANDLERS = {
     events.SubscriptionChanged: HeartbeatMembership._subscription_changed,
     events.TopicsNamed: HeartbeatMembership._update_topic_names,
     events.ApplicationBack: HeartbeatMembership._application_back,
+    events.ApplicationIdle: HeartbeatMembership._application_idle,
     events.ApplicationTook: HeartbeatMembership._application_took,
     events.CoordinatorFound: HeartbeatMembership._coordinator_found,
     events.GroupHeartbeatAnswered: HeartbeatMembership._heartbeat_succeeded,

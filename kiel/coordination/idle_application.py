@@ -1,0 +1,58 @@
+"""Lets a rebalance proceed without an application that has nothing unfinished, and logs a wait for one that has."""
+import logging
+
+from kiel import clock
+
+if False:  # for type checkers only: Python 2.7 has no typing module
+    from typing import Any, Optional  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+
+log = logging.getLogger(__name__)
+
+# A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
+GRACE_SECONDS = 1.0
+
+
+class IdleCheck(object):
+    """Examines the application every GRACE_SECONDS while a rebalance waits for its next call."""
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._timer = None  # type: Any
+        self._since, self._level = 0.0, logging.NOTSET
+
+    def follow(self, is_awaited):
+        # type: (bool) -> None
+        """Start or stop the checks."""
+        loop = self._group.client.loop
+        if is_awaited and self._timer is None:
+            self._since, self._level = clock.now(), logging.NOTSET
+            self._timer = loop.call_later(GRACE_SECONDS, self._check)
+        elif not is_awaited and self._timer is not None:
+            loop.remove_timeout(self._timer)
+            self._timer = None
+
+    def _check(self):
+        # type: () -> None
+        group, work = self._group, self._unfinished()
+        self._timer = group.client.loop.call_later(GRACE_SECONDS, self._check)
+        if work is None:
+            group.member.application_idle()
+            return
+        waited = clock.now() - self._since
+        level = logging.WARNING if waited * 1000 > group.client.rebalance_drain_ms + 1000 else logging.INFO
+        if level > self._level:
+            self._level = level
+            text = "group %s: a rebalance has waited %d s for the application's next call, because it has %s"
+            log.log(level, text, group.name, waited, work)
+
+    def _unfinished(self):
+        # type: () -> Optional[str]
+        assignment = self._group.assignment
+        if not self._group.polling.is_free:
+            return "an unacknowledged batch"
+        if assignment.taken is not None:
+            return "an open transaction"
+        return "uncommitted offsets" if assignment.uncommitted.first else None
