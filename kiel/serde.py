@@ -57,8 +57,13 @@ class Serde(object):
         """Return ``decode(data, headers=None)``. It raises NotReady, SchemaError, or another error for a bad record."""
         raise NotImplementedError
 
-    def prefetch(self, upcoming, is_key):
-        # type: (Iterable[Tuple[Optional[bytes], Any]], bool) -> Sequence[Any]
+    def id_header(self, is_key):
+        # type: (bool) -> Optional[str]
+        """Return the name of the header that would override the schema id that `encode` writes, or None."""
+        return None
+
+    def prefetch(self, upcoming, is_key, topic=None):
+        # type: (Iterable[Tuple[Optional[bytes], Any]], bool, Optional[str]) -> Sequence[Any]
         """Request the schemas of the upcoming (data, headers), so that their waits overlap. Return the new Tasks."""
         return ()
 
@@ -66,6 +71,16 @@ class Serde(object):
         # type: (Any) -> bytes
         """Render a decoded value as JSON, for display."""
         raise NotImplementedError
+
+
+def without_id_header(headers, serializer, is_key):
+    # type: (Any, Any, bool) -> Any
+    """Return a record's headers (a dict, pairs or None) without a forwarded schema id that `serializer` replaces."""
+    name = serializer.id_header(is_key) if headers and isinstance(serializer, Serde) else None
+    if name is None:
+        return headers
+    stale = name, name.encode("ascii")
+    return [each for each in (headers.items() if isinstance(headers, dict) else headers) if each[0] not in stale]
 
 
 def encoded(data):

@@ -6,19 +6,20 @@ import contextlib
 import copy
 import json
 import os
-from typing import Any, Callable, Dict, Generic, Iterable, List, Literal, Mapping, Optional, Tuple, TypeVar
+from typing import Any, Callable, Dict, Generic, Iterable, List, Literal, Mapping, Optional, Tuple, TypeVar, Union
 
 from kiel import settings
 from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
-from kiel.schemas import model_adapters, wire_format
+from kiel.schemas import json_comments, model_adapters, wire_format
 from kiel.schemas.lookup_cache import LookupCache
-from kiel.schemas.registry import Registry, ResolvedSchema, SchemaReference, SchemaSource
+from kiel.schemas.registry import IdLookup, Registry, ResolvedSchema, SchemaReference, SchemaSource
 from kiel.serde import Deferred, NotReady, Serde
 
 T = TypeVar("T")
 Read = Callable[[bytes], Any]
 Write = Callable[[Any], bytes]
 Strategy = Literal["topic", "record", "topic-record"]
+Register = Union[bool, Literal["latest"]]
 References = Optional[Mapping[str, Tuple[str, int]]]
 
 # Longer schemas are compiled in an executor.
@@ -36,7 +37,7 @@ class Format(Serde, Generic[T]):
         return super().__call__(data)
 
     def to_json(self, value: Any) -> bytes:
-        return model_adapters.display_json(value) if self._model is None else self._model.to_json(value)
+        return model_adapters.display_json(value) if self._model is None else self._model.display(value)
 
 
 class RegistryFormat(Format[T]):
@@ -44,12 +45,18 @@ class RegistryFormat(Format[T]):
 
     _kinds: Tuple[str, ...]
 
-    def __init__(self, registry: Registry, source: Optional[SchemaSource], register: bool, subject: Strategy) -> None:
+    def __init__(
+        self, registry: Registry, source: Optional[SchemaSource], register: Register, subject: Strategy
+    ) -> None:
         if not isinstance(registry, Registry):
             raise ConfigurationError(f"registry must be a kiel.schemas.Registry, not {settings.describe(registry)}")
-        self._store, self._source, self._register = registry._store, source, settings.flag("register", register)
+        if not isinstance(register, bool) and register != "latest":
+            raise ConfigurationError(f'register must be True, False or "latest", not {settings.describe(register)}')
+        self._store, self._source, self._register = registry._store, source, register
         self._strategy = settings.one_of("subject", subject, ("topic", "record", "topic-record"))
-        self._readers: Dict[bytes, Read] = {}
+        # {subject: {encoded id: reader}}. An id is unique only within its subject's context.
+        self._readers: Dict[Optional[str], Dict[bytes, Read]] = {}
+        self._readers_by_schema: Dict[ResolvedSchema, Read] = {}
         # {topic: (prefix, writer)} for values and for keys
         self._writers: Tuple[Dict[str, Tuple[bytes, Write]], ...] = ({}, {})
         self._compiled = LookupCache()
@@ -59,7 +66,8 @@ class RegistryFormat(Format[T]):
             with _compiling("the schema"):
                 self._name = self._record_name(source.text)
                 if not source.references:
-                    self._own_writer = self._compile_writer(self._store.resolved(source))
+                    write = self._compile_writer(self._store.resolved(source))
+                    self._own_writer = None if register == "latest" else write
             if subject != "topic" and not self._name:
                 raise ConfigurationError(f'subject="{subject}" requires a schema with a name (JSON Schema: a title)')
 
@@ -80,7 +88,8 @@ class RegistryFormat(Format[T]):
         size = sum(len(each.text) + sum(len(text) for _, text in each.referenced) for each in schemas)
         if size <= MAX_INLINE_CHARACTERS:
             return run()
-        return self._compiled.get(what, what, lambda: asyncio.get_running_loop().run_in_executor(None, run))
+        key = build.__name__, schemas
+        return self._compiled.get(key, what, lambda: asyncio.get_running_loop().run_in_executor(None, run))
 
     def _subject(self, topic: Optional[str], is_key: bool) -> Optional[str]:
         if self._strategy == "record":
@@ -101,6 +110,9 @@ class RegistryFormat(Format[T]):
         except Exception as error:
             raise self._mismatch(error, topic, is_key) from None
 
+    def id_header(self, is_key: bool) -> str:
+        return wire_format.ID_HEADERS[is_key]
+
     def _defer(self, value: Any, topic: str, is_key: bool) -> Deferred:
         if self._own_writer is not None:
             payload = self._own_writer(value)
@@ -120,11 +132,11 @@ class RegistryFormat(Format[T]):
             subject = self._subject(topic, is_key)
             if subject is None:
                 raise SchemaError(f'producing with subject="{self._strategy}" requires a schema; pass schema=')
-            if self._source is None:
+            if self._source is None or self._register == "latest":
                 schema_id, schema = self._store.latest(subject)
             else:
                 schema = self._store.resolved(self._source)
-                schema_id = self._store.id_of(subject, self._source, self._register)
+                schema_id = self._store.id_of(subject, self._source, self._register is True)
             if schema.kind not in self._kinds:
                 raise SchemaError(f"subject {subject} has schema type {schema.kind}, not {' or '.join(self._kinds)}")
             write = self._own_writer or self._compile(f"the schema of subject {subject}", self._compile_writer, schema)
@@ -134,7 +146,9 @@ class RegistryFormat(Format[T]):
     # Decoding
 
     def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., T]:
-        cached, locate, prefix_bytes = self._readers.get, wire_format.locate, wire_format.PREFIX_BYTES
+        subject = self._subject(topic, is_key)
+        cached = self._readers.setdefault(subject, {}).get
+        locate, prefix_bytes = wire_format.locate, wire_format.PREFIX_BYTES
 
         def decode(data: bytes, headers: Any = None) -> T:
             if headers:
@@ -142,7 +156,7 @@ class RegistryFormat(Format[T]):
             else:
                 encoded_id, start = data[:prefix_bytes], prefix_bytes
             try:
-                return (cached(encoded_id) or self._load_reader(encoded_id))(data[start:])
+                return (cached(encoded_id) or self._load_reader(encoded_id, subject))(data[start:])
             except (NotReady, SchemaError):
                 raise
             except Exception as error:
@@ -150,22 +164,29 @@ class RegistryFormat(Format[T]):
 
         return decode
 
-    def _load_reader(self, encoded_id: bytes) -> Read:
-        schema_id = wire_format.parse_id(encoded_id)
-        writer = self._store.by_id(schema_id)
+    def _lookup(self, encoded_id: bytes, subject: Optional[str]) -> IdLookup:
+        return IdLookup(wire_format.parse_id(encoded_id), subject, subject is not None and self._strategy == "topic")
+
+    def _load_reader(self, encoded_id: bytes, subject: Optional[str]) -> Read:
+        lookup = self._lookup(encoded_id, subject)
+        writer, what = self._store.by_id(lookup), f"schema id {lookup.schema_id}"
         if writer.kind not in self._kinds:
-            raise ValueError(f"schema id {schema_id} has type {writer.kind}, not {' or '.join(self._kinds)}")
-        schemas = [writer] if self._source is None else [writer, self._store.resolved(self._source)]
-        read = self._readers[encoded_id] = self._compile(f"schema id {schema_id}", self._compile_reader, *schemas)
+            raise ValueError(f"{what} has type {writer.kind}, not {' or '.join(self._kinds)}")
+        if writer not in self._readers_by_schema:
+            schemas = [writer] if self._source is None else [writer, self._store.resolved(self._source)]
+            self._readers_by_schema[writer] = self._compile(what, self._compile_reader, *schemas)
+        read = self._readers[subject][encoded_id] = self._readers_by_schema[writer]
         return read
 
-    def prefetch(self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool) -> List[Any]:
+    def prefetch(
+        self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool, topic: Optional[str] = None
+    ) -> List[Any]:
         requests: List[Any] = []
         found = [wire_format.locate(data, headers, is_key)[0] for data, headers in upcoming if data is not None]
         for encoded_id in dict.fromkeys(found):
             # An invalid id is reported when its record is decoded.
             with contextlib.suppress(ValueError):
-                requests += self._store.prefetch(wire_format.parse_id(encoded_id))
+                requests += self._store.prefetch(self._lookup(encoded_id, self._subject(topic, is_key)))
         return requests
 
 
@@ -191,7 +212,7 @@ def json_source(kind: str, schema: Any, references: References) -> Optional[Sche
         return None
     try:
         text = schema if isinstance(schema, str) else json.dumps(schema)
-        json.loads(text)
+        (json_comments if kind == "AVRO" else json).loads(text)
     except (TypeError, ValueError) as error:
         hint = "pass a class as model=" if isinstance(schema, type) else error
         if isinstance(schema, os.PathLike) or (isinstance(schema, str) and schema.endswith((".avsc", ".json"))):

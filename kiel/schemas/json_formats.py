@@ -2,15 +2,31 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
-from typing import Any, Callable, Optional, Type, overload
+import logging
+from typing import Any, Callable, Iterable, List, Optional, Tuple, Type, overload
 from urllib.parse import unquote
 
 from kiel import libraries
 from kiel.clients.json_values import from_json
 from kiel.schemas import model_adapters
-from kiel.schemas.base_format import Format, Read, References, RegistryFormat, Strategy, T, Write, json_source, mismatch
+from kiel.schemas.base_format import (
+    Format,
+    Read,
+    References,
+    Register,
+    RegistryFormat,
+    Strategy,
+    T,
+    Write,
+    json_source,
+    mismatch,
+)
+from kiel.schemas.model_classes import child_of, layout_of
 from kiel.schemas.registry import Registry, ResolvedSchema
+
+log = logging.getLogger(__name__)
 
 # Relative references need a base URI. Nothing is ever requested from it.
 BASE_URI = "registry://schemas/"
@@ -64,18 +80,18 @@ class JsonSchema(RegistryFormat[T]):
 
     @overload
     def __init__(
-        self: JsonSchema[Any], registry: Registry, schema: Any = None, model: None = None, register: bool = True,
+        self: JsonSchema[Any], registry: Registry, schema: Any = None, model: None = None, register: Register = True,
         subject: Strategy = "topic", references: References = None,
     ) -> None: ...  # fmt: skip
 
     @overload
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Optional[Type[T]] = None, register: bool = True,
+        self, registry: Registry, schema: Any = None, model: Optional[Type[T]] = None, register: Register = True,
         subject: Strategy = "topic", references: References = None,
     ) -> None: ...  # fmt: skip
 
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Any = None, register: bool = True,
+        self, registry: Registry, schema: Any = None, model: Any = None, register: Register = True,
         subject: Strategy = "topic", references: References = None,
     ) -> None:  # fmt: skip
         _library()
@@ -90,7 +106,7 @@ class JsonSchema(RegistryFormat[T]):
         return compile_writer(schema, self._model)
 
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
-        return compile_reader(reader or writer, self._model)
+        return compile_reader(writer, reader, self._model)
 
 
 def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.Model] = None) -> Write:
@@ -98,7 +114,8 @@ def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.Model]
 
     def write(value: Any) -> bytes:
         if model is not None:
-            data = model.to_json(model.instance(value))
+            value = model.instance(value)
+            data = model.to_json(value)
         else:
             try:
                 if validator.is_valid(value):
@@ -113,15 +130,56 @@ def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.Model]
                     model_adapters.check_leaves(value, _encode_any)
                 raise
         plain = from_json(data)
+        if validator.is_valid(plain):
+            return data
+        for *path, name in _omissions(validator.iter_errors(plain), value):
+            functools.reduce(child_of, path, plain).pop(name, None)
         if not validator.is_valid(plain):
             raise _first_error(validator, plain)
-        return data
+        return _encode_plain(plain).encode()
 
     return write
 
 
-def compile_reader(schema: ResolvedSchema, model: Optional[model_adapters.Model] = None) -> Read:
-    validator = _validator(schema)
+def _omissions(errors: Iterable[Any], value: Any) -> List[Tuple[Any, ...]]:
+    """Return the paths of the model fields that the schema rejects, and that a consumer's model would restore."""
+    paths: List[Tuple[Any, ...]] = []
+    for error in errors:
+        path = tuple(error.instance_path)
+        rejected = [path] if path else []
+        rejected += [(*path, name) for name in getattr(error.kind, "unexpected", ())]
+        paths += [each for each in rejected if _is_omissible(value, each)]
+        # For anyOf and oneOf, follow the alternative that leaves the fewest errors.
+        branches = [(each, _omissions(each, value)) for each in getattr(error.kind, "context", None) or ()]
+        repairs = [(len(each) - len(found), len(found), found) for each, found in branches if found]
+        if repairs:
+            paths += min(repairs, key=lambda each: each[:2])[2]
+    return paths
+
+
+def _is_omissible(value: Any, path: Tuple[Any, ...]) -> bool:
+    """Whether `path` leads to a computed field, or to an optional field that is None."""
+    owner = functools.reduce(child_of, path[:-1], value)
+    kind: Any = type(owner)
+    layout, name = layout_of(kind), path[-1]
+    if layout is None or name not in layout.attributes:
+        return False
+    return name in layout.derived or (name in layout.optional and child_of(owner, name) is None)
+
+
+def compile_reader(
+    writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None, model: Optional[model_adapters.Model] = None
+) -> Read:
+    _library()
+    try:
+        validator = _validator(reader or writer)
+    except ValueError as error:
+        if reader is not None:
+            raise
+        # Validators differ, for example in their regular expressions, and the registry has accepted this schema.
+        text = "cannot compile a registered JSON Schema, so its records are delivered without validation: %s"
+        log.warning(text, model_adapters.explain(error))
+        return from_json if model is None else model.from_json
 
     def read(data: bytes) -> Any:
         value = from_json(data)

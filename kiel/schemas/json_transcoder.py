@@ -1,51 +1,136 @@
 """Converts between JSON text and Avro or JSON Schema values, for tools that do not know the schema type."""
 from __future__ import annotations
 
-from typing import Optional
+import contextlib
+import re
+from typing import Any, Mapping, Optional
 
 from kiel.clients.json_values import from_json
 from kiel.exc import SchemaError
-from kiel.schemas import json_formats, model_adapters
-from kiel.schemas.avro import reading, writing
-from kiel.schemas.avro.schema import AvroSchema
+from kiel.schemas import exact_json, json_comments, json_formats, model_adapters
+from kiel.schemas.avro import json_form, reading, writing
+from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema
+from kiel.schemas.avro.unions import AmbiguousValue
 from kiel.schemas.base_format import Read, RegistryFormat, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 
+# Where a text comes from
+JSON, CSV, DUMP = "json", "csv", "dump"
+_CHECKS = {JSON: json_form.JsonChecks, CSV: json_form.CsvChecks, DUMP: json_form.DumpChecks}
+_ONLY_AVRO = "record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"
+
+
+class JsonText(bytes):
+    """JSON with what it cannot express. ``types`` is {JSON Pointer: the name of the record type or union branch}."""
+
+    origin = JSON
+    types: Mapping[str, str] = {}
+
+
+def json_text(text: bytes, origin: str, types: Optional[Mapping[str, str]]) -> JsonText:
+    result = JsonText(text)
+    result.origin, result.types = origin, types or {}
+    return result
+
 
 class JsonTranscoder(RegistryFormat[bytes]):
-    """Its values are JSON as bytes. Times are ISO 8601, decimals are strings, and bytes are Base64."""
+    """Its values are JSON, as bytes or JsonText. Times are ISO 8601, decimals are strings, and bytes are Base64."""
 
     _kinds = ("AVRO", "JSON", "PROTOBUF")
 
-    def __init__(self, registry: Registry, source: Optional[SchemaSource] = None) -> None:
+    def __init__(self, registry: Registry, source: Optional[SchemaSource] = None, legacy_bytes: bool = False) -> None:
+        self._legacy_bytes = legacy_bytes
         super().__init__(registry, source, True, "topic")
 
     def _record_name(self, text: str) -> None:
         """Subjects are always named after the topic."""
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
-        if _is_avro(schema):
-            write = writing.compile_writer(AvroSchema(schema), origin=writing.JSON)
-        else:
-            write = json_formats.compile_writer(schema)
+        if not _is_avro(schema):
+            return _json_schema_writer(schema)
+        root = AvroSchema(schema).root
+        writers = {key: writing.payload_writer(root, checks(), self._legacy_bytes) for key, checks in _CHECKS.items()}
 
         def write_text(text: bytes) -> bytes:
+            write, types = writers[getattr(text, "origin", JSON)], getattr(text, "types", None)
             try:
-                return write(from_json(text))
-            except ValueError:
-                if text.lstrip().startswith((b"{", b"[")):
+                value = exact_json.loads(text)
+                return write(json_form.with_branches(value, types, root) if types else value)
+            except ValueError as error:
+                if types or isinstance(error, AmbiguousValue) or _is_document(text):
                     raise
-            # A string, such as a key, needs no quotes.
             return write(text.decode())
 
         return write_text
 
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
-        read = reading.compile_reader(AvroSchema(writer)) if _is_avro(writer) else json_formats.compile_reader(writer)
-        return lambda data: model_adapters.display_json(read(data))
+        if not _is_avro(writer):
+            return _json_schema_reader(writer)
+        schema = AvroSchema(writer)
+        read = reading.compile_reader(schema, legacy_bytes=self._legacy_bytes, names_branches=True)
+        has_branches = any(
+            each.kind == "union" and sum(branch.kind != "null" for branch in each.children) > 1 for each in schema.types
+        )
+        # A topic can have several event types.
+        root_type = {"": schema.root.name} if schema.root.kind == "record" else {}
+
+        def read_text(data: bytes) -> bytes:
+            value, types = read(data), dict(root_type)
+            if has_branches:
+                value = json_form.without_branches(value, types)
+            return json_text(model_adapters.display_json(value), DUMP, types)
+
+        return read_text
+
+
+def _is_document(text: bytes) -> bool:
+    """Whether the text is meant as a JSON object or array. A string, such as a key, needs no quotes."""
+    return text.lstrip().startswith((b"{", b"["))
+
+
+def _json_schema_writer(schema: ResolvedSchema) -> Write:
+    write = json_formats.compile_writer(schema)
+
+    def write_text(text: bytes) -> bytes:
+        try:
+            data = write(from_json(text))
+        except ValueError:
+            if _is_document(text):
+                raise
+            return write(text.decode())
+        return bytes(text) if exact_json.loses_digits(text) else data
+
+    return write_text
+
+
+def _json_schema_reader(schema: ResolvedSchema) -> Read:
+    read = json_formats.compile_reader(schema)
+
+    def read_text(data: bytes) -> bytes:
+        value = read(data)
+        # A line break can only be whitespace.
+        return re.sub(rb"[\r\n]", b" ", data) if exact_json.loses_digits(data) else model_adapters.display_json(value)
+
+    return read_text
 
 
 def _is_avro(schema: ResolvedSchema) -> bool:
     if schema.kind == "PROTOBUF":
         raise SchemaError("Protobuf requires a generated class; use kiel.schemas.Protobuf in a program")
     return schema.kind == "AVRO"
+
+
+def is_avro_text(text: str) -> bool:
+    """Whether a schema is Avro and cannot be a JSON Schema. Some, such as {"type": "string"}, are both."""
+    with contextlib.suppress(ValueError):
+        return _is_only_avro(json_comments.loads(text))
+    return False
+
+
+def _is_only_avro(schema: Any) -> bool:
+    if not isinstance(schema, dict):
+        return isinstance(schema, (str, list))
+    kind, items = schema.get("type"), schema.get("items")
+    if kind == "array":
+        return any(map(_is_only_avro, items if isinstance(items, list) else [items]))
+    return kind in _ONLY_AVRO or (kind in PRIMITIVES and "logicalType" in schema)

@@ -9,10 +9,12 @@ import enum
 import json
 import typing
 import uuid
-from typing import Any, Callable, Dict, List, Mapping, Optional
+from typing import Any, Callable, List, Mapping, Optional
 
 from kiel import libraries, settings
 from kiel.exc import ConfigurationError
+from kiel.schemas.model_classes import Hint, annotations_of, layout_of, serialized
+from kiel.schemas.pydantic_adapter import PydanticAdapter
 
 MAX_ERROR_CHARACTERS = 500
 
@@ -31,7 +33,7 @@ class FieldError(ValueError):
 def inside(step: Any, error: Exception) -> FieldError:
     """Return `error` as a FieldError whose path starts with `step`."""
     if isinstance(error, FieldError):
-        return FieldError(error.args[0], step, *error.path)
+        return type(error)(error.args[0], step, *error.path)
     return FieldError(str(error), step)
 
 
@@ -70,17 +72,20 @@ class Model:
     from_plain: Callable[[Any], Any]
     to_json: Callable[[Any], bytes]
     to_jsonable: Callable[[Any], Any]
+    # Like to_json, but bytes are always Base64
+    display: Callable[[Any], bytes]
 
-    def __init__(self, model: Any) -> None:
+    def __init__(self, model: Any, uses_pydantic: bool = False) -> None:
         self.name = getattr(model, "__name__", None) or str(model)
         self.classes: List[type] = []
-        self._type = model
+        self._type, self._uses_pydantic = model, uses_pydantic
         self._collect(model)
+        self.hint = Hint(model)
         if not self.classes:
             given = model.__name__ if isinstance(model, type) else settings.describe(model)
             raise ConfigurationError(f"model must be a pydantic 2 model, a msgspec Struct or a dataclass, not {given}")
         try:
-            if any(hasattr(each, "__pydantic_validator__") for each in self.classes):
+            if uses_pydantic or any(hasattr(each, "__pydantic_validator__") for each in self.classes):
                 self._use_pydantic()
             else:
                 self._use_msgspec()
@@ -90,26 +95,19 @@ class Model:
     def _collect(self, kind: Any) -> None:
         nested = list(typing.get_args(kind))
         kind = typing.get_origin(kind) or kind
-        if isinstance(kind, type) and kind not in self.classes and _attributes(kind) is not None:
+        if isinstance(kind, type) and kind not in self.classes and layout_of(kind) is not None:
             self.classes.append(kind)
-            fields = getattr(kind, "model_fields", None)
             try:
-                hints = typing.get_type_hints(kind) if fields is None else {k: v.annotation for k, v in fields.items()}
+                nested += annotations_of(kind).values()
             except (NameError, TypeError) as error:
                 raise ConfigurationError(f"cannot resolve the annotations of {kind.__name__}: {error}") from error
-            nested += hints.values()
         for each in nested:
             self._collect(each)
 
     def _use_pydantic(self) -> None:
-        with libraries.required("pydantic"):
-            from pydantic import TypeAdapter
-            from pydantic_core import to_jsonable_python
-        adapter = TypeAdapter(self._type)
-        # This raises for undefined annotations, which would otherwise make every record a bad one.
-        self.from_json, self.from_plain = adapter.validator.validate_json, adapter.validator.validate_python
-        self.to_json = lambda value: adapter.serializer.to_json(value, by_alias=True, round_trip=True, warnings="error")
-        self.to_jsonable = to_jsonable_python
+        adapter, self._uses_pydantic = PydanticAdapter(self._type, self.classes), True
+        self.from_json, self.from_plain = adapter.from_json, adapter.from_plain
+        self.to_json, self.to_jsonable, self.display = adapter.to_json, adapter.to_jsonable, adapter.display
 
     def _use_msgspec(self) -> None:
         with libraries.required("msgspec"):
@@ -123,35 +121,21 @@ class Model:
             return self._use_pydantic()
         self.from_plain = lambda value: msgspec.convert(value, self._type, str_keys=True)
         self.to_json, self.to_jsonable = msgspec.json.Encoder().encode, msgspec.to_builtins
+        self.display = self.to_json
+
+    def part(self, kind: type) -> Model:
+        """Return the conversions for one of its classes, by the same library."""
+        return Model(kind, self._uses_pydantic)
 
     def instance(self, value: Any) -> Any:
         """Return an instance unchanged, and validate and convert anything else."""
         return value if type(value) is self._type else self.from_plain(value)
 
 
-def _attributes(kind: Any) -> Optional[Dict[str, str]]:
-    """Return {serialized name: attribute} for a model class, or None for another class."""
-    if hasattr(kind, "model_fields"):
-        return {field.serialization_alias or name: name for name, field in kind.model_fields.items()}
-    if hasattr(kind, "__struct_fields__"):
-        return dict(zip(kind.__struct_encode_fields__, kind.__struct_fields__))
-    if dataclasses.is_dataclass(kind):
-        return {field.name: field.name for field in dataclasses.fields(kind)}
-    return None
-
-
-_attribute_cache: Dict[type, Optional[Dict[str, str]]] = {}
-
-
 def fields_of(value: Any) -> Optional[Mapping[str, Any]]:
-    """Return the fields of a model instance or mapping, or None. Nested instances keep their classes."""
-    kind = type(value)
-    if kind not in _attribute_cache:
-        _attribute_cache[kind] = _attributes(kind)
-    attributes = _attribute_cache[kind]
-    if attributes is None:
-        return value if isinstance(value, Mapping) else None
-    return {name: getattr(value, attribute) for name, attribute in attributes.items()}
+    """Return the fields of a mapping or of a serialized model instance, or None for another value."""
+    value = serialized(value)
+    return value if isinstance(value, Mapping) else None
 
 
 def estimate_size(value: Any) -> int:
@@ -160,6 +144,8 @@ def estimate_size(value: Any) -> int:
         return 1 + len(value)
     if isinstance(value, (list, tuple, set, frozenset)):
         return 1 + sum(map(estimate_size, value))
+    if hasattr(value, "ByteSize"):  # a Protobuf message
+        return int(value.ByteSize())
     fields = fields_of(value)
     return 4 if fields is None else estimate_size(list(fields.values()))
 
@@ -168,12 +154,16 @@ def jsonable(value: Any) -> Any:
     """The ``default`` function of a JSON encoder, for models and Avro's logical types."""
     if isinstance(value, (datetime.date, datetime.time)):
         return value.isoformat()
+    if isinstance(value, datetime.timedelta) and value.days >= 0:
+        return f"P{value.days}DT{value.seconds}.{value.microseconds:06d}S"
     if isinstance(value, (decimal.Decimal, uuid.UUID)):
         return str(value)
     if isinstance(value, bytes):
         return base64.b64encode(value).decode()
     if isinstance(value, enum.Enum):
         return value.value
+    if hasattr(type(value), "__pydantic_serializer__"):
+        return type(value).__pydantic_serializer__.to_python(value, mode="json", by_alias=True)
     fields = fields_of(value)
     if fields is None:
         raise TypeError(f"JSON cannot represent a {type(value).__name__}")

@@ -3,12 +3,13 @@ from __future__ import annotations
 
 import base64
 import collections
+import re
 from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Type, cast
 
 from kiel import libraries
 from kiel.exc import ConfigurationError
 from kiel.schemas import model_adapters, wire_format
-from kiel.schemas.base_format import RegistryFormat, Strategy, T, Write
+from kiel.schemas.base_format import Register, RegistryFormat, Strategy, T, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 
 # Every registry has these files.
@@ -18,6 +19,7 @@ MAX_SEARCH_FIELDS, MAX_SEARCH_DEPTH = 1000, 16
 # Wire types
 VARINT, LENGTH_DELIMITED = 0, 2
 FIXED_WIDTHS = {1: 8, 5: 4}
+_PROTO_TOKENS = re.compile(r'''//[^\n]*|/\*.*?\*/|("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[\w.]+|\S)''', re.DOTALL)
 
 
 class Protobuf(RegistryFormat[T]):
@@ -31,7 +33,7 @@ class Protobuf(RegistryFormat[T]):
     _kinds = ("PROTOBUF",)
 
     def __init__(
-        self, registry: Registry, message_class: Type[T], register: bool = True, subject: Strategy = "topic"
+        self, registry: Registry, message_class: Type[T], register: Register = True, subject: Strategy = "topic"
     ) -> None:
         with libraries.required("protobuf"):
             from google.protobuf import descriptor_pb2, json_format, message
@@ -40,15 +42,19 @@ class Protobuf(RegistryFormat[T]):
         self._class = cast(Any, message_class)
         self._decode_error = message.DecodeError
         self._to_dict, descriptor = json_format.MessageToDict, self._class.DESCRIPTOR
-        file = descriptor_pb2.FileDescriptorProto.FromString(descriptor.file.serialized_pb)
-        self._indexes = wire_format.message_indexes(_path(file, descriptor.full_name))
+        self._file_class = descriptor_pb2.FileDescriptorProto
         super().__init__(registry, _source(descriptor.file, {}), register, subject)
 
     def _record_name(self, text: str) -> str:
         return self._class.DESCRIPTOR.full_name
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
-        kind, indexes = self._class, self._indexes
+        # The indexes refer to the registered file, which may order its messages differently from the class's file.
+        if re.fullmatch(r"[A-Za-z\d+/=]+", schema.text):
+            file = self._file_class.FromString(base64.b64decode(schema.text))
+        else:
+            file = _outline(schema.text, self._file_class())
+        kind, indexes = self._class, wire_format.message_indexes(_path(file, self._class.DESCRIPTOR))
 
         def write(value: Any) -> bytes:
             if type(value) is not kind:
@@ -82,7 +88,9 @@ class Protobuf(RegistryFormat[T]):
 
         return decode
 
-    def prefetch(self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool) -> List[Any]:
+    def prefetch(
+        self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool, topic: Optional[str] = None
+    ) -> List[Any]:
         """Decoding needs no schemas."""
         return []
 
@@ -150,10 +158,28 @@ def _parses(message_class: Any, parent_tags: List[bytes], data: bytes) -> bool:
     return True
 
 
-def _path(file: Any, full_name: str) -> List[int]:
+def _outline(text: str, file: Any) -> Any:
+    """Add the names and the nesting of the messages in .proto text to an empty FileDescriptorProto, and return it."""
+    tokens = ["", "", *filter(None, _PROTO_TOKENS.findall(text))]
+    # The list of messages in each open block. Other blocks, such as enums and options, have None.
+    blocks = [file.message_type]
+    for keyword, name, token in zip(tokens, tokens[1:], tokens[2:]):
+        if token == "{":
+            is_message = keyword == "message" and blocks[-1] is not None
+            blocks.append(blocks[-1].add(name=name).nested_type if is_message else None)
+        elif token == "}":
+            blocks.pop()
+    return file
+
+
+def _path(file: Any, message: Any) -> List[int]:
+    """Return the message indexes of a descriptor in a FileDescriptorProto."""
     path, messages = [], file.message_type
-    for name in full_name[len(file.package) :].lstrip(".").split("."):
-        path.append([each.name for each in messages].index(name))
+    for name in message.full_name[len(message.file.package) :].lstrip(".").split("."):
+        names = [each.name for each in messages]
+        if name not in names:
+            raise ValueError(f"it does not define the message {message.full_name}")
+        path.append(names.index(name))
         messages = messages[path[-1]].nested_type
     return path
 

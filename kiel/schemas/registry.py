@@ -2,16 +2,18 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import logging
 import math
+import re
 import ssl
 import uuid
-from typing import Any, Awaitable, Callable, Dict, Hashable, NamedTuple, Optional, Sequence, Tuple, Union
+from typing import Any, Awaitable, Callable, Dict, Hashable, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 from urllib.parse import quote
 
 from kiel import clock, settings
 from kiel.exc import SchemaError, SchemaMismatchError
-from kiel.schemas.lookup_cache import LookupCache, NotRegistered, UnknownSchemaId
+from kiel.schemas.lookup_cache import LookupCache, NotRegistered, RegistryUnavailable, UnknownSchemaId
 from kiel.schemas.transport import RegistryTransport
 from kiel.serde import NotReady
 
@@ -19,8 +21,29 @@ log = logging.getLogger(__name__)
 
 # The minimum interval between warnings about unknown ids
 WARNING_SECONDS = 600.0
+DEFAULT_MISSING_SECONDS = 10.0
 
 SchemaId = Union[int, uuid.UUID]
+
+
+class Default(enum.Enum):
+    """Stands for an omitted argument where None has a meaning."""
+
+    DEFAULT = "default"
+
+    def __repr__(self) -> str:
+        return "default"
+
+
+class IdLookup(NamedTuple):
+    """A schema id and its subject, which selects the registry context.
+
+    ``is_only_subject`` means that all schemas of the topic belong to this subject.
+    """
+
+    schema_id: SchemaId
+    subject: Optional[str]
+    is_only_subject: bool
 
 
 class SchemaReference(NamedTuple):
@@ -53,7 +76,9 @@ class Registry:
     :param auth: (user, password), or a function or coroutine that returns a bearer token. It is called again when the
         registry rejects the token
     :param ssl_options: a dict or an SSLContext, as for a client. The default trusts the system's CA certificates
-    :param missing_ms: how long a consumer retries an unknown schema id before its records count as bad; None is forever
+    :param missing_ms: how long a consumer retries an unknown schema id before its records count as bad; None is
+        forever. The default is 10 s if the registry confirms that the topic's subject is readable, otherwise forever
+    :param headers: extra HTTP headers for every request, as {name: value}
     """
 
     def __init__(
@@ -61,41 +86,80 @@ class Registry:
         url: Union[str, Sequence[str]],
         auth: Union[Tuple[str, str], Callable[[], Union[str, Awaitable[str]]], None] = None,
         ssl_options: Union[bool, Dict[str, Any], ssl.SSLContext, None] = None,
-        missing_ms: Optional[float] = 10000,
+        missing_ms: Union[float, None, Default] = Default.DEFAULT,
+        headers: Optional[Mapping[str, str]] = None,
     ) -> None:
-        missing_seconds = math.inf if missing_ms is None else settings.number("missing_ms", missing_ms) / 1000
-        self._store = SchemaStore(RegistryTransport(url, auth, ssl_options), missing_seconds)
+        missing_seconds = None
+        if missing_ms is not Default.DEFAULT:
+            missing_seconds = math.inf if missing_ms is None else settings.number("missing_ms", missing_ms) / 1000
+        self._store = SchemaStore(RegistryTransport(url, auth, ssl_options, headers), missing_seconds)
 
 
 class SchemaStore:
     """The formats' view of a Registry. Each method returns a cached result, or requests it and raises NotReady."""
 
-    def __init__(self, transport: RegistryTransport, missing_seconds: float) -> None:
-        self._transport, self._missing_seconds, self._cache = transport, missing_seconds, LookupCache()
+    def __init__(self, transport: RegistryTransport, missing_seconds: Optional[float]) -> None:
+        self._transport, self._cache = transport, LookupCache()
+        self._checks_permission = missing_seconds is None
+        self._missing_seconds = DEFAULT_MISSING_SECONDS if missing_seconds is None else missing_seconds
         self._versions: Dict[Tuple[str, int], Dict[str, Any]] = {}
+        # For a format that is called like a function, and so has no subject
+        self._default_context: Dict[SchemaId, ResolvedSchema] = {}
         self._imported: Dict[Tuple[str, str], int] = {}
         self._warn_at = -math.inf
 
-    def by_id(self, schema_id: SchemaId) -> ResolvedSchema:
+    def by_id(self, lookup: IdLookup) -> ResolvedSchema:
+        schema_id, subject, _ = lookup
+        if subject is None and schema_id in self._default_context:
+            return self._default_context[schema_id]
+
         async def fetch(url: str) -> ResolvedSchema:
-            path = f"/schemas/{'ids' if isinstance(schema_id, int) else 'guids'}/{schema_id}"
+            # A GUID is unique across contexts.
+            path = f"/schemas/guids/{schema_id}"
+            if isinstance(schema_id, int):
+                path = f"/schemas/ids/{schema_id}" + (f"?subject={quote(subject, safe='')}" if subject else "")
             try:
                 answer = await self._transport.request(url, path, {"schema": str})
             except NotRegistered as error:
-                if self._missing_seconds == math.inf and clock.now() >= self._warn_at:
-                    self._warn_at = clock.now() + WARNING_SECONDS
-                    log.warning("waiting for schema id %s (missing_ms=None): %s", schema_id, error)
+                if self._checks_permission and not await self._is_readable(url, lookup):
+                    whose = f"subject {subject}" if lookup.is_only_subject else "the schema's subject"
+                    text = (
+                        f"{error}, and that the user has permission to read {whose}: some registries report a missing "
+                        "permission as an unknown id. Set missing_ms to treat such records as bad"
+                    )
+                    self._warn("waiting for schema id %s: %s", schema_id, text)
+                    raise RegistryUnavailable(text) from None
+                if self._missing_seconds == math.inf:
+                    self._warn("waiting for schema id %s (missing_ms=None): %s", schema_id, error)
                 raise UnknownSchemaId(str(error)) from None
-            return await self._resolve(url, _source(answer))
+            schema = await self._resolve(url, _source(answer, subject))
+            if not _context(answer, subject):
+                self._default_context.setdefault(schema_id, schema)
+            return schema
 
-        return self._get(schema_id, f"schema id {schema_id}", fetch, self._missing_seconds)
+        return self._get(lookup, f"schema id {schema_id}", fetch, self._missing_seconds)
 
-    def prefetch(self, schema_id: SchemaId) -> Sequence[Any]:
+    async def _is_readable(self, url: str, lookup: IdLookup) -> bool:
+        """Whether the registry would reveal the schema if it existed. Karapace answers "not found" without an ACL."""
+        if not (lookup.subject and lookup.is_only_subject):
+            return False
+        try:
+            await self._transport.request(url, _path(lookup.subject, "/versions/latest"), {"id": int})
+        except NotRegistered:
+            return False
+        return True
+
+    def _warn(self, *message: Any) -> None:
+        if clock.now() >= self._warn_at:
+            self._warn_at = clock.now() + WARNING_SECONDS
+            log.warning(*message)
+
+    def prefetch(self, lookup: IdLookup) -> Sequence[Any]:
         """Request a schema early, and return the new Tasks. Any error is raised when its record is decoded."""
         try:
-            if self._cache.has_capacity(schema_id):
+            if self._cache.has_capacity(lookup):
                 with contextlib.suppress(SchemaError, SchemaMismatchError):
-                    self.by_id(schema_id)
+                    self.by_id(lookup)
         except NotReady as waiting:
             return waiting.requests
         return ()
@@ -103,7 +167,7 @@ class SchemaStore:
     def latest(self, subject: str) -> Tuple[int, ResolvedSchema]:
         async def fetch(url: str) -> Tuple[int, ResolvedSchema]:
             answer = await self._transport.request(url, _path(subject, "/versions/latest"), {"id": int, "schema": str})
-            return answer["id"], await self._resolve(url, _source(answer))
+            return answer["id"], await self._resolve(url, _source(answer, subject))
 
         return self._get(subject, f"the latest schema of subject {subject}", fetch)
 
@@ -133,7 +197,7 @@ class SchemaStore:
                 # Old records may depend on a soft-deleted version.
                 path = _path(reference.subject, f"/versions/{reference.version:d}?deleted=true")
                 self._versions[key] = await self._transport.request(url, path, {"schema": str})
-            found = _source(self._versions[key])
+            found = _source(self._versions[key], reference.subject)
             texts[reference] = found.text
             queue.extend(found.references)
         return ResolvedSchema(source.kind, source.text, tuple((each.name, text) for each, text in texts.items()))
@@ -171,7 +235,18 @@ def _path(subject: str, rest: str) -> str:
     return "/subjects/" + quote(subject, safe="") + rest
 
 
-def _source(answer: Dict[str, Any]) -> SchemaSource:
+def _context(answer: Dict[str, Any], subject: Optional[str]) -> str:
+    """Return the prefix of a response's context, such as ":.staging:". That of the default context is empty."""
+    found = re.match(r":\.[^:]+:", answer.get("subject") or subject or "")
+    return found.group() if found else ""
+
+
+def _source(answer: Dict[str, Any], subject: Optional[str]) -> SchemaSource:
+    """Return the schema in a response. An unqualified reference belongs to the context of the schema's subject."""
+
+    def qualified(name: str) -> str:
+        return name if name.startswith(":.") else _context(answer, subject) + name
+
     listed = answer.get("references") or ()
-    references = tuple(SchemaReference(each["name"], each["subject"], each["version"]) for each in listed)
+    references = tuple(SchemaReference(each["name"], qualified(each["subject"]), each["version"]) for each in listed)
     return SchemaSource(answer.get("schemaType") or "AVRO", answer["schema"], references)

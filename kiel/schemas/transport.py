@@ -7,7 +7,7 @@ import json
 import logging
 import re
 import threading
-from typing import Any, Awaitable, Callable, Dict, List, Optional, Set
+from typing import Any, Awaitable, Callable, Dict, List, Mapping, Optional, Set
 from urllib.parse import urlsplit
 
 from kiel import callbacks, clock, settings
@@ -28,7 +28,7 @@ NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
 class RegistryTransport:
     """Sends single requests, without retries. It prefers one URL until a request to it fails."""
 
-    def __init__(self, url: Any, auth: Any, ssl_options: Any) -> None:
+    def __init__(self, url: Any, auth: Any, ssl_options: Any, headers: Any) -> None:
         self._urls, self._preferred = _parse_urls(url), 0
         uses_tls = any(urlsplit(each).scheme == "https" for each in self._urls)
         if ssl_options is not None and not uses_tls:
@@ -36,6 +36,7 @@ class RegistryTransport:
         self._context = tls.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
         self._token_provider = auth if callable(auth) else None
         self._authorization = None if auth is None or callable(auth) else _basic(auth)
+        self._headers = _parse_headers(headers, auth is not None)
         self._local = threading.local()
         self._failures = 0
         self._logged_levels: Set[int] = set()
@@ -73,7 +74,8 @@ class RegistryTransport:
         if status in (401, 403):
             if self._token_provider is not None:
                 self._authorization = None
-            raise self._failed(url, f"denied access (HTTP {status}); check the credentials", logging.ERROR)
+            text = f"denied access (HTTP {status}); check the credentials and their permissions"
+            raise self._failed(url, text, logging.ERROR)
         message = repr(str(answer.get("message"))[:1000])
         if status == 404 and answer.get("error_code") in NOT_FOUND_CODES:
             raise NotRegistered(f"the registry at {url} answered {message}; check that it is the right registry")
@@ -92,7 +94,7 @@ class RegistryTransport:
         return local.slots
 
     async def _fetch(self, url: str, path: str, body: Any) -> Any:
-        headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Content-Type": CONTENT_TYPE}
+        headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Content-Type": CONTENT_TYPE, **self._headers}
         authorization = self._authorization = self._authorization or await self._bearer(url)
         if authorization is not None:
             headers["Authorization"] = authorization
@@ -156,6 +158,25 @@ def _parse_urls(given: Any) -> List[str]:
     for port in re.findall(r"//[^/ ]*:(\d+)[/ ]", " ".join(urls) + " "):
         settings.whole("the registry's port", int(port), 1, 65535)
     return urls
+
+
+def _parse_headers(given: Any, has_auth: bool) -> Dict[str, str]:
+    """Validate the `headers` argument. The messages quote nothing from it, because a header may hold a secret."""
+    if given is None:
+        return {}
+    if not isinstance(given, Mapping):
+        raise ConfigurationError(f"headers must be a dict of strings, not {settings.describe(given)}")
+    for name, value in given.items():
+        if not (isinstance(name, str) and re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII)):
+            raise ConfigurationError("a registry header's name must be an HTTP token, such as target-sr-cluster")
+        if not (isinstance(value, str) and re.fullmatch(r"[ -~]*", value)):
+            raise ConfigurationError("a registry header's value must be a string of printable ASCII characters")
+    headers = {name.title(): value.strip() for name, value in given.items()}
+    if not headers.keys().isdisjoint(("Connection", "Content-Length", "Transfer-Encoding")):
+        raise ConfigurationError("headers must not contain Connection, Content-Length or Transfer-Encoding")
+    if has_auth and "Authorization" in headers:
+        raise ConfigurationError("pass either auth or an Authorization header, not both")
+    return headers
 
 
 def _basic(auth: Any) -> str:

@@ -2,6 +2,7 @@
 import base64
 import collections
 import json
+import re
 import uuid
 
 import six
@@ -32,7 +33,13 @@ def _entry(body):
 
 def _normalized(entry):
     # type: (Dict[str, Any]) -> Dict[str, Any]
-    return entry if entry.get("schemaType") == "PROTOBUF" else dict(entry, schema=json.loads(entry["schema"]))
+    if entry.get("schemaType") == "PROTOBUF":
+        return entry
+    text = entry["schema"]
+    if "schemaType" not in entry:
+        # An Avro schema may have comments.
+        text = re.sub(r'(?s)("(?:[^"\\]|\\.)*")|//[^\n]*|/\*.*?\*/', lambda found: found.group(1) or " ", text)
+    return dict(entry, schema=json.loads(text))
 
 
 class RegistryState(object):

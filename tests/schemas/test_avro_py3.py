@@ -44,7 +44,7 @@ def read(schema, data, reader=None):
 
 @pytest.mark.parametrize("schema, value", [
     ("long", -2 ** 63), ("float", 1.5), ("boolean", False), ("string", "é"), (STATE, "PAID"), (TIMESTAMP, EPOCH),
-    (MONEY, decimal.Decimal("-123.45")), ({"type": "fixed", "name": "Pair", "size": 2}, b"ab"),
+    ([MONEY], decimal.Decimal("-123.45")), ({"type": "fixed", "name": "Pair", "size": 2}, b"ab"),
     ({"type": "string", "logicalType": "uuid"}, uuid.UUID(int=7)),
     ({"type": "int", "logicalType": "date"}, EPOCH.date()),
     ({"type": "long", "logicalType": "time-micros"}, datetime.time(1, 2, 3, 4)),
@@ -58,7 +58,7 @@ def test_encoding_matches_fastavro(schema, value):
     fastavro.schemaless_writer(expected, schema, value)
     assert write(schema, value) == expected.getvalue()
     assert read(schema, expected.getvalue()) == value
-    reading.PayloadScanner(expected.getvalue()).scan(compiled(schema).root, compiled(schema).root)
+    reading.PayloadScanner(expected.getvalue()).scan(compiled(schema).root)
 
 
 @pytest.mark.parametrize("schema, value, message", [
@@ -155,7 +155,11 @@ def test_named_type_moves_between_versions():
     (array("null"), b"\x80\x92\xf4\x01\0", None, "2000000 items are too many"),
     (array(record("Empty")), b"\x80\x92\xf4\x01\0", None, "too many"),
     (record("R", old=array("double")), b"\x80" * 8 + b"\1", record("R"), r"field old: \d+ items are too many"),
-    (record("R", at=TIMESTAMP), b"\x80" * 8 + b"\1", None, "field at: invalid timestamp-millis"),
+    (record("R", a="int", b="string"), b"\0\2\xff", None, "field b: 'utf-8' codec"),
+    (record("R", a={"type": "fixed", "name": "F", "size": 2}), b"a", record("R"), "field a: the payload is truncated"),
+    (STATE, b"\2", dict(STATE, symbols=["NEW"]), "the reader schema has no symbol PAID"),
+    (record("c.Sale"), b"", [record("a.Sale"), record("b.Sale")], "could be a.Sale or b.Sale"),
+    (EVENTS[0], b"\2", EVENTS[1], "shop.Sale cannot be read as shop.Refund"),
     ('"bytes"', b"raw", ORDER, "bytes cannot be read as shop.Order"),
     pytest.param(CHAIN, b"\2" * 200000 + b"\0", None, "nested more than", id="deep"),
 ])  # fmt: skip

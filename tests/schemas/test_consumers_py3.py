@@ -104,7 +104,7 @@ async def test_unknown_ids_of_batch_are_requested_together(kiel_cluster, kiel_re
     async with member(kiel_cluster, Avro(Registry(kiel_registry.url, missing_ms=None))) as consumer:
         seen = []
         running = consumer.process(seen.append, 1) if use_process else asyncio.ensure_future(take(consumer, 8))
-        await until(lambda: len(set(kiel_registry.requests())) == 8)
+        await until(lambda: len({path.partition("?")[0] for _, path in kiel_registry.requests()}) == 8)
         for number in range(8):
             kiel_registry.register("s", {"type": "int", "doc": str(number)})
         await until(lambda: len(seen) == 8 or running.done())

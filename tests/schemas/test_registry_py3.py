@@ -31,7 +31,7 @@ async def failure_after(attempts, form):
 async def test_concurrent_callers_share_one_request(kiel_registry, registry):
     kiel_registry.register("s", '"int"')
     assert await asyncio.gather(*[decode(Avro(registry), framed(1, b"\2")) for _ in range(50)]) == [1] * 50
-    assert kiel_registry.requests() == [("GET", "/schemas/ids/1")]
+    assert kiel_registry.requests() == [("GET", "/schemas/ids/1?subject=orders-value")]
 
 
 def test_schema_is_registered_per_subject_across_event_loops(kiel_registry, registry):
@@ -177,6 +177,7 @@ async def test_unknown_id_is_requested_from_every_url(kiel_registry, logbook):
         broken.down()
         assert await decode(Avro(Registry([lagging.url, broken.url, kiel_registry.url])), framed(1, b"\2")) == 1
     logbook.expect("unreachable")
+    logbook.expect("permission")
 
 
 def test_each_event_loop_has_one_request(registry):

@@ -62,6 +62,11 @@ def _download(directory, version):
     if version == "0.10.2.2":
         # Java has had it no more since 11.
         artifacts.append(("javax.xml.bind", "jaxb-api", "2.3.1"))
+    copy_jars(directory, artifacts)
+
+
+def copy_jars(directory, artifacts):
+    """Put the jars of the (group, artifact, version) triples and of their dependencies into `directory`."""
     pom = os.path.join(os.path.dirname(directory), "pom.xml")
     with open(pom, "w") as target:
         target.write(POM % "".join(DEPENDENCY % artifact for artifact in artifacts))

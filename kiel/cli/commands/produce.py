@@ -132,6 +132,8 @@ class ProduceCommand:
     def __init__(self, chosen: Any, reader: format_detection.Reader, transcoder: Any, file: BinaryIO) -> None:
         self._chosen, self._reader, self._file = chosen, reader, file
         self._headers = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
+        if transcoder is not None:
+            self._headers = transcoder.without_id_headers(self._headers)
         self._producer = producer_options.create_producer(chosen, options.client_settings(chosen), chosen.restore)
         self._partition_count, self._transcoder = 0, transcoder
 
@@ -195,7 +197,7 @@ class ProduceCommand:
                 if self._reader.hint and not (sender.taken or report.refused):
                     report.say("warning: " + self._reader.hint)
                 if self._transcoder is not None:
-                    records = await self._transcoder.encode(records)
+                    records = await self._transcoder.encode(records, self._reader.kind.startswith("CSV"))
                 for line, cause in records.refused:
                     report.refuse(line, cause)
                 await sender.send(self._with_target_partitions(records))

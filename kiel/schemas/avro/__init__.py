@@ -4,9 +4,11 @@ from __future__ import annotations
 import json
 from typing import Any, Optional, Type, overload
 
+from kiel import settings
+from kiel.schemas import json_comments
 from kiel.schemas.avro import reading, writing
-from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema, codec, full_name
-from kiel.schemas.base_format import Read, References, RegistryFormat, Strategy, T, Write, json_source
+from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema, codec, defined_name
+from kiel.schemas.base_format import Read, References, Register, RegistryFormat, Strategy, T, Write, json_source
 from kiel.schemas.model_adapters import Model
 from kiel.schemas.registry import Registry, ResolvedSchema
 
@@ -16,32 +18,43 @@ class Avro(RegistryFormat[T]):
 
     :param schema: JSON text or its parsed form; for a consumer, the reader schema. Without it, consumers use each
         record's writer schema, and producers the subject's latest version
-    :param model: a pydantic 2 model, a msgspec Struct or a dataclass. Without it, records are dicts
-    :param register: False only looks the schema up, and fails if it is not registered
+    :param model: a pydantic 2 model, a msgspec Struct or a dataclass. Without it, records are dicts. In a Union of
+        classes, the record's name selects the class
+    :param register: False only looks the schema up, and fails if it is not registered. "latest" writes with the
+        subject's latest version
     :param subject: the subject name strategy: "topic", "record" or "topic-record"
     :param references: {name: (subject, version)} of the registered schemas that `schema` uses
+    :param legacy_bytes: read and write a top-level decimal, or other bytes with a logical type, with the length prefix
+        that earlier versions of kiel wrote. Other clients cannot read that form
     """
 
     _kinds = ("AVRO",)
 
     @overload
     def __init__(
-        self: Avro[Any], registry: Registry, schema: Any = None, model: None = None, register: bool = True,
-        subject: Strategy = "topic", references: References = None,
+        self: Avro[Any], registry: Registry, schema: Any = None, model: None = None, register: Register = True,
+        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
     ) -> None: ...  # fmt: skip
 
     @overload
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Optional[Type[T]] = None, register: bool = True,
-        subject: Strategy = "topic", references: References = None,
+        self, registry: Registry, schema: Any = None, model: Optional[Type[T]] = None, register: Register = True,
+        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
+    ) -> None: ...  # fmt: skip
+
+    @overload
+    def __init__(
+        self: Avro[Any], registry: Registry, schema: Any = None, model: Any = None, register: Register = True,
+        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
     ) -> None: ...  # fmt: skip
 
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Any = None, register: bool = True,
-        subject: Strategy = "topic", references: References = None,
+        self, registry: Registry, schema: Any = None, model: Any = None, register: Register = True,
+        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
     ) -> None:  # fmt: skip
         codec()
         self._model = None if model is None else Model(model)
+        self._legacy_bytes = settings.flag("legacy_bytes", legacy_bytes)
         if schema in PRIMITIVES:
             schema = json.dumps(schema)
         elif isinstance(schema, dict):
@@ -50,11 +63,12 @@ class Avro(RegistryFormat[T]):
         super().__init__(registry, json_source("AVRO", schema, references), register, subject)
 
     def _record_name(self, text: str) -> Optional[str]:
-        schema = json.loads(text)
-        return full_name(schema["name"], schema.get("namespace")) if type(schema) is dict and "name" in schema else None
+        schema = json_comments.loads(text)
+        return defined_name(schema) if type(schema) is dict and "name" in schema else None
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
-        return writing.compile_writer(AvroSchema(schema), self._model)
+        return writing.compile_writer(AvroSchema(schema), self._model, self._legacy_bytes)
 
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
-        return reading.compile_reader(AvroSchema(writer), AvroSchema(reader) if reader else None, self._model)
+        wanted = AvroSchema(reader) if reader else None
+        return reading.compile_reader(AvroSchema(writer), wanted, self._model, self._legacy_bytes)

@@ -1,16 +1,14 @@
 """An Avro schema with its references, as a graph of types."""
 from __future__ import annotations
 
-import json
-from typing import Any, Collection, Dict, Iterator, List, Optional, Set
+from typing import Any, Dict, Iterator, List, Optional, Set
 
 from kiel import libraries
+from kiel.schemas import json_comments
+from kiel.schemas.avro import logical_types
 from kiel.schemas.registry import ResolvedSchema
 
 PRIMITIVES = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
-# The start of a field name that carries its record's name. No decoded map key can contain a lone surrogate.
-NAME_MARKER = "\ud800"
-_ATTRIBUTES = ("logicalType", "precision", "scale", "size", "symbols", "aliases")
 
 
 def codec() -> Any:
@@ -20,7 +18,13 @@ def codec() -> Any:
 
 
 def full_name(name: str, namespace: Optional[str]) -> str:
-    return f"{namespace}.{name}" if namespace and "." not in name else name
+    return f"{namespace}.{name}" if namespace and "." not in name else name.lstrip(".")
+
+
+def defined_name(definition: Dict[str, Any], enclosing: str = "") -> str:
+    """Return the full name of a named type that is defined inside the namespace `enclosing`."""
+    namespace = definition.get("namespace")
+    return full_name(definition["name"], enclosing if namespace is None else namespace)
 
 
 def short_name(name: str) -> str:
@@ -28,16 +32,20 @@ def short_name(name: str) -> str:
 
 
 class NamedRecord(Dict[str, Any]):
-    """A record from a union of several records. ``name`` is its full name, and selects its branch when written."""
+    """A record or map from a union in which it is ambiguous. ``name`` selects its branch when it is written."""
 
     name: str
 
 
 class AvroType:
-    """One type. ``children`` are a record's field types, a union's branches, or an array's or map's element type."""
+    """One type. ``children`` are a record's field types, a union's branches, or an array's or map's element type.
+
+    ``label`` is its name for fastavro, which rejects some names that registries accept.
+    """
 
     def __init__(self, kind: str, definition: Dict[str, Any], name: Optional[str] = None) -> None:
         self.kind, self.definition, self.name = kind, definition, name or kind
+        self.label, self.logical = kind, logical_types.of(kind, definition)
         self.children: List[AvroType] = []
 
     def fields(self) -> Iterator[Any]:
@@ -54,8 +62,8 @@ class AvroSchema:
         self._open: Set[str] = set()
         self.types: List[AvroType] = []
         self.is_recursive = False
-        root = json.loads(schema.text)
-        self._define([root, *(json.loads(text) for _, text in schema.referenced)], "")
+        root = json_comments.loads(schema.text)
+        self._define([root, *(json_comments.loads(text) for _, text in schema.referenced)], "")
         self.root = self._build(root, "")
 
     def _define(self, node: Any, namespace: str) -> None:
@@ -65,7 +73,7 @@ class AvroSchema:
                 self._define(each, namespace)
         elif isinstance(node, dict):
             if node["type"] in ("record", "error", "enum", "fixed"):
-                name = full_name(node["name"], node.get("namespace", namespace))
+                name = defined_name(node, namespace)
                 self._definitions.setdefault(name, node)
                 self._define([field["type"] for field in node.get("fields", ())], name.rpartition(".")[0])
             else:
@@ -83,7 +91,7 @@ class AvroSchema:
         if kind in ("array", "map"):
             return self._add(AvroType(kind, definition), [node["items" if kind == "array" else "values"]], namespace)
         if kind in ("record", "error", "enum", "fixed"):
-            return self._build_named(full_name(node["name"], node.get("namespace", namespace)))
+            return self._build_named(defined_name(node, namespace))
         name = full_name(kind, namespace)
         return self._build_named(name if name in self._definitions else kind)
 
@@ -94,6 +102,7 @@ class AvroSchema:
         if name not in self._named:
             definition = self._definitions[name]
             named = self._named[name] = AvroType(definition["type"].replace("error", "record"), definition, name)
+            named.label = f"t{len(self._named)}"
             self._open.add(name)
             fields = definition["fields"] if named.kind == "record" else ()
             self._add(named, [field["type"] for field in fields], name.rpartition(".")[0])
@@ -112,39 +121,14 @@ class AvroSchema:
         return {name for names in records if len(names) > 1 for name in names}
 
 
-def parse(root: AvroType, wrap: bool, marked: Collection[str] = (), named: Optional[Dict[str, Any]] = None) -> Any:
-    """Return fastavro's form of a type, without field defaults: fastavro rejects invalid ones even if unused.
+def parse_wrapped(schema: Any) -> Any:
+    """Return fastavro's form of a record with the single field "value".
 
-    :param wrap: put it in a record with the field "value". The encoding is the same, and fastavro parses any other
-        top-level type again for every value
-    :param marked: the records that get an extra null field, which takes no bytes and reveals their name
-    :param named: receives the parsed named types
+    The encoding is that of `schema`. fastavro would parse a top-level type other than a record again for every value.
     """
-    defined: Set[str] = set()
+    return codec().parse_schema({"type": "record", "name": "top", "fields": [{"name": "value", "type": schema}]})
 
-    def expand(node: AvroType) -> Any:
-        if node.kind == "union":
-            return [expand(each) for each in node.children]
-        if node.name in defined:
-            return node.name
-        result = {key: node.definition[key] for key in _ATTRIBUTES if key in node.definition}
-        if node.kind in ("array", "map"):
-            result["items" if node.kind == "array" else "values"] = expand(node.children[0])
-        elif node.kind not in PRIMITIVES:
-            defined.add(node.name)
-            result.update(name=node.name, namespace="")
-        if node.kind == "enum" and node.definition.get("default") in result["symbols"]:
-            result["default"] = node.definition["default"]
-        if node.kind == "record":
-            result["fields"] = [
-                {"name": field["name"], "aliases": field.get("aliases", []), "type": expand(child)}
-                for field, child in node.fields()
-            ]
-            if node.name in marked:
-                result["fields"].append({"name": NAME_MARKER + node.name, "type": "null", "default": None})
-        return dict(result, type=node.kind) if result else node.kind
 
-    schema = expand(root)
-    if wrap:
-        schema = {"type": "record", "name": "_TopLevel", "fields": [{"name": "value", "type": schema}]}
-    return codec().parse_schema(schema, named)
+def has_no_length(root: AvroType, legacy_bytes: bool) -> bool:
+    """Whether the payload is the bare value. Confluent's format omits the length of top-level bytes."""
+    return root.kind == "bytes" and not (legacy_bytes and "logicalType" in root.definition)

@@ -1,54 +1,53 @@
 """Validates values and prepares them for fastavro, which would coerce wrong types and guess union branches."""
 from __future__ import annotations
 
-import base64
-import contextlib
 import datetime
-import decimal
 import enum
 import io
 import numbers
 import struct
 import uuid
-from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple
+from typing import Any, Dict, List, Mapping, Optional, Set, Tuple
 
-from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, parse, short_name
+from kiel.schemas.avro import unions
+from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, has_no_length, parse_wrapped
+from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, UnionBranches, unexpected
 from kiel.schemas.base_format import Write
 from kiel.schemas.model_adapters import FieldError, Model, check_leaves, fields_of, inside
+from kiel.schemas.model_classes import ModelFields, serialized
 
-Check = Callable[[Any], Any]
-
-# Where values come from: the application, JSON as display_json() writes it, or a default in a schema
-PYTHON, JSON, DEFAULT = "python", "json", "default"
-
-_INVALID = (ValueError, TypeError, ArithmeticError)
 _EXACT_TYPES = {"null": type(None), "boolean": bool, "double": float, "string": str}
-_TIME_TYPES: Dict[Any, Any] = {
-    ("int", "date"): datetime.date,
-    ("int", "time-millis"): datetime.time,
-    ("long", "time-micros"): datetime.time,
-    ("long", "timestamp-millis"): datetime.datetime,
-    ("long", "timestamp-micros"): datetime.datetime,
-    ("long", "local-timestamp-millis"): datetime.datetime,
-    ("long", "local-timestamp-micros"): datetime.datetime,
-}
-# A union tries the branches that could lose a value's type or precision last.
-_BRANCH_ORDER = {"double": 1, "float": 2, "map": 3, "string": 4, "bytes": 5}
+_NAMED_VALUES = ModelFields, NamedRecord, *unions.NAMED_SCALARS.values()
 
 
-def compile_writer(schema: AvroSchema, model: Optional[Model] = None, origin: str = PYTHON) -> Write:
-    if schema.root.kind == "bytes" and "logicalType" not in schema.root.definition:
-        # Confluent's format omits the length.
-        return ValueChecks(model, origin).of(schema.root)
-    return type_writer(schema.root, model, origin)
+def compile_writer(schema: AvroSchema, model: Optional[Model] = None, legacy_bytes: bool = False) -> Write:
+    write = payload_writer(schema.root, ValueChecks(model), legacy_bytes)
+    if model is None:
+        return write
+    # In a union of models, the class that is named after the record is the only one for it.
+    named = model.hint.classes_named(schema.root.name)
+    others = [each for each in model.hint.classes if named and each not in named]
+    own = model.part(named[0]) if others else model
+
+    def write_instance(value: Any) -> bytes:
+        if type(value) in others:
+            raise FieldError(f"expected {schema.root.name}, not {type(value).__name__}")
+        return write(serialized(own.instance(value) if type(value) is dict else value))
+
+    return write_instance
 
 
-def type_writer(root: AvroType, model: Optional[Model], origin: str) -> Write:
-    wrap = root.kind != "record"
-    parsed, encode, check = parse(root, wrap), codec().schemaless_writer, ValueChecks(model, origin).of(root)
+def payload_writer(root: AvroType, checks: ValueChecks, legacy_bytes: bool) -> Write:
+    return checks.field(root) if has_no_length(root, legacy_bytes) else type_writer(root, checks)
+
+
+def type_writer(root: AvroType, checks: ValueChecks) -> Write:
+    wrap, layout = root.kind != "record", _layout(root, set())
+    parsed = parse_wrapped(layout) if wrap else codec().parse_schema(layout)
+    encode, check = codec().schemaless_writer, checks.field(root)
 
     def write(value: Any) -> bytes:
-        value = check(model.instance(value) if model is not None and type(value) is dict else value)
+        value = check(value)
         stream = io.BytesIO()
         try:
             encode(stream, parsed, {"value": value} if wrap else value)
@@ -60,19 +59,50 @@ def type_writer(root: AvroType, model: Optional[Model], origin: str) -> Write:
     return write
 
 
-def _unexpected(node: AvroType, value: Any) -> FieldError:
-    options = node.children if node.kind == "union" else [node]
-    expected = " or ".join(each.definition.get("logicalType", each.name) for each in options)
-    return FieldError(f"expected {expected}, not {type(value).__name__}")
+def _layout(node: AvroType, defined: Set[AvroType]) -> Any:
+    """Return the schema for fastavro. It has no defaults or logical types, which the checks have applied."""
+    if node.kind == "union":
+        return [_layout(each, defined) for each in node.children]
+    if node.kind in ("array", "map"):
+        return {"type": node.kind, "items" if node.kind == "array" else "values": _layout(node.children[0], defined)}
+    if node.label == node.kind or node in defined:
+        return node.label
+    defined.add(node)
+    result: Dict[str, Any] = {"type": node.kind, "name": node.label}
+    if node.kind == "record":
+        result["fields"] = [{"name": field["name"], "type": _layout(child, defined)} for field, child in node.fields()]
+    elif node.kind == "enum":
+        result["symbols"] = list(_symbol_labels(node).values())
+    else:
+        result["size"] = node.definition["size"]
+    return result
+
+
+def _symbol_labels(node: AvroType) -> Dict[str, str]:
+    """fastavro accepts only ASCII symbols."""
+    return {symbol: f"s{index}" for index, symbol in enumerate(node.definition["symbols"])}
 
 
 class ValueChecks:
-    """Builds a function per type, which returns the value for fastavro or raises an error that names the field."""
+    """Builds a function per type, which returns the value for fastavro or raises an error that names the field.
 
-    def __init__(self, model: Optional[Model], origin: str) -> None:
-        self._model, self._origin = model, origin
+    It checks the application's values. Subclasses check values of other origins.
+    """
+
+    def __init__(self, model: Optional[Model]) -> None:
+        self._model = model
         self._records: Dict[AvroType, Check] = {}
-        self._defaults: ValueChecks = self if origin == DEFAULT else ValueChecks(None, DEFAULT)
+
+    def field(self, node: AvroType) -> Check:
+        """Return the check for a record's field or a top-level value."""
+        return self.of(node)
+
+    def _parse(self, node: AvroType, value: Any) -> Any:
+        """Convert this origin's notation of a time, a decimal or bytes."""
+        return value
+
+    def _uuid_text(self, text: str) -> str:
+        return str(uuid.UUID(text))
 
     def of(self, node: AvroType) -> Check:
         builders = {
@@ -86,27 +116,24 @@ class ValueChecks:
     def _exact(self, node: AvroType) -> Check:
         def check(value: Any) -> Any:
             if type(value) is not _EXACT_TYPES[node.kind]:
-                raise _unexpected(node, value)
+                raise unexpected(node, value)
             return value
 
         return check
 
     def _integer(self, node: AvroType) -> Check:
-        high, logical = 2 ** (31 if node.kind == "int" else 63), node.definition.get("logicalType", "")
-        low, time_type = -high, _TIME_TYPES.get((node.kind, logical))
+        high, logical = 2 ** (31 if node.kind == "int" else 63), node.logical
+        low, wants_timestamp = -high, bool(logical and logical.python is datetime.datetime)
 
         def check(value: Any) -> Any:
             if type(value) is not int:
-                if time_type and self._origin == JSON and isinstance(value, str):
-                    value = time_type.fromisoformat(value.replace("Z", "+00:00"))
-                if isinstance(value, datetime.datetime):
-                    if time_type is datetime.datetime:
-                        # fastavro would take a naive datetime as local time.
-                        return value if value.tzinfo else value.replace(tzinfo=datetime.timezone.utc)
-                elif time_type and isinstance(value, time_type):
-                    return value
-                if isinstance(value, bool) or not isinstance(value, numbers.Integral):
-                    raise _unexpected(node, value)
+                value = self._parse(node, value)
+                # A datetime is also a date.
+                is_timestamp = isinstance(value, datetime.datetime)
+                if logical and isinstance(value, logical.python) and is_timestamp == wants_timestamp:
+                    value = logical.write(value)
+                elif isinstance(value, bool) or not isinstance(value, numbers.Integral):
+                    raise unexpected(node, value)
                 value = int(value)
             if not low <= value < high:
                 raise FieldError(f"the number is out of range for {node.kind}")
@@ -116,9 +143,8 @@ class ValueChecks:
 
     def _real(self, node: AvroType) -> Check:
         def check(value: Any) -> float:
-            is_number = type(value) is float or (isinstance(value, numbers.Real) and not isinstance(value, bool))
-            if not is_number and not (self._origin == DEFAULT and value in ("NaN", "Infinity", "-Infinity")):
-                raise _unexpected(node, value)
+            if type(value) is not float and (not isinstance(value, numbers.Real) or isinstance(value, bool)):
+                raise unexpected(node, value)
             if node.kind == "float":
                 struct.pack("<f", float(value))  # raises OverflowError
             return float(value)
@@ -126,17 +152,14 @@ class ValueChecks:
         return check
 
     def _binary(self, node: AvroType) -> Check:
-        is_decimal, size = node.definition.get("logicalType") == "decimal", node.definition.get("size")
+        logical, size = node.logical, node.definition["size"] if node.kind == "fixed" else None
 
         def check(value: Any) -> Any:
-            if self._origin == DEFAULT and isinstance(value, str):
-                value = value.encode("latin-1")
-            elif is_decimal and (isinstance(value, decimal.Decimal) or self._origin == JSON):
-                return _decimal(value, node.definition["precision"], node.definition.get("scale", 0))
-            elif self._origin == JSON and isinstance(value, str):
-                value = base64.b64decode(value, validate=True)
+            value = self._parse(node, value)
+            if logical and isinstance(value, logical.python):
+                return logical.write(value)
             if not isinstance(value, (bytes, bytearray)):
-                raise _unexpected(node, value)
+                raise unexpected(node, value)
             if size is not None and len(value) != size:
                 raise FieldError(f"expected {size} bytes, not {len(value)}")
             return bytes(value)
@@ -144,8 +167,6 @@ class ValueChecks:
         return check
 
     def _string(self, node: AvroType) -> Check:
-        is_uuid = node.definition.get("logicalType") == "uuid"
-
         def check(value: Any) -> str:
             text = value
             if isinstance(value, enum.Enum):
@@ -156,19 +177,19 @@ class ValueChecks:
                 # The model parses types such as URLs and datetimes from strings.
                 text = self._model.to_jsonable(value)
             if not isinstance(text, str):
-                raise _unexpected(node, value)
-            return str(uuid.UUID(text)) if is_uuid else text
+                raise unexpected(node, value)
+            return self._uuid_text(text) if node.logical else text
 
         return check
 
     def _enum(self, node: AvroType) -> Check:
-        symbols = frozenset(node.definition["symbols"])
+        symbols = _symbol_labels(node)
 
         def check(value: Any) -> str:
             symbol = value.value if isinstance(value, enum.Enum) else value
             if not isinstance(symbol, str) or symbol not in symbols:
                 raise FieldError(f"expected one of {', '.join(node.definition['symbols'])}")
-            return symbol
+            return symbols[symbol]
 
         return check
 
@@ -176,13 +197,13 @@ class ValueChecks:
         check_item = self.of(node.children[0])
 
         def check(value: Any) -> List[Any]:
-            if not isinstance(value, (list, tuple, set, frozenset)):
-                raise _unexpected(node, value)
+            if not isinstance(value, (list, tuple, set, frozenset)) or type(value) is Branch:
+                raise unexpected(node, value)
             items: List[Any] = []
             try:
                 for item in value:
                     items.append(check_item(item))
-            except _INVALID as error:
+            except INVALID as error:
                 raise inside(len(items), error) from None
             return items
 
@@ -193,12 +214,12 @@ class ValueChecks:
 
         def check(value: Any) -> Dict[str, Any]:
             if not isinstance(value, Mapping):
-                raise _unexpected(node, value)
+                raise unexpected(node, value)
             items = {}
             for key, item in value.items():
                 try:
                     items[check_key(key)] = check_item(item)
-                except _INVALID as error:
+                except INVALID as error:
                     raise inside(key, error) from None
             return items
 
@@ -215,13 +236,13 @@ class ValueChecks:
                 field, child = definitions[name]
                 if "default" not in field:
                     raise FieldError("it is missing and has no default")
-                defaults[name] = self._defaults.of(child)(field["default"])
+                defaults[name] = DefaultChecks().of(child)(field["default"])
             return defaults[name]
 
         def check(value: Any) -> Dict[str, Any]:
             given = value if type(value) is dict else fields_of(value)
             if given is None:
-                raise _unexpected(node, value)
+                raise unexpected(node, value)
             result = dict(given)
             try:
                 for name, exact, check_field in fields:
@@ -229,50 +250,74 @@ class ValueChecks:
                         result[name] = default(name)
                     elif type(result[name]) is not exact:
                         result[name] = check_field(result[name])
-            except _INVALID as error:
+            except INVALID as error:
                 raise inside(name, error) from None
             if len(result) > len(fields):
-                raise FieldError(f"{node.name} has no such field", next(key for key in given if key not in definitions))
+                # The schema need not store what the model derives.
+                for key in given:
+                    if key not in definitions and key not in getattr(given, "derived", ()):
+                        raise FieldError(f"{node.name} has no such field", key)
             return result
 
         # A field may refer to its own record.
         self._records[node] = check
         for name, (_, child) in definitions.items():
-            exact = None if "logicalType" in child.definition else _EXACT_TYPES.get(child.kind)
-            fields.append((name, exact, self.of(child)))
+            exact = None if child.logical else _EXACT_TYPES.get(child.kind)
+            fields.append((name, exact, self.field(child)))
         return check
+
+    def _ordered(self, branches: List[AvroType]) -> List[AvroType]:
+        return unions.preferred(branches)
 
     def _union(self, node: AvroType) -> Check:
-        ordered = node.children
-        if self._origin != DEFAULT:
-            ordered = sorted(ordered, key=lambda each: _BRANCH_ORDER.get(each.kind, 0))
-        branches = [(each.name, self.of(each)) for each in ordered]
-        by_name = {key(branch[0]): branch for key in (short_name, str) for branch in reversed(branches)}
-        by_class = {short_name(each.name): by_name[each.name] for each in ordered if each.kind in ("record", "enum")}
-        not_null = [branch for branch in branches if branch[0] != "null"]
+        branches = UnionBranches(node, [(each, self.of(each)) for each in self._ordered(node.children)])
 
         def check(value: Any) -> Tuple[str, Any]:
-            if value is None and "null" in by_name:
+            if value is None and branches.is_nullable:
                 return "null", None
-            chosen = by_name.get(value.name) if type(value) is NamedRecord else by_class.get(type(value).__name__)
-            if type(value) is tuple and len(value) == 2 and isinstance(value[0], str) and value[0] in by_name:
-                chosen, value = by_name[value[0]], value[1]
-            errors = []
-            for name, check_branch in [chosen] if chosen else not_null:
-                try:
-                    return name, check_branch(value)
-                except _INVALID as error:
-                    errors.append(error)
-            specific = [each for each in errors if len(errors) == 1 or getattr(each, "path", None)]
-            raise specific[0] if specific else _unexpected(node, value)
+            if type(value) is Branch:
+                if not branches.named(value.name):
+                    raise FieldError(f"the union has no branch {value.name}")
+                branch, value = _only_fit(branches.fits(branches.named(value.name), value.value))
+            else:
+                branch, value = self._choose(branches, value)
+            return branch.label, value
 
         return check
 
+    def _choose(self, branches: UnionBranches, value: Any) -> Fit:
+        if type(value) is tuple and len(value) == 2 and isinstance(value[0], str) and branches.named(value[0]):
+            return _only_fit(branches.fits(branches.named(value[0]), value[1]))
+        value = serialized(value)
+        if type(value) in _NAMED_VALUES:
+            return _only_fit(branches.fits(branches.named(value.name) or branches.not_null, value))
+        named = branches.named(type(value).__name__) if isinstance(value, enum.Enum) else []
+        return branches.first_fit(named or branches.not_null, value)
 
-def _decimal(value: Any, precision: int, scale: int) -> decimal.Decimal:
-    context = decimal.Context(prec=precision, traps=[decimal.Inexact, decimal.InvalidOperation])
-    with contextlib.suppress(ArithmeticError):
-        number = decimal.Decimal(str(value))
-        if number.is_finite():
-            return context.plus(context.quantize(number, decimal.Decimal(1).scaleb(-scale)))
-    raise FieldError(f"expected a decimal with precision {precision} and scale {scale}")
+
+def _only_fit(fits: List[Fit]) -> Fit:
+    """Return the fit for a value of a known type. It must not become just any record with the same fields."""
+    rivals = [each for each in fits if each[0].kind == fits[0][0].kind]
+    if len(rivals) > 1:
+        raise unions.ambiguous(rivals, '("%s", value), or set __avro_name__ in its class')
+    return fits[0]
+
+
+class DefaultChecks(ValueChecks):
+    """Checks the default values in a schema."""
+
+    def __init__(self) -> None:
+        super().__init__(None)
+
+    def _parse(self, node: AvroType, value: Any) -> Any:
+        return value.encode("latin-1") if isinstance(value, str) and node.kind in ("bytes", "fixed") else value
+
+    def _uuid_text(self, text: str) -> str:
+        return text
+
+    def _real(self, node: AvroType) -> Check:
+        check = super()._real(node)
+        return lambda value: check(float(value) if value in ("NaN", "Infinity", "-Infinity") else value)
+
+    def _ordered(self, branches: List[AvroType]) -> List[AvroType]:
+        return branches

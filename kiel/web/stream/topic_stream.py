@@ -330,8 +330,8 @@ class SizingSerde(Serde):
         decode = self._inner.decoder(topic, is_key)
         return lambda data, headers=None: (len(data), decode(data, headers))
 
-    def prefetch(self, upcoming: Any, is_key: bool) -> Any:
-        return self._inner.prefetch(upcoming, is_key)
+    def prefetch(self, upcoming: Any, is_key: bool, topic: Optional[str] = None) -> Any:
+        return self._inner.prefetch(upcoming, is_key, topic)
 
 
 def _sizing(deserialize: Callable[[bytes], Any]) -> Callable[[bytes], Any]:

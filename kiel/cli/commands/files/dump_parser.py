@@ -8,7 +8,7 @@ from typing import Any, Dict, List, Optional, Tuple
 
 from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, shown, to_bytes
 
-_DATA_FIELDS = {"key", "key_base64", "value", "value_base64"}
+_DATA_FIELDS = {"key", "key_base64", "key_types", "value", "value_base64", "value_types"}
 _OTHER_FIELDS = {"topic", "partition", "offset", "timestamp", "headers"}
 
 HINT = (
@@ -42,8 +42,9 @@ class DumpLines:
             try:
                 document = _document(to_bytes(line, self._encoding))
                 attributes = Attributes(
-                    _integer(document, "partition"), _integer(document, "timestamp"), _headers(document)
-                )
+                    _integer(document, "partition"), _integer(document, "timestamp"), _headers(document),
+                    _types(document, "key_types"), _types(document, "value_types"),
+                )  # fmt: skip
                 rows.append((_data(document, "value"), _data(document, "key"), number, attributes))
             except Refused as error:
                 refused.append((number, "%s: %s" % (error, shown(line))))
@@ -88,6 +89,13 @@ def _integer(document: Dict[str, Any], name: str) -> Optional[int]:
     if number is not None and (type(number) is not int or not -1 <= number < 2**63):
         raise Refused('"%s" must be a non-negative integer' % name)
     return None if number == -1 else number
+
+
+def _types(document: Dict[str, Any], name: str) -> Optional[Dict[str, str]]:
+    types = document.get(name)
+    if types is not None and not (isinstance(types, dict) and all(isinstance(each, str) for each in types.values())):
+        raise Refused('"%s" must be an object of strings' % name)
+    return types
 
 
 def _headers(document: Dict[str, Any]) -> List[Tuple[str, Optional[bytes]]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import Any, Callable, Iterable, List, NamedTuple, Optional, Sequence, Tuple, TypeVar
+from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Sequence, Tuple, TypeVar
 
 from kiel.cli.commands.files.text_decoding import BINARY, unreadable
 from kiel.clients.json_values import from_json
@@ -15,11 +15,16 @@ SHOWN = 60
 
 
 class Attributes(NamedTuple):
-    """A restored record's partition, timestamp and headers. None lets the producer choose."""
+    """A restored record's partition, timestamp and headers. None lets the producer choose.
+
+    ``key_types`` and ``value_types`` name the Avro types that its JSON does not reveal.
+    """
 
     partition: Optional[int] = None
     timestamp: Optional[int] = None
     headers: Sequence[Tuple[str, Optional[bytes]]] = ()
+    key_types: Optional[Dict[str, str]] = None
+    value_types: Optional[Dict[str, str]] = None
 
 
 class Records(NamedTuple):

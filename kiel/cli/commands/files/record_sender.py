@@ -85,7 +85,7 @@ class RecordSender:
                 timestamp=timestamp,
                 headers=[*headers, *self._headers] or None,
             )
-            for value, key, (partition, timestamp, headers) in zip(records.values[piece], keys, attributes)
+            for value, key, (partition, timestamp, headers, _, _) in zip(records.values[piece], keys, attributes)
         ]
         self._track(asyncio.gather(*futures, return_exceptions=True), self._each_ended, records.lines[piece])
 

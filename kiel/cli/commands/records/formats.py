@@ -80,9 +80,15 @@ def _json(record: Record) -> str:
 
 
 def _data(name: str, data: Optional[bytes]) -> str:
-    """Render a key or value as a JSON member: a string if it is valid UTF-8, otherwise Base64."""
+    """Render a key or value as a JSON member: a string if it is valid UTF-8, otherwise Base64.
+
+    JSON that was decoded from Avro has ``types``, which a restore needs. They become a second member.
+    """
     if data is None:
         return '"%s": null' % name
+    types = type(data) is not bytes and getattr(data, "types", None)
+    if types:
+        return '"%s": %s, "%s_types": %s' % (name, _quoted(data.decode("utf-8")), name, _quoted(types))
     try:
         return '"%s": %s' % (name, _quoted(data.decode("utf-8")))
     except UnicodeDecodeError:

@@ -7,6 +7,7 @@ import os
 from typing import Any, List, Optional
 
 from kiel import serde, settings
+from kiel.cli.commands.files.line_formats import Attributes
 from kiel.exc import ConfigurationError, SchemaMismatchError
 
 AUTH, TOKEN = "KIEL_REGISTRY_AUTH", "KIEL_REGISTRY_TOKEN"
@@ -21,9 +22,17 @@ def add_to(parser: argparse.ArgumentParser, is_producer: bool) -> None:
     group.add_argument("--schema-keys", action="store_true", help="keys also use the registry")
     if is_producer:
         group.add_argument(
-            "--schema-file", metavar="FILE", help="register and use this value schema: Avro (.avsc) or JSON Schema"
+            "--schema-file", metavar="FILE", help="register and use this value schema: Avro or JSON Schema"
         )
     group.add_argument("--schema-ca", metavar="FILE", help="CA certificates for verifying the registry (PEM)")
+    group.add_argument(
+        "--schema-header", action="append", default=[], metavar="NAME=VALUE", help="registry HTTP header; repeatable"
+    )
+    group.add_argument(
+        "--schema-legacy-bytes",
+        action="store_true",
+        help="a top-level Avro decimal has the length prefix that earlier versions of kiel wrote",
+    )
     parser.set_defaults(schema_file=None)
 
 
@@ -31,7 +40,7 @@ def of(chosen: Any) -> Optional[RecordTranscoder]:
     """Return the RecordTranscoder, or None without ``--schema-registry``."""
     if chosen.schema_registry is not None:
         return RecordTranscoder(chosen)
-    if chosen.schema_keys or chosen.schema_file or chosen.schema_ca:
+    if any(value for name, value in vars(chosen).items() if name.startswith("schema_")):
         raise ConfigurationError("the other --schema options require --schema-registry URL")
     return None
 
@@ -44,21 +53,37 @@ class RecordTranscoder:
         from kiel.schemas import Registry, base_format, json_transcoder
 
         ssl_options = {"ca_certs": chosen.schema_ca} if chosen.schema_ca else None
-        registry, path = Registry(chosen.schema_registry, _auth(), ssl_options), chosen.schema_file
-        source = None
+        # A header may hold a secret, so the error does not quote it.
+        if not all("=" in each for each in chosen.schema_header):
+            raise ConfigurationError("--schema-header must be NAME=VALUE")
+        headers = dict(each.split("=", 1) for each in chosen.schema_header)
+        registry, path = Registry(chosen.schema_registry, _auth(), ssl_options, headers=headers), chosen.schema_file
+        source, legacy_bytes = None, chosen.schema_legacy_bytes
         if path:
-            source = base_format.json_source("AVRO" if path.endswith(".avsc") else "JSON", _read(path), None)
-        self.values = json_transcoder.JsonTranscoder(registry, source)
-        self.keys = json_transcoder.JsonTranscoder(registry) if chosen.schema_keys else None
-        self._topic, self._timeout_ms = chosen.topic, chosen.timeout_ms
+            text = _read(path)
+            is_avro = path.endswith(".avsc") or json_transcoder.is_avro_text(text)
+            source = base_format.json_source("AVRO" if is_avro else "JSON", text, None)
+        self.values = json_transcoder.JsonTranscoder(registry, source, legacy_bytes)
+        self.keys = json_transcoder.JsonTranscoder(registry, None, legacy_bytes) if chosen.schema_keys else None
+        self._topic, self._timeout_ms, self._json_text = chosen.topic, chosen.timeout_ms, json_transcoder.json_text
 
-    async def encode(self, records: Any) -> Any:
+    def without_id_headers(self, headers: Any) -> Any:
+        """Remove the headers that would override the new schema ids."""
+        return serde.without_id_header(serde.without_id_header(headers, self.values, False), self.keys, True)
+
+    async def encode(self, records: Any, is_csv: bool) -> Any:
         """Return parsed input Records with encoded keys and values. Lines that do not match move to ``refused``."""
+        from kiel.schemas.json_transcoder import CSV, DUMP, JSON
+
+        origin = DUMP if records.attributes else CSV if is_csv else JSON
         keys, values, kept, refused = [], [], [], list(records.refused)
+        attributes = [each._replace(headers=self.without_id_headers(each.headers)) for each in records.attributes or ()]
         for index, line in enumerate(records.lines):
+            key = records.keys[index] if records.keys else None
+            extra = attributes[index] if attributes else Attributes()
             try:
-                key = await self._encode(self.keys, records.keys[index] if records.keys else None, True)
-                values.append(await self._encode(self.values, records.values[index], False))
+                key = await self._encode(key, True, origin, extra.key_types)
+                values.append(await self._encode(records.values[index], False, origin, extra.value_types))
             except SchemaMismatchError as error:
                 refused.append((line, str(error)))
             else:
@@ -70,13 +95,14 @@ class RecordTranscoder:
 
         return records._replace(
             values=values, keys=records.keys and keys, lines=select(records.lines), refused=sorted(refused),
-            attributes=select(records.attributes),
+            attributes=select(attributes or None),
         )  # fmt: skip
 
-    async def _encode(self, transcoder: Optional[serde.Serde], text: Optional[bytes], is_key: bool) -> Optional[bytes]:
+    async def _encode(self, text: Optional[bytes], is_key: bool, origin: str, types: Any) -> Optional[bytes]:
+        transcoder = self.keys if is_key else self.values
         if transcoder is None or text is None:
             return text
-        data = transcoder.encode(text, self._topic, is_key)
+        data = transcoder.encode(self._json_text(text, origin, types), self._topic, is_key)
         return data if type(data) is bytes else await serde.when_ready(data.encode, self._timeout_ms)
 
 

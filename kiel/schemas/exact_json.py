@@ -1,0 +1,34 @@
+"""Parses JSON without losing the digits that a float cannot hold."""
+from __future__ import annotations
+
+import decimal
+import json
+import re
+from typing import Any, List
+
+# A float keeps 15 digits, and exponents of two digits.
+_LONG_NUMBER = re.compile(rb"[\d.]{17}|\d[eE][-+]?\d{3}")
+
+
+class ExactNumber(float):
+    """A JSON number with a fraction or an exponent. ``text`` has all its digits."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+def loads(text: Any) -> Any:
+    return json.loads(text, parse_float=ExactNumber)
+
+
+def may_lose_digits(data: bytes) -> bool:
+    """A quick test that is False for most documents."""
+    return _LONG_NUMBER.search(data) is not None
+
+
+def loses_digits(data: bytes) -> bool:
+    """Whether a valid document has a number that changes on its way through a float."""
+    numbers: List[str] = []
+    if may_lose_digits(data):
+        json.loads(data, parse_float=numbers.append)
+    return any(decimal.Decimal(each) != decimal.Decimal(repr(float(each))) for each in numbers)

@@ -1,0 +1,213 @@
+"""Inspects the application's model classes: their fields, their annotations and the serialized form of an instance."""
+from __future__ import annotations
+
+import collections.abc
+import dataclasses
+import functools
+import sys
+import typing
+from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, NamedTuple, Optional, Tuple
+
+_CONTAINERS = dict, list, tuple
+
+
+class Layout(NamedTuple):
+    """A model class's fields, by their serialized names."""
+
+    attributes: Dict[str, str]
+    # Fields that the library writes but does not read: pydantic's computed fields and msgspec's tag
+    derived: FrozenSet[str]
+    # Fields whose default is None
+    optional: FrozenSet[str]
+    # Fields that the application serializes with its own function
+    custom: FrozenSet[str] = frozenset()
+
+
+class ModelFields(Dict[str, Any]):
+    """A serialized instance. ``name`` is the record name of its class, and ``derived`` is as in its Layout."""
+
+    name = ""
+    derived: FrozenSet[str] = frozenset()
+
+
+def record_name(kind: type) -> str:
+    """Return the short or full name of the Avro record that a class stands for."""
+    return vars(kind).get("__avro_name__") or kind.__name__
+
+
+def _pydantic_fields(kind: Any) -> Optional[Dict[str, Any]]:
+    return getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", None)
+
+
+@functools.lru_cache(maxsize=1024)
+def layout_of(kind: Any) -> Optional[Layout]:
+    """Return the Layout of a model class, or None for another class."""
+    if hasattr(kind, "__pydantic_decorators__"):
+        return _pydantic_layout(kind)
+    if hasattr(kind, "__struct_fields__"):
+        names, tag = kind.__struct_encode_fields__, kind.__struct_config__.tag_field
+        optional = [name for name, default in zip(names[::-1], kind.__struct_defaults__[::-1]) if default is None]
+        return Layout(dict(zip(names, kind.__struct_fields__)), frozenset([tag] if tag else ()), frozenset(optional))
+    if dataclasses.is_dataclass(kind):
+        fields = dataclasses.fields(kind)
+        optional = [each.name for each in fields if each.default is None]
+        return Layout({each.name: each.name for each in fields}, frozenset(), frozenset(optional))
+    return None
+
+
+def _pydantic_layout(kind: Any) -> Layout:
+    decorators = kind.__pydantic_decorators__
+    fields = {each.serialization_alias or name: (name, each) for name, each in (_pydantic_fields(kind) or {}).items()}
+    computed = {each.info.alias or name: name for name, each in decorators.computed_fields.items()}
+    targets = {name for each in decorators.field_serializers.values() for name in each.info.fields}
+    custom = [
+        key
+        for key, (name, field) in fields.items()
+        if targets & {name, "*"} or any(hasattr(each, "when_used") for each in field.metadata)
+    ]
+    optional = [key for key, (_, field) in fields.items() if field.default is None]
+    attributes = {key: name for key, (name, _) in fields.items()}
+    return Layout({**attributes, **computed}, frozenset(computed), frozenset(optional), frozenset(custom))
+
+
+def is_root_model(kind: Any) -> bool:
+    return getattr(kind, "__pydantic_root_model__", False) is True
+
+
+def serialized(value: Any) -> Any:
+    """Return a model instance as its library serializes it, usually as ModelFields. Other values are unchanged."""
+    kind: Any = type(value)
+    layout = layout_of(kind)
+    if layout is None:
+        return value
+    if hasattr(kind, "__pydantic_serializer__"):
+        return _with_names(kind.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False), value)
+    unset = getattr(sys.modules.get("msgspec"), "UNSET", layout)
+    pairs = [(name, getattr(value, attribute)) for name, attribute in layout.attributes.items()]
+    fields = ModelFields([pair for pair in pairs if pair[1] is not unset])
+    for tag_field in layout.derived:
+        fields[tag_field] = kind.__struct_config__.tag
+    fields.name, fields.derived = record_name(kind), layout.derived
+    return fields
+
+
+def _with_names(dumped: Any, original: Any) -> Any:
+    """Restore the class names that pydantic drops. `original` is the value that became `dumped`, or None if unknown."""
+    kind: Any = type(original)
+    if is_root_model(kind):
+        return _with_names(dumped, original.root)
+    if type(dumped) in (list, tuple):
+        is_parallel = isinstance(original, collections.abc.Sequence) and len(original) == len(dumped)
+        return type(dumped)(map(_with_names, dumped, original if is_parallel else [None] * len(dumped)))
+    if type(dumped) is not dict:
+        return dumped
+    layout, fields = layout_of(kind), ModelFields(dumped)
+    if layout is not None:
+        fields.name, fields.derived = record_name(kind), layout.derived
+    elif isinstance(original, dict):
+        fields.name = getattr(original, "name", "")
+    for key, each in dumped.items():
+        if type(each) in _CONTAINERS:
+            # The application's own serializer may have reordered or replaced the values.
+            fields[key] = _with_names(each, None if layout and key in layout.custom else child_of(original, key))
+    return dict(fields) if kind is dict else fields
+
+
+def child_of(value: Any, step: Any) -> Any:
+    """Return the field, map value or array item that has this serialized name or index, or None."""
+    kind: Any = type(value)
+    if is_root_model(kind):
+        return child_of(value.root, step)
+    layout = layout_of(kind)
+    if layout is not None:
+        return getattr(value, layout.attributes[step]) if step in layout.attributes else None
+    if isinstance(value, Mapping):
+        # JSON turns numeric keys into strings, and a validator's paths turn them back.
+        alike = (each for key, each in value.items() if str(key) == str(step))
+        return value[step] if step in value else next(alike, None)
+    return value[step] if isinstance(value, (list, tuple)) and type(step) is int and step < len(value) else None
+
+
+@functools.lru_cache(maxsize=1024)
+def annotations_of(kind: Any) -> Dict[str, Any]:
+    """Return the annotations of a model class, under every name that a field has in serialized data."""
+    fields = _pydantic_fields(kind)
+    if fields is None:
+        layout, hints = layout_of(kind), typing.get_type_hints(kind)
+        return {name: hints.get(each, Any) for name, each in layout.attributes.items()} if layout else {}
+    return {
+        key: field.annotation
+        for name, field in fields.items()
+        for key in (name, field.serialization_alias, field.validation_alias)
+        if isinstance(key, str)
+    }
+
+
+class Hint:
+    """What a model accepts in one place. ``options`` are the members of its annotation, apart from None.
+
+    Without options, nothing is known. ``classes`` are the options that are model classes.
+    """
+
+    def __init__(self, *annotations: Any) -> None:
+        self.options: Tuple[Any, ...] = tuple(each for annotation in annotations for each in _members(annotation))
+        kinds = [typing.get_origin(each) or each for each in self.options]
+        self.classes: List[Any] = [each for each in kinds if isinstance(each, type) and layout_of(each)]
+        self.accepts_dict = any(each in (Any, object) or _is_mapping(each) for each in kinds)
+
+    def is_only(self, kind: type) -> bool:
+        return bool(self.options) and all(each is kind for each in self.options)
+
+    def classes_named(self, name: str) -> List[Any]:
+        """Return the classes for a record: those with its full name, or else those with its short name."""
+        exact = [each for each in self.classes if record_name(each) == name]
+        return exact or [each for each in self.classes if record_name(each) == name.rpartition(".")[2]]
+
+    def elements(self, is_map: bool) -> Hint:
+        """Return the Hint for the values of a map or the items of an array."""
+        found: List[Any] = []
+        for option in self.options:
+            origin, arguments = typing.get_origin(option), typing.get_args(option)
+            if isinstance(origin, type) and issubclass(origin, collections.abc.Iterable):
+                if _is_mapping(origin) == is_map:
+                    found += [each for each in arguments[is_map:] if each is not ...]
+        return Hint(*found)
+
+    def is_tagged(self) -> bool:
+        """Whether the library tells the classes apart by a constant field."""
+        if all(hasattr(each, "__struct_fields__") and each.__struct_config__.tag is not None for each in self.classes):
+            return True
+        hints = [annotations_of(each) for each in self.classes]
+        columns = [[each.get(name) for each in hints] for name in hints[0]]
+        literals = [each for each in columns if all(typing.get_origin(one) is typing.Literal for one in each)]
+        return any(len(set(each)) == len(each) for each in literals)
+
+
+def field_hint(kind: Any, name: str) -> Hint:
+    """Return the Hint for a field of a model class. `kind` is None if the class is unknown."""
+    annotations = {} if kind is None else annotations_of(kind)
+    return Hint(annotations[name]) if name in annotations else Hint()
+
+
+def _is_mapping(kind: Any) -> bool:
+    return isinstance(kind, type) and issubclass(kind, collections.abc.Mapping)
+
+
+def _members(annotation: Any) -> Iterator[Any]:
+    name = type(annotation).__name__
+    if typing.get_origin(annotation) is typing.Union or name == "UnionType":
+        inner = list(typing.get_args(annotation))
+    elif hasattr(annotation, "__metadata__"):  # Annotated
+        inner = [annotation.__origin__]
+    elif hasattr(annotation, "__supertype__"):  # NewType
+        inner = [annotation.__supertype__]
+    elif name == "TypeAliasType":
+        inner = [annotation.__value__]
+    elif is_root_model(annotation):
+        inner = [annotations_of(annotation)["root"]]
+    else:
+        inner = []
+        if annotation is not type(None):
+            yield annotation
+    for each in inner:
+        yield from _members(each)

@@ -1,0 +1,160 @@
+"""Converts pydantic models, without losing computed fields, decimal digits or binary data."""
+from __future__ import annotations
+
+import base64
+import decimal
+import functools
+import json
+from typing import Any, Dict, Iterator, List, Mapping, Tuple
+
+from kiel import libraries
+from kiel.schemas import exact_json
+from kiel.schemas.model_classes import Hint, annotations_of, child_of, field_hint, is_root_model, layout_of
+
+Path = Tuple[Any, ...]
+
+_COLLECTIONS = list, tuple, set, frozenset
+
+
+class PydanticAdapter:
+    """The conversions for one type. `classes` are the model classes that it contains."""
+
+    def __init__(self, model: Any, classes: List[Any]) -> None:
+        with libraries.required("pydantic"):
+            from pydantic import TypeAdapter
+            from pydantic_core import to_jsonable_python
+        adapter = TypeAdapter(model)
+        self._hint, self._serializer, self.to_jsonable = Hint(model), adapter.serializer, to_jsonable_python
+        # This raises for undefined annotations, which would otherwise make every record a bad one.
+        self._validate_json, self._validate = adapter.validator.validate_json, adapter.validator.validate_python
+        computing = [each for each in classes if _computed(each)]
+        # round_trip keeps pydantic.Json fields readable, but omits computed fields.
+        self._options = {"by_alias": True, "round_trip": not computing, "warnings": "error"}
+        self._rejects_computed = any(_config(each).get("extra") in ("forbid", "allow") for each in computing)
+        has_decimals = any("Decimal" in repr(annotations_of(each)) for each in classes)
+        self.from_json = self._from_json if self._rejects_computed or has_decimals else self._validate_json
+        self.from_plain = self._from_plain if self._rejects_computed else self._validate
+
+    def to_json(self, value: Any) -> bytes:
+        return self._serializer.to_json(value, **self._options)
+
+    def _from_plain(self, value: Any) -> Any:
+        return self._validate(_prepared(value, self._hint))
+
+    def _from_json(self, data: bytes) -> Any:
+        if self._rejects_computed or exact_json.may_lose_digits(data):
+            data = json.dumps(_prepared(exact_json.loads(data), self._hint)).encode()
+        return self._validate_json(data)
+
+    def display(self, value: Any) -> bytes:
+        """Return JSON in which bytes are Base64. pydantic would decode them as UTF-8, and fail for binary data."""
+        found = list(_binary_fields(value, (), ()))
+        if not found:
+            return self.to_json(value)
+        dumped = self._serializer.to_python(value, **self._options)
+        is_default: Dict[Path, bool] = {}
+        replaced = []
+        for names, keys in found:
+            data = functools.reduce(child_of, keys, dumped)
+            field = tuple(each for each in names if type(each) is not int)
+            if _holds_bytes(data):
+                if field not in is_default:
+                    is_default[field] = self._has_default_form(value, names, keys, data)
+                if is_default[field]:
+                    replaced.append((names, keys, data))
+        result = self._dump(value, exclude=_tree([names for names, _, _ in replaced]))
+        for _, keys, data in replaced:
+            owner = functools.reduce(child_of, self._json_path(keys[:-1]), result)
+            if isinstance(owner, dict):
+                owner[keys[-1]] = self.to_jsonable(_base64(data))
+        return json.dumps(result, ensure_ascii=False, separators=(",", ":")).encode("utf-8", "backslashreplace")
+
+    def _dump(self, value: Any, **selection: Any) -> Any:
+        return json.loads(self._serializer.to_json(value, **selection, **self._options))
+
+    def _json_path(self, keys: Path) -> List[Any]:
+        return [each if type(each) in (int, str) else next(iter(self.to_jsonable({each: 0}))) for each in keys]
+
+    def _has_default_form(self, value: Any, names: Path, keys: Path, data: Any) -> bool:
+        """Whether pydantic decodes a binary field as UTF-8, because the model has no encoding or mask for it."""
+        try:
+            result = self._dump(value, include=_tree([names]))
+        except ValueError:  # It is not UTF-8.
+            return True
+        for key in self._json_path(keys):
+            # An array now has only the included item.
+            result = child_of(result, 0 if isinstance(result, list) else str(key))
+        try:
+            return bool(result == self.to_jsonable(data))
+        except ValueError:  # It is not UTF-8, so the model has encoded it.
+            return False
+
+
+def _config(kind: Any) -> Mapping[str, Any]:
+    return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+
+
+def _computed(kind: Any) -> Any:
+    layout = layout_of(kind)
+    return layout.derived if layout and hasattr(kind, "__pydantic_decorators__") else frozenset()
+
+
+def _prepared(value: Any, hint: Hint) -> Any:
+    """Remove computed fields, which are no valid input, and quote decimals, which pydantic would parse as floats."""
+    if type(value) is exact_json.ExactNumber:
+        return value.text if decimal.Decimal in hint.options and float not in hint.options else value
+    if isinstance(value, list):
+        items = hint.elements(False)
+        return [_prepared(each, items) for each in value]
+    if not isinstance(value, dict):
+        return value
+    if not hint.classes:
+        items = hint.elements(True)
+        return {key: _prepared(each, items) for key, each in value.items()} if items.options else value
+    result = {}
+    for key, each in value.items():
+        options = [option for kind in hint.classes for option in field_hint(kind, key).options]
+        if options or not any(key in _computed(kind) for kind in hint.classes):
+            result[key] = _prepared(each, Hint(*options))
+    return result
+
+
+def _holds_bytes(value: Any) -> bool:
+    if isinstance(value, Mapping):
+        return any(map(_holds_bytes, value.values()))
+    return any(map(_holds_bytes, value)) if isinstance(value, _COLLECTIONS) else isinstance(value, (bytes, bytearray))
+
+
+def _binary_fields(value: Any, names: Path, keys: Path) -> Iterator[Tuple[Path, Path]]:
+    """Yield the path of each field that holds bytes, as attribute names and as serialized names."""
+    kind: Any = type(value)
+    layout = layout_of(kind)
+    if is_root_model(kind):
+        yield from _binary_fields(value.root, names, keys)
+    elif layout is not None:
+        extra = {key: key for key in getattr(value, "__pydantic_extra__", None) or ()}
+        for key, name in {**layout.attributes, **extra}.items():
+            each = getattr(value, name)
+            if _holds_bytes(each):
+                yield (*names, name), (*keys, key)
+            else:
+                yield from _binary_fields(each, (*names, name), (*keys, key))
+    elif isinstance(value, (Mapping, list, tuple)):
+        for step, each in value.items() if isinstance(value, Mapping) else enumerate(value):
+            yield from _binary_fields(each, (*names, step), (*keys, step))
+
+
+def _tree(paths: List[Path]) -> Dict[Any, Any]:
+    """Return paths in the form of pydantic's `include` and `exclude` arguments."""
+    root: Dict[Any, Any] = {}
+    for path in paths:
+        functools.reduce(lambda node, step: node.setdefault(step, {}), path[:-1], root)[path[-1]] = True
+    return root
+
+
+def _base64(value: Any) -> Any:
+    if isinstance(value, Mapping):
+        return {key: _base64(each) for key, each in value.items()}
+    if isinstance(value, _COLLECTIONS):
+        return [_base64(each) for each in value]
+    return base64.b64encode(value).decode() if isinstance(value, (bytes, bytearray)) else value

@@ -1,0 +1,151 @@
+"""A model is serialized by its own library, in every format."""
+import dataclasses
+import decimal
+import json
+from typing import Dict, List, Optional, Union
+
+import msgspec
+import pydantic
+import pytest
+
+import kiel
+from kiel.schemas import Avro, Json, JsonSchema
+from tests.schemas.test_avro_py3 import EVENTS, array
+from tests.schemas.test_formats_py3 import base_model, dataclass, each_library
+from tests.support.schemas import async_test, decode, encode, framed, record
+
+
+class Card(pydantic.BaseModel, extra="forbid"):
+    number: str
+    pin: str = pydantic.Field("", exclude=True)
+
+    @pydantic.field_serializer("number")
+    def mask(self, number):
+        return "*" + number[-2:]
+
+    @pydantic.computed_field
+    @property
+    def issuer(self) -> str:
+        return "bank"
+
+
+class Wallet(pydantic.BaseModel):
+    cards: List[Card]
+
+
+WALLET = Wallet(cards=[Card(number="123456", pin="0000")])
+MASKED = Wallet(cards=[Card(number="*56")])
+
+
+def wallet_schema(**fields):
+    return record("Wallet", cards=array(["null", record("Card", number="string", **fields)]))
+
+
+@pytest.mark.parametrize("model", [Wallet, None])
+@async_test
+async def test_masked_excluded_and_computed_fields(registry, model):
+    shown, schema = {"number": "*56", "issuer": "bank"}, wallet_schema(issuer="string", pin=("string", ""))
+    data = await encode(Avro(registry, schema, model), WALLET)
+    assert await decode(Avro(registry), data) == {"cards": [dict(shown, pin="")]}
+    assert await decode(Avro(registry, model=Wallet), data) == MASKED
+    assert json.loads((await encode(JsonSchema(registry, {}, model), WALLET))[5:]) == {"cards": [shown]}
+    data = await encode(Json(Wallet), WALLET)
+    assert json.loads(data) == {"cards": [shown]} and Json(Wallet)(data) == MASKED
+
+
+@async_test
+async def test_computed_field_is_omitted_if_schema_lacks_it(registry):
+    closed = {"properties": {"cards": {"items": {"properties": {"number": {}}, "additionalProperties": False}}}}
+    for form in Avro(registry, wallet_schema(), Wallet), JsonSchema(registry, closed, Wallet):
+        data = await encode(form, WALLET)
+        assert b"bank" not in data and await decode(form, data) == MASKED
+
+
+@async_test
+async def test_reordering_serializer_cannot_swap_branches(registry):
+    sale, refund = base_model("Sale", id=int), base_model("Refund", id=int)
+
+    class Batch(pydantic.BaseModel):
+        events: List[Union[sale, refund]]
+
+        @pydantic.field_serializer("events")
+        def newest_first(self, events):
+            return events[::-1]
+
+    with pytest.raises(kiel.SchemaMismatchError, match="fits shop.Sale and shop.Refund"):
+        await encode(Avro(registry, record("Batch", events=array(EVENTS))), Batch(events=[sale(id=1), refund(id=2)]))
+
+
+@async_test
+async def test_struct_tag_and_unset_field(registry):
+    model = msgspec.defstruct("Sale", [("note", Union[str, msgspec.UnsetType], msgspec.UNSET)], tag=True)
+    data = await encode(Avro(registry, record("Sale", type="string", note=("string", "none")), model), model())
+    assert await decode(Avro(registry), data) == {"type": "Sale", "note": "none"}
+
+
+@pytest.mark.parametrize("define", [
+    lambda fields: dataclasses.make_dataclass("User", fields),
+    lambda fields: msgspec.defstruct("User", fields),
+    lambda fields: pydantic.create_model("User", **{name: (kind, default) for name, kind, default in fields}),
+])  # fmt: skip
+@async_test
+async def test_none_is_omitted_only_where_null_is_forbidden(registry, define):
+    user = define([("nick", Optional[str], None), ("note", Optional[str], None), ("role", Optional[str], "guest")])
+    model = dataclass("Team", users=Dict[int, List[user]])
+    text = {"type": "string"}
+    fields = {"properties": {"nick": text, "note": {"type": ["string", "null"]}, "role": text}, "required": ["note"]}
+    users = {"additionalProperties": {"items": {"oneOf": [{"type": "null"}, dict(fields, type="object")]}}}
+    form, value = JsonSchema(registry, {"properties": {"users": users}}, model), model({7: [user()]})
+    data = await encode(form, value)
+    assert data[5:] == b'{"users":{"7":[{"note":null,"role":"guest"}]}}' and await decode(form, data) == value
+    # A consumer would get the default instead.
+    with pytest.raises(kiel.SchemaMismatchError, match="field users.7.0"):
+        await encode(form, model({7: [user(role=None)]}))
+
+
+@each_library
+def test_json_number_keeps_its_digits_in_a_decimal(define):
+    model = define("Trade", amounts=List[Optional[decimal.Decimal]], rate=float)
+    value = Json(model)(b'{"amounts": [1.123456789012345678], "rate": 0.5}')
+    assert value == model(amounts=[decimal.Decimal("1.123456789012345678")], rate=0.5)
+
+
+@each_library
+def test_binary_fields_are_displayed_as_base64(registry, define):
+    part = define("Part", digest=bytes, more=List[Optional[bytes]])
+    model = define("Upload", parts=Dict[int, List[part]])
+    value = model(parts={7: [part(digest=b"a", more=[None]), part(digest=b"\xff\xff", more=[b"a"])]})
+    parts = json.loads(Avro(registry, model=model).to_json(value))["parts"]["7"]
+    assert [(each["digest"], each["more"]) for each in parts] == [("YQ==", [None]), ("//8=", ["YQ=="])]
+
+
+def test_display_keeps_masks_and_encodings_of_binary_fields(registry):
+    class Hex(pydantic.BaseModel, ser_json_bytes="hex"):
+        data: bytes
+
+    class Key(pydantic.BaseModel):
+        public: bytes = pydantic.Field(alias="pub")
+        private: bytes
+        seed: bytes = pydantic.Field(exclude=True)
+        own: Hex
+
+        @pydantic.field_serializer("private", when_used="json")
+        def mask(self, private):
+            return "***"
+
+    value = Key(pub=b"\xff", private=b"\xff", seed=b"\xff", own=Hex(data=b"\xff"))
+    shown = json.loads(Avro(registry, model=Key).to_json(value))
+    assert shown == {"pub": "/w==", "private": "***", "own": {"data": "ff"}}
+
+
+@async_test
+async def test_uncompilable_json_schema_is_not_validated(kiel_registry, registry, logbook):
+    schema = {"properties": {"nick": {"pattern": "(", "type": "integer"}}}
+    data = framed(kiel_registry.register("orders-value", schema, "JSON"), b'{"nick": "abc"}')
+    form, model = JsonSchema(registry), dataclass("User", nick=str)
+    assert [await decode(form, data), await decode(form, data)] == [{"nick": "abc"}] * 2
+    assert len(logbook.expect("without validation")) == 1
+    assert await decode(JsonSchema(registry, model=model), data) == model("abc")
+    logbook.expect("without validation")
+    with pytest.raises(kiel.SchemaError, match="cannot compile"):
+        await encode(form, {"nick": "abc"})
