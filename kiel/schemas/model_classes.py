@@ -3,17 +3,22 @@ from __future__ import annotations
 
 import collections.abc
 import dataclasses
+import datetime
+import decimal
 import functools
 import sys
 import typing
 from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, NamedTuple, Optional, Tuple
 
-_CONTAINERS = dict, list, tuple
+_CONTAINERS = frozenset([dict, list, tuple])
+_PRINTED_TYPES = datetime.date, datetime.time, decimal.Decimal
 
 
 class Layout(NamedTuple):
-    """A model class's fields, by their serialized names."""
+    """A model class's fields, by their serialized names. ``record_name`` is the Avro record that it stands for."""
 
+    library: str
+    record_name: str
     attributes: Dict[str, str]
     # Fields that the library writes but does not read: pydantic's computed fields and msgspec's tag
     derived: FrozenSet[str]
@@ -21,17 +26,24 @@ class Layout(NamedTuple):
     optional: FrozenSet[str]
     # Fields that the application serializes with its own function
     custom: FrozenSet[str] = frozenset()
+    # A pydantic RootModel is serialized as its only field.
+    is_root: bool = False
 
 
 class ModelFields(Dict[str, Any]):
     """A serialized instance. ``name`` is the record name of its class, and ``derived`` is as in its Layout."""
 
-    name = ""
-    derived: FrozenSet[str] = frozenset()
+    __slots__ = ("name", "derived")
+
+    name: str
+    derived: FrozenSet[str]
 
 
-def record_name(kind: type) -> str:
-    """Return the short or full name of the Avro record that a class stands for."""
+class SerializedText(str):
+    """A time or a decimal that the application's own serializer has turned into a string."""
+
+
+def _record_name(kind: Any) -> str:
     return vars(kind).get("__avro_name__") or kind.__name__
 
 
@@ -47,11 +59,13 @@ def layout_of(kind: Any) -> Optional[Layout]:
     if hasattr(kind, "__struct_fields__"):
         names, tag = kind.__struct_encode_fields__, kind.__struct_config__.tag_field
         optional = [name for name, default in zip(names[::-1], kind.__struct_defaults__[::-1]) if default is None]
-        return Layout(dict(zip(names, kind.__struct_fields__)), frozenset([tag] if tag else ()), frozenset(optional))
+        attributes = dict(zip(names, kind.__struct_fields__))
+        return Layout("msgspec", _record_name(kind), attributes, frozenset([tag] if tag else ()), frozenset(optional))
     if dataclasses.is_dataclass(kind):
         fields = dataclasses.fields(kind)
         optional = [each.name for each in fields if each.default is None]
-        return Layout({each.name: each.name for each in fields}, frozenset(), frozenset(optional))
+        attributes = {each.name: each.name for each in fields}
+        return Layout("dataclasses", _record_name(kind), attributes, frozenset(), frozenset(optional))
     return None
 
 
@@ -66,8 +80,11 @@ def _pydantic_layout(kind: Any) -> Layout:
         if targets & {name, "*"} or any(hasattr(each, "when_used") for each in field.metadata)
     ]
     optional = [key for key, (_, field) in fields.items() if field.default is None]
-    attributes = {key: name for key, (name, _) in fields.items()}
-    return Layout({**attributes, **computed}, frozenset(computed), frozenset(optional), frozenset(custom))
+    attributes = {**{key: name for key, (name, _) in fields.items()}, **computed}
+    return Layout(
+        "pydantic", _record_name(kind), attributes, frozenset(computed), frozenset(optional), frozenset(custom),
+        is_root_model(kind),
+    )  # fmt: skip
 
 
 def is_root_model(kind: Any) -> bool:
@@ -80,45 +97,59 @@ def serialized(value: Any) -> Any:
     layout = layout_of(kind)
     if layout is None:
         return value
-    if hasattr(kind, "__pydantic_serializer__"):
+    if layout.library == "pydantic":
         return _with_names(kind.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False), value)
-    unset = getattr(sys.modules.get("msgspec"), "UNSET", layout)
-    pairs = [(name, getattr(value, attribute)) for name, attribute in layout.attributes.items()]
-    fields = ModelFields([pair for pair in pairs if pair[1] is not unset])
-    for tag_field in layout.derived:
-        fields[tag_field] = kind.__struct_config__.tag
-    fields.name, fields.derived = record_name(kind), layout.derived
+    fields = ModelFields({name: getattr(value, attribute) for name, attribute in layout.attributes.items()})
+    if layout.library == "msgspec":
+        unset = sys.modules["msgspec"].UNSET
+        for name in [name for name, each in fields.items() if each is unset]:
+            del fields[name]
+        for tag_field in layout.derived:
+            fields[tag_field] = kind.__struct_config__.tag
+    fields.name, fields.derived = layout.record_name, layout.derived
     return fields
 
 
 def _with_names(dumped: Any, original: Any) -> Any:
     """Restore the class names that pydantic drops. `original` is the value that became `dumped`, or None if unknown."""
     kind: Any = type(original)
-    if is_root_model(kind):
+    layout = layout_of(kind)
+    if layout is not None and layout.is_root:
         return _with_names(dumped, original.root)
     if type(dumped) in (list, tuple):
         is_parallel = isinstance(original, collections.abc.Sequence) and len(original) == len(dumped)
         return type(dumped)(map(_with_names, dumped, original if is_parallel else [None] * len(dumped)))
     if type(dumped) is not dict:
         return dumped
-    layout, fields = layout_of(kind), ModelFields(dumped)
+    if not _CONTAINERS.isdisjoint(map(type, dumped.values())):
+        # The application's own serializer may have reordered or replaced the values.
+        custom = layout.custom if layout else ()
+        dumped = {
+            key: _with_names(each, None if key in custom else child_of(original, key))
+            if type(each) in _CONTAINERS
+            else each
+            for key, each in dumped.items()
+        }
+    for key in layout.custom if layout else ():
+        if type(dumped.get(key)) is str and isinstance(child_of(original, key), _PRINTED_TYPES):
+            dumped[key] = SerializedText(dumped[key])
+    if kind is dict:
+        return dumped
+    fields = ModelFields(dumped)
     if layout is not None:
-        fields.name, fields.derived = record_name(kind), layout.derived
-    elif isinstance(original, dict):
-        fields.name = getattr(original, "name", "")
-    for key, each in dumped.items():
-        if type(each) in _CONTAINERS:
-            # The application's own serializer may have reordered or replaced the values.
-            fields[key] = _with_names(each, None if layout and key in layout.custom else child_of(original, key))
-    return dict(fields) if kind is dict else fields
+        fields.name, fields.derived = layout.record_name, layout.derived
+    else:
+        # A consumed record keeps the name of its branch.
+        fields.name, fields.derived = getattr(original, "name", "") if isinstance(original, dict) else "", frozenset()
+    return fields
 
 
 def child_of(value: Any, step: Any) -> Any:
     """Return the field, map value or array item that has this serialized name or index, or None."""
     kind: Any = type(value)
-    if is_root_model(kind):
-        return child_of(value.root, step)
     layout = layout_of(kind)
+    if layout is not None and layout.is_root:
+        return child_of(value.root, step)
     if layout is not None:
         return getattr(value, layout.attributes[step]) if step in layout.attributes else None
     if isinstance(value, Mapping):
@@ -160,8 +191,8 @@ class Hint:
 
     def classes_named(self, name: str) -> List[Any]:
         """Return the classes for a record: those with its full name, or else those with its short name."""
-        exact = [each for each in self.classes if record_name(each) == name]
-        return exact or [each for each in self.classes if record_name(each) == name.rpartition(".")[2]]
+        exact = [each for each in self.classes if _record_name(each) == name]
+        return exact or [each for each in self.classes if _record_name(each) == name.rpartition(".")[2]]
 
     def elements(self, is_map: bool) -> Hint:
         """Return the Hint for the values of a map or the items of an array."""

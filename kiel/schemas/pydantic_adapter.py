@@ -57,11 +57,13 @@ class PydanticAdapter:
         for names, keys in found:
             data = functools.reduce(child_of, keys, dumped)
             field = tuple(each for each in names if type(each) is not int)
-            if _holds_bytes(data):
-                if field not in is_default:
-                    is_default[field] = self._has_default_form(value, names, keys, data)
-                if is_default[field]:
-                    replaced.append((names, keys, data))
+            # A serializer such as that of Base64Bytes returns text as bytes.
+            if not _holds_bytes(data) or (data != functools.reduce(child_of, keys, value) and self._is_text(data)):
+                continue
+            if data and field not in is_default:
+                is_default[field] = self._has_default_form(value, names, keys, data)
+            if data and is_default[field]:
+                replaced.append((names, keys, data))
         result = self._dump(value, exclude=_tree([names for names, _, _ in replaced]))
         for _, keys, data in replaced:
             owner = functools.reduce(child_of, self._json_path(keys[:-1]), result)
@@ -84,10 +86,14 @@ class PydanticAdapter:
         for key in self._json_path(keys):
             # An array now has only the included item.
             result = child_of(result, 0 if isinstance(result, list) else str(key))
+        return self._is_text(data) and bool(result == self.to_jsonable(data))
+
+    def _is_text(self, data: Any) -> bool:
         try:
-            return bool(result == self.to_jsonable(data))
-        except ValueError:  # It is not UTF-8, so the model has encoded it.
+            self.to_jsonable(data)
+        except ValueError:  # It is not UTF-8.
             return False
+        return True
 
 
 def _config(kind: Any) -> Mapping[str, Any]:
@@ -96,7 +102,7 @@ def _config(kind: Any) -> Mapping[str, Any]:
 
 def _computed(kind: Any) -> Any:
     layout = layout_of(kind)
-    return layout.derived if layout and hasattr(kind, "__pydantic_decorators__") else frozenset()
+    return layout.derived if layout and layout.library == "pydantic" else frozenset()
 
 
 def _prepared(value: Any, hint: Hint) -> Any:

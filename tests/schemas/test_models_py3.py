@@ -1,5 +1,6 @@
 """A model is serialized by its own library, in every format."""
 import dataclasses
+import datetime
 import decimal
 import json
 from typing import Dict, List, Optional, Union
@@ -10,9 +11,9 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema
-from tests.schemas.test_avro_py3 import EVENTS, array
+from tests.schemas.test_avro_py3 import EPOCH, EVENTS, MONEY, array
 from tests.schemas.test_formats_py3 import base_model, dataclass, each_library
-from tests.support.schemas import async_test, decode, encode, framed, record
+from tests.support.schemas import TIMESTAMP, async_test, decode, encode, framed, record
 
 
 class Card(pydantic.BaseModel, extra="forbid"):
@@ -77,6 +78,20 @@ async def test_reordering_serializer_cannot_swap_branches(registry):
 
 
 @async_test
+async def test_serializer_may_return_time_or_decimal_as_text(registry):
+    class Sale(pydantic.BaseModel):
+        at: datetime.datetime
+        price: decimal.Decimal
+
+        @pydantic.field_serializer("at", "price")
+        def as_text(self, value):
+            return str(value)
+
+    form, value = Avro(registry, record("Sale", at=["null", TIMESTAMP], price=MONEY), Sale), Sale(at=EPOCH, price=2)
+    assert await decode(form, await encode(form, value)) == value
+
+
+@async_test
 async def test_struct_tag_and_unset_field(registry):
     model = msgspec.defstruct("Sale", [("note", Union[str, msgspec.UnsetType], msgspec.UNSET)], tag=True)
     data = await encode(Avro(registry, record("Sale", type="string", note=("string", "none")), model), model())
@@ -128,14 +143,15 @@ def test_display_keeps_masks_and_encodings_of_binary_fields(registry):
         private: bytes
         seed: bytes = pydantic.Field(exclude=True)
         own: Hex
+        encoded: pydantic.Base64Bytes
 
         @pydantic.field_serializer("private", when_used="json")
         def mask(self, private):
             return "***"
 
-    value = Key(pub=b"\xff", private=b"\xff", seed=b"\xff", own=Hex(data=b"\xff"))
+    value = Key(pub=b"\xff", private=b"\xff", seed=b"\xff", own=Hex(data=b"\xff"), encoded=b"/w==")
     shown = json.loads(Avro(registry, model=Key).to_json(value))
-    assert shown == {"pub": "/w==", "private": "***", "own": {"data": "ff"}}
+    assert shown == {"pub": "/w==", "private": "***", "own": {"data": "ff"}, "encoded": "/w=="}
 
 
 @async_test

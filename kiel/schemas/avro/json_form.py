@@ -47,17 +47,14 @@ class JsonChecks(ValueChecks):
         return check
 
     def _parse(self, node: AvroType, value: Any) -> Any:
-        python = node.logical.python if node.logical and node.logical.is_automatic else None
-        if python is decimal.Decimal and type(value) in (str, int, ExactNumber):
-            try:
-                return decimal.Decimal(getattr(value, "text", value))
-            except decimal.InvalidOperation:
-                raise FieldError("expected a decimal number") from None
+        logical = node.logical
+        if logical and logical.python is decimal.Decimal and type(value) in (str, int, ExactNumber):
+            return logical.parse(getattr(value, "text", None) or str(value))
         if not isinstance(value, str):
             return value
         if node.kind in ("bytes", "fixed"):
             return base64.b64decode(value, validate=True)
-        return python.fromisoformat(value.replace("Z", "+00:00")) if python else value
+        return logical.parse(value) if logical else value
 
     def _choose(self, branches: UnionBranches, value: Any) -> Fit:
         fits: List[Fit] = []

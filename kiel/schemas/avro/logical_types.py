@@ -29,6 +29,16 @@ class LogicalType(NamedTuple):
     write: Callable[[Any], Any]
     is_automatic: bool = True
 
+    def parse(self, text: str) -> Any:
+        """Convert ISO 8601 or the digits of a decimal. The text is returned unchanged for any other type."""
+        if self.python is decimal.Decimal:
+            try:
+                return decimal.Decimal(text)
+            except decimal.InvalidOperation:
+                raise ValueError("expected a decimal number") from None
+        is_time = self.is_automatic and hasattr(self.python, "fromisoformat")
+        return self.python.fromisoformat(text.replace("Z", "+00:00")) if is_time else text
+
 
 def _timestamp(name: str, per_second: int) -> LogicalType:
     epoch = _EPOCH if name.startswith("local") else _UTC_EPOCH

@@ -14,7 +14,7 @@ from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, h
 from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, UnionBranches, unexpected
 from kiel.schemas.base_format import Write
 from kiel.schemas.model_adapters import FieldError, Model, check_leaves, fields_of, inside
-from kiel.schemas.model_classes import ModelFields, serialized
+from kiel.schemas.model_classes import ModelFields, SerializedText, serialized
 
 _EXACT_TYPES = {"null": type(None), "boolean": bool, "double": float, "string": str}
 _NAMED_VALUES = ModelFields, NamedRecord, *unions.NAMED_SCALARS.values()
@@ -99,7 +99,7 @@ class ValueChecks:
 
     def _parse(self, node: AvroType, value: Any) -> Any:
         """Convert this origin's notation of a time, a decimal or bytes."""
-        return value
+        return node.logical.parse(value) if type(value) is SerializedText and node.logical else value
 
     def _uuid_text(self, text: str) -> str:
         return str(uuid.UUID(text))
@@ -240,7 +240,7 @@ class ValueChecks:
             return defaults[name]
 
         def check(value: Any) -> Dict[str, Any]:
-            given = value if type(value) is dict else fields_of(value)
+            given = value if type(value) is dict or type(value) is ModelFields else fields_of(value)
             if given is None:
                 raise unexpected(node, value)
             result = dict(given)
