@@ -36,7 +36,7 @@ from kiel.producing.sticky_partitioner import StickyPartitioner
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
-from kiel.serde import Deferred, placeholder
+from kiel.serde import Deferred, Serde, placeholder, without_id_header
 
 log = logging.getLogger(__name__)
 
@@ -470,6 +470,9 @@ class Producer(Client):
             timestamp = int(time.time() * 1000) if timestamp is None else milliseconds(timestamp)
             if headers is not None:
                 headers = _to_headers(headers)
+                if isinstance(self.serializer, Serde) or isinstance(self.key_serializer, Serde):
+                    headers = without_id_header(headers, self.serializer, False)
+                    headers = without_id_header(headers, self.key_serializer, True)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
             if waiter.__class__ is Traced:

@@ -116,12 +116,13 @@ class RecordDeserializer(object):
 
     def prefetch(self, upcoming):
         # type: (Iterable[Any]) -> List[Any]
-        """Request the schemas of the next raw Records, and return the new Tasks."""
+        """Request the schemas of a partition's next raw Records, and return the new Tasks."""
         records, requests = list(itertools.islice(upcoming, PREFETCH_RECORDS)), []  # type: List[Any], List[Any]
+        topic = records[0].topic if records else None
         if isinstance(self.key_deserializer, Serde):
-            requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True)
+            requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True, topic)
         if isinstance(self.deserializer, Serde):
-            requests += self.deserializer.prefetch([(each.value, each.headers) for each in records], False)
+            requests += self.deserializer.prefetch([(each.value, each.headers) for each in records], False, topic)
         return requests
 
 

@@ -236,6 +236,7 @@ class CatchUpWait(object):
 def _encode(topic, message, key, timestamp, headers, serializer, key_serializer):
     # type: (str, Any, Any, Any, Any, Callable[[Any], Any], Any) -> Row
     callbacks.refuse_awaitable("key", key)
+    headers = serde.without_id_header(serde.without_id_header(headers, serializer, False), key_serializer, True)
     pairs = headers.items() if isinstance(headers, dict) else headers or ()
     try:
         if key is not None and key_serializer is not None:

@@ -5,7 +5,15 @@ from tests.docs import blocks
 def test_examples(kiel_cluster, kiel_registry, capsys):
     code, names = "\n".join(blocks.python("docs/schemas.rst")), {}
     code = code.replace("localhost:9092", kiel_cluster.bootstrap).replace("http://localhost:8081", kiel_registry.url)
+    # The later examples would replace the registry with one that does not exist.
+    code = code.replace("registry = Registry(\n", "secured = Registry(\n")
     exec(code, names)
     assert capsys.readouterr().out == "ada lamp\n"
     kiel_cluster.delete_topic("orders")
     names["test_orders"](kiel_cluster, kiel_registry)
+    paid, refunded = names["Paid"](1), names["Refunded"](1)
+    kiel_cluster.produce_many("events", [paid, refunded], serializer=names["events"])
+    assert kiel_cluster.values("events", names["events"]) == [paid, refunded]
+    kiel_cluster.produce("refunds", refunded, serializer=names["refunds"])
+    assert kiel_cluster.values("refunds", names["any_event"]) == [refunded]
+    assert isinstance(names["cloud_registry"](kiel_registry.url, lambda: "token"), names["Registry"])

@@ -149,12 +149,14 @@ def test_dump_restores_types_and_older_dump_still_restores(shell, kiel_cluster, 
     assert kiel_cluster.values("old", bytes) == [framed(1, b"\0\2")]
 
 
-def test_migration_of_top_level_decimals(shell, kiel_cluster, kiel_registry):
-    for subject in "old-key", "old-value", "new-key", "new-value":
+def test_migration_of_top_level_decimals(shell, kiel_cluster, kiel_registry, tmp_path):
+    for subject in "old-key", "old-value", "new-key":
         kiel_registry.register(subject, MONEY)
-    # 5.50 and 12.30 as commit 92f1678 wrote them
+    (tmp_path / "amount.avsc").write_text(json.dumps(MONEY))
+    # 5.50 and 12.30 with the length prefix that earlier versions wrote
     kiel_cluster.produce("old", framed(1, b"\4\4\xce"), key=framed(1, b"\4\2\x26"), serializer=bytes)
     dump = shell("consume", "old", "--format=json", "--schema-keys", "--schema-legacy-bytes")[1]
-    assert shell("produce", "new", "--restore", "--any-partition", "--schema-keys", text=dump)[0] == 0
+    options = "--restore", "--any-partition", "--schema-keys", "--schema-file", tmp_path / "amount.avsc"
+    assert shell("produce", "new", *options, text=dump)[0] == 0
     (migrated,) = kiel_cluster.records("new", bytes)
     assert (migrated.key, migrated.value) == (framed(1, b"\2\x26"), framed(1, b"\4\xce"))

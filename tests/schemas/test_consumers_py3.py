@@ -104,7 +104,7 @@ async def test_unknown_ids_of_batch_are_requested_together(kiel_cluster, kiel_re
     async with member(kiel_cluster, Avro(Registry(kiel_registry.url, missing_ms=None))) as consumer:
         seen = []
         running = consumer.process(seen.append, 1) if use_process else asyncio.ensure_future(take(consumer, 8))
-        await until(lambda: len({path.partition("?")[0] for _, path in kiel_registry.requests()}) == 8)
+        await until(lambda: len({path for _, path in kiel_registry.requests() if "=orders-value" in path}) == 8)
         for number in range(8):
             kiel_registry.register("s", {"type": "int", "doc": str(number)})
         await until(lambda: len(seen) == 8 or running.done())
@@ -198,6 +198,27 @@ async def test_process_output_waits_for_registry(kiel_cluster, kiel_registry, re
     await running
     invoices = kiel_cluster.records("invoices", outage, key_deserializer=outage)
     assert [(each.key, each.value["id"]) for each in invoices] == [("k", number) for number in range(20)]
+
+
+@async_test
+async def test_forwarded_id_headers_are_dropped(kiel_cluster, append, registry):
+    def forward(each):
+        return kiel.Message("copies", each.value, "k", headers=each.headers)
+
+    kiel_cluster.create_topic("copies")
+    guid, formats = b"\1" + uuid.UUID(int=INT).bytes, {"serializer": Avro(registry, "long")}
+    headers = [("__value_schema_id", guid), ("__key_schema_id", guid), ("source", b"shop")]
+    formats["key_serializer"] = Avro(registry, "string")
+    kiel_cluster.produce("orders", b"\2", serializer=bytes, headers=headers)
+    kiel_cluster.produce("copies", 1, key="k", headers=headers, **formats)
+    async with kiel.Producer(kiel_cluster.bootstrap, **formats) as producer:
+        await producer.produce("copies", 1, key="k", headers=dict(headers))
+    async with member(kiel_cluster, Avro(registry)) as consumer:
+        running = consumer.process(forward, transactional_id="billing-1", **formats)
+        await kiel_cluster.caught_up("billing", "orders")
+    await running
+    copies = kiel_cluster.records("copies", Avro(registry), key_deserializer=Avro(registry))
+    assert [(each.key, each.value, list(each.headers)) for each in copies] == [("k", 1, headers[2:])] * 3
 
 
 async def collect(consumer, seen, use_process):

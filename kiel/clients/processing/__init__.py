@@ -26,6 +26,7 @@ from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import Runner
 from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
+from kiel.serde import without_id_header
 
 log = logging.getLogger(__name__)
 
@@ -90,7 +91,8 @@ class Processing(Processor):
             key = serialized(key, self._key_serializer, output.topic, True)
         if value is not None:
             value = serialized(value, self._serializer, output.topic)
-        return output._replace(key=key, message=value)
+        headers = without_id_header(output.headers, self._serializer, False)
+        return output._replace(key=key, message=value, headers=without_id_header(headers, self._key_serializer, True))
 
     async def run(self, client_settings: Any) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
