@@ -154,9 +154,10 @@ def test_display_keeps_masks_and_encodings_of_binary_fields(registry):
     assert shown == {"pub": "/w==", "private": "***", "own": {"data": "ff"}, "encoded": "/w=="}
 
 
+@pytest.mark.parametrize("field", [{"pattern": "("}, {"examples": "abc"}, {"allOf": [{"$ref": "unknown.json"}]}])
 @async_test
-async def test_uncompilable_json_schema_is_not_validated(kiel_registry, registry, logbook):
-    schema = {"properties": {"nick": {"pattern": "(", "type": "integer"}}}
+async def test_uncompilable_json_schema_is_not_validated(kiel_registry, registry, logbook, field):
+    schema = {"properties": {"nick": dict(field, type="integer")}}
     data = framed(kiel_registry.register("orders-value", schema, "JSON"), b'{"nick": "abc"}')
     form, model = JsonSchema(registry), dataclass("User", nick=str)
     assert [await decode(form, data), await decode(form, data)] == [{"nick": "abc"}] * 2
