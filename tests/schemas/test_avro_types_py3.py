@@ -134,9 +134,13 @@ async def test_event_without_a_class_is_not_given_another(registry):
         value = {"id": 1} if schema is shipment else ("Shipment", {"id": 1})
         data = await encode(Avro(registry, schema), value)
         for each in model, Union[model, Dict[str, Any]]:
-            with pytest.raises(kiel.SchemaMismatchError, match="no class for shop.Shipment"):
+            # A class that accepts the record and stands for no other branch may only be misnamed.
+            error = kiel.SchemaError if schema is shipment else kiel.SchemaMismatchError
+            with pytest.raises(error, match="no class for shop.Shipment"):
                 await decode(Avro(registry, model=each), data)
     data = await encode(Avro(registry, record("shop.Note", text="string")), {"text": "a"})
+    with pytest.raises(kiel.SchemaMismatchError, match="no class for shop.Note"):
+        await decode(Avro(registry, model=Union[sale, refund]), data)
     assert await decode(Avro(registry, model=Union[sale, refund, Dict[str, Any]]), data) == {"text": "a"}
 
 

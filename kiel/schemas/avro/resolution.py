@@ -14,6 +14,7 @@ import itertools
 import re
 from typing import Any, Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
 
+from kiel.exc import SchemaError
 from kiel.schemas.avro import unions, writing
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, full_name, parse_wrapped, short_name
 from kiel.schemas.avro.unions import NAMED_SCALARS, Branch
@@ -41,6 +42,10 @@ class Plan(NamedTuple):
         return Plan(self.schema, step if first is None else lambda value: step(first(value)))
 
 
+class _NoClassError(FieldError):
+    """The model has no class, or several, with a record's name."""
+
+
 class Resolver:
     """Builds the Plans for one pair of schemas. As in Java, a mismatch is an error only for a value that has it.
 
@@ -66,6 +71,10 @@ class Resolver:
         try:
             match = _match(written, options)
             kind = _model_class(written, match, options, hint, by_name) if match.kind == "record" else None
+        except _NoClassError as error:
+            unclaimed = [each for each in hint.classes if not any(each in hint.classes_named(o.name) for o in options)]
+            refuse = functools.partial(self._refuse, error.args[0], unclaimed)
+            return self._resolved(written, match, Hint(), None).then(refuse)
         except FieldError as error:
             return Plan(self.plan(written, None, hint).schema, _failure(error.args[0]))
         plan = self._resolved(written, match, hint, kind)
@@ -79,6 +88,17 @@ class Resolver:
             return plan.then(functools.partial(_named, NamedRecord, match.name))
         keep_branch = None if hint.options else _branch_keeper(match, options)
         return plan if keep_branch is None else plan.then(keep_branch)
+
+    def _refuse(self, reason: str, classes: Sequence[Any], value: Any) -> None:
+        """Fail a record without a class of its name. One that a class accepts may be misnamed, so it is not skipped."""
+        assert self._model is not None
+        for kind in classes:
+            try:
+                self._model.part(kind).from_plain(value)
+            except Exception:  # each library has its own validation error
+                continue
+            raise SchemaError(f"{reason}, or add a class for it")
+        raise FieldError(reason)
 
     def _resolved(self, written: AvroType, wanted: Optional[AvroType], hint: Hint, kind: Any) -> Plan:
         if written.kind == "record":
@@ -279,7 +299,7 @@ def _model_class(written: AvroType, match: AvroType, options: Sequence[AvroType]
         return None
     if by_name and not (len(hint.classes) > 1 and hint.is_tagged()):
         count = "several classes" if found else "no class"
-        raise FieldError(f'the model has {count} for {match.name}; set __avro_name__ = "{match.name}" in one class')
+        raise _NoClassError(f'the model has {count} for {match.name}; set __avro_name__ = "{match.name}" in one class')
     return hint.classes[0] if len(hint.options) == len(hint.classes) == 1 else None
 
 
