@@ -180,6 +180,7 @@ class _BaseConsumer(_Client, Generic[_V, _K]):
     max_decompressed_bytes: int
     read_committed: bool
     rack: str | None
+    name: str
     synced_offsets: set[str]
     acknowledged: dict[str, dict[int, int]]
     skipped: dict[str, int]
@@ -188,7 +189,10 @@ class _BaseConsumer(_Client, Generic[_V, _K]):
     @property
     def offsets(self) -> dict[str, dict[int, int]]: ...
     def close(self, acknowledge: bool = False, timeout_ms: float = 30000) -> Future[None]: ...  # type: ignore[override]
+    @property
+    def starting_partitions(self) -> set[tuple[str, int]]: ...
     def determine_offsets(self, topic: str, start: _Start | None = None) -> Future[None]: ...
+    def check_topic(self, topic: str) -> Awaitable[None] | None: ...
     def consume(self, topic: str, start: _Start | None = None, max_records: int | None = None) -> Future[list[_V]]: ...
     def consume_records(
         self, topic: str, start: _Start | None = None, max_records: int | None = None
@@ -214,14 +218,13 @@ class SingleConsumer(_BaseConsumer[_V, _K]):
     def __init__(
         self,
         brokers: _Brokers,
-        auto_offset_reset: Literal["earliest", "latest", "none"] = "earliest",
+        auto_offset_reset: Literal["earliest", "latest", "none"] | Callable[[bytes], _V] | None = "earliest",
         partitions: Mapping[str, Collection[int]] | None = None,
         **options: Unpack[_ConsumerSettings[_V, _K]],
     ) -> None: ...
 
 class _GroupConsumer(_BaseConsumer[_V, _K]):
     group_name: str
-    name: str
     autocommit: bool
     auto_commit_interval_ms: float
     rebalance_drain_ms: float
@@ -230,12 +233,11 @@ class _GroupConsumer(_BaseConsumer[_V, _K]):
     post_rebalance_callback: Callable[..., Any] | None
     @property
     def subscribed(self) -> list[str]: ...
-    @property
-    def coordinator_id(self) -> int | None: ...
+    coordinator_id: int | None
     @property
     def topics_to_commit(self) -> set[str]: ...
     def determine_coordinator(self) -> Future[int]: ...
-    def check_topic(self, topic: str) -> None: ...
+    def records(self, topic: str | None = None, start: None = None) -> AsyncIterator[Record[_V, _K]]: ...  # type: ignore[override]
     def consume_records(  # type: ignore[override]
         self, topic: str | None = None, start: None = None, max_records: int | None = None
     ) -> Future[list[Record[_V, _K]]]: ...

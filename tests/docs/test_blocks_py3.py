@@ -39,6 +39,7 @@ PLAYED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 
 # Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
 PLAYED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
+PLAYED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/test_standalone_steps.py
 
 # Run by tests/kafka/test_hosted_py3.py
 PLAYED.update(("docs/hosted.rst", text) for text in ("properties.load", "api_key", "MskIam", "$ConnectionString"))
@@ -282,12 +283,15 @@ def test_producing(application, code, capsys):
 @plays("docs/offsets.rst", "class Totals")
 def test_offsets_in_external_store(application, code):
     class Store(object):
-        async def load(self, place):
-            return 0, 0
+        total = 0
 
-        async def save(self, place, total, offset):
-            self.saved = place, total, offset
-            if offset == 4:
+        async def next_offset(self, place):
+            return 0
+
+        async def add(self, place, amount, offset):
+            self.total += amount
+            self.saved = place, self.total, offset + 1
+            if offset == 3:
                 raise Enough()
 
     async def scene():

@@ -6,7 +6,7 @@ import functools
 import kiel
 from tests.simulation.history import ACKNOWLEDGED, COMMITTED, Delivery, format_ids, record_id, record_value
 from tests.simulation.process import CallCancelled, supervise
-from tests.simulation.workloads import producers, transactions
+from tests.simulation.workloads import producers, subclasses, transactions
 
 GROUP = "readers"
 INPUT = "input"
@@ -89,13 +89,13 @@ async def feed(world, topics):
         append(topic, partition)
 
 
-async def connect_consumer(process, topics, **settings):
+async def connect_consumer(process, topics, kind=kiel.ManagedConsumer, **settings):
     chosen = process.world.settings
     settings.update(chosen.consumer, **_ASSIGNORS[chosen.assignor])
     for name in _CLASSIC_SETTINGS if chosen.assignor == "KIP-848" else ():
         del settings[name]
     return await process.connect(
-        kiel.ManagedConsumer,
+        kind,
         GROUP,
         list(topics),
         deserializer=bytes,
@@ -112,11 +112,18 @@ async def _work(process):
 
 
 async def consume(name, finished, process):
-    consumer = await connect_consumer(process, producers.TOPICS)
+    consumer = await connect_consumer(process, producers.TOPICS, subclasses.consumer_class(process))
     max_records = process.random.choice([None, None, 2])
+    iterator = consumer.records() if process.random.random() < 0.4 else None
+
+    def next_records():
+        if iterator is None:
+            return consumer.consume_records(max_records=max_records)
+        return _next_record(iterator)
+
     while not finished.is_set():
         try:
-            records = await process.call(consumer.consume_records(max_records=max_records))
+            records = await process.call(next_records())
         except (kiel.KielError, CallCancelled) as error:
             process.survive(error)
             await asyncio.sleep(RETRY_SECONDS)
@@ -128,6 +135,16 @@ async def consume(name, finished, process):
             delivery = Delivery(process.name, record.topic, record.partition, record.offset, record_id(record.value))
             process.world.history.deliveries.append(delivery)
             process.log(f"handles r{delivery.record_id} from {record.topic}[{record.partition}] offset {record.offset}")
+
+
+async def _next_record(iterator):
+    """Return a list of at most one record. The wait is short, so that the member notices the end of the run."""
+    try:
+        return [await asyncio.wait_for(iterator.__anext__(), 1)]
+    except asyncio.TimeoutError:
+        return []
+    except StopAsyncIteration:
+        raise kiel.ClosedError("the iterator has ended") from None
 
 
 async def transform(name, finished, process):

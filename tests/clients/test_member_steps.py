@@ -1,0 +1,376 @@
+"""The steps that a group member's subclass overrides, offsets loaded by a callback, and idle members."""
+import pytest
+from tornado import autoreload, gen
+from tornado.concurrent import Future
+
+import kiel
+from kiel import exc
+from kiel.protocol import errors
+from tests.support import clients
+from tests.support.group_scripts import Bearing, append, committed, scripted_group
+from tests.support.loop import on_loop
+from tests.support.scripted import Error
+from tests.support.waiting import failure, until
+
+pytestmark = pytest.mark.usefixtures("both_group_protocols")
+
+Managed = kiel.ManagedConsumer
+
+
+@pytest.fixture
+def member(monkeypatch):
+    """Connects a ManagedConsumer whose class has these overrides."""
+
+    def connect(cluster, overrides=(), **options):
+        monkeypatch.setattr(clients, "ManagedConsumer", type("Custom", (Managed,), dict(overrides)))
+        return clients.member_of(cluster, **options)
+
+    return connect
+
+
+@gen.coroutine
+def drained(app, count):
+    yield until(lambda: len(app.values) >= count)
+    yield app.stop()
+    raise gen.Return(sorted(app.values))
+
+
+@gen.coroutine
+def next_batch(consumer):
+    while True:
+        batch = yield consumer.consume("t", max_records=1)
+        if batch:
+            raise gen.Return(batch)
+
+
+# determine_offsets
+
+
+@pytest.mark.parametrize("order", ["before", "after", "instead of"])
+@on_loop()
+def test_assigned_offset_combines_with_committed_offsets(member, order):
+    @gen.coroutine
+    def determine_offsets(self, topic, start=None):
+        if order == "after":
+            yield Managed.determine_offsets(self, topic, start)
+            assert self.offsets == {"t": {0: 3, 1: 1}}
+            yield gen.sleep(0.5)
+            assert not cluster.seen("offset_commit", "fetch")
+        self.offsets[topic][0] = 2
+        if order == "before":
+            yield Managed.determine_offsets(self, topic, start)
+
+    with scripted_group(1) as cluster:
+        cluster.group("g").offsets["t", 1] = (1, u"")
+        consumer = yield member(cluster, {"determine_offsets": determine_offsets}, auto_offset_reset="latest")
+        assert (yield drained(Bearing(consumer, "t"), 2)) == [3, 5]
+
+
+@pytest.mark.parametrize("error", [exc.KielError("down"), exc.NoOffsetsError("not yet")])
+@on_loop()
+def test_failed_determine_offsets_holds_the_partitions(member, error, logbook):
+    failures = [error] * 3
+
+    def determine_offsets(self, topic, start=None):
+        if failures:
+            raise failures.pop()
+        self.offsets[topic] = {0: 2, 1: 1}
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"determine_offsets": determine_offsets}, auto_offset_reset="latest")
+        app = Bearing(consumer, "t")
+        assert (yield drained(app, 2)) == [3, 5]
+        assert set(app.told) == (set() if isinstance(error, exc.NoOffsetsError) else {error})
+        assert len(logbook.expect("determine_offsets() failed")) == 1
+
+
+@on_loop()
+def test_hung_determine_offsets_does_not_delay_a_rebalance(member):
+    with scripted_group(1) as cluster:
+        stuck = Bearing((yield member(cluster, {"determine_offsets": lambda *_: Future()})), "t")
+        yield until(lambda: stuck.consumer.starting_partitions)
+        other = Bearing((yield member(cluster)), "t")
+        yield until(lambda: other.values)
+        yield stuck.stop()
+        assert (yield drained(other, 5)) == [1, 2, 3, 4, 5] and stuck.values == []
+
+
+@on_loop()
+def test_offset_loaded_before_a_reassignment_is_not_used_after_it(member):
+    loaded, calls = Future(), []
+
+    @gen.coroutine
+    def determine_offsets(self, topic, start=None):
+        calls.append(self.starting_partitions)
+        if len(calls) == 1:
+            yield loaded
+            self.offsets[topic] = {0: 0, 1: 0}
+
+    with scripted_group(1) as cluster:
+        first = Bearing((yield member(cluster, {"determine_offsets": determine_offsets})), "t")
+        yield until(lambda: calls)
+        second = Bearing((yield member(cluster)), "t")
+        yield until(lambda: second.values and not second.consumer.topics_to_commit and committed(cluster))
+        yield second.stop()
+        yield until(lambda: first.consumer.allocation == {"t": [0, 1]})
+        loaded.set_result(None)
+        assert sorted(second.values + (yield drained(first, 5 - len(second.values)))) == [1, 2, 3, 4, 5]
+
+
+@on_loop()
+def test_running_partitions_are_not_rewound(member):
+    def determine_offsets(self, topic, start=None):
+        self.offsets[topic] = dict.fromkeys(self.allocation[topic], 0)
+
+    options = {} if clients.GROUP_OPTIONS["group_protocol"] == "consumer" else {
+        "membership_protocol": kiel.CooperativeStickyProtocol
+    }  # fmt: skip
+    with scripted_group(1) as cluster:
+        other = Bearing((yield member(cluster, **options)), "t")
+        app = Bearing((yield member(cluster, {"determine_offsets": determine_offsets}, **options)), "t")
+        yield until(lambda: app.values and len(app.consumer.allocation["t"]) == 1)
+        yield other.stop()
+        assert (yield drained(app, 5)) == [1, 2, 3, 4, 5]
+
+
+# post_rebalance_callback
+
+
+@on_loop()
+def test_failed_callback_holds_the_partitions_and_sees_them_again(member, logbook):
+    calls = []
+
+    def load(consumer, old, new):
+        calls.append((old, consumer.starting_partitions))
+        if len(calls) == 1:
+            raise exc.KielError("down")
+        return {("t", 0): 2, ("t", 1): None if len(calls) == 2 else 1}
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, post_rebalance_callback=load, auto_offset_reset="latest")
+        assert (yield drained(Bearing(consumer, "t"), 2)) == [3, 5]
+        assert calls[:3] == [(set(), {("t", 0), ("t", 1)})] * 3
+        logbook.expect("load failed")
+
+
+@on_loop()
+def test_callback_cannot_move_a_running_partition(member):
+    def load(consumer, old, new):
+        return dict.fromkeys(new, 0)
+
+    options = {} if clients.GROUP_OPTIONS["group_protocol"] == "consumer" else {
+        "membership_protocol": kiel.CooperativeStickyProtocol
+    }  # fmt: skip
+    with scripted_group(1) as cluster:
+        app = Bearing((yield member(cluster, post_rebalance_callback=load, **options)), "t")
+        yield until(lambda: len(app.values) == 5)
+        other = Bearing((yield member(cluster, **options)), "t")
+        yield until(lambda: app.told)
+        assert isinstance(app.told[0], exc.UsageError) and "starting_partitions" in str(app.told[0])
+        assert (yield drained(app, 5)) == [1, 2, 3, 4, 5]
+        yield other.stop()
+
+
+# commit_offsets
+
+
+@on_loop()
+def test_automatic_commits_go_through_the_override(member):
+    @gen.coroutine
+    def commit_offsets(self, metadata=None):
+        assert self.topics_to_commit == {"t"}
+        yield Managed.commit_offsets(self, "mine")
+
+    with scripted_group(1) as cluster:
+        yield drained(Bearing((yield member(cluster, {"commit_offsets": commit_offsets})), "t"), 5)
+        assert cluster.group("g").offsets == {("t", 0): (3, "mine"), ("t", 1): (2, "mine")}
+
+
+@on_loop()
+def test_override_stores_only_acknowledged_offsets_and_is_retried(member, logbook):
+    stored, failures = {}, [IOError("down")]
+
+    @gen.coroutine
+    def commit_offsets(self):
+        yield gen.sleep(0.2)
+        if failures:
+            raise failures.pop()
+        stored.update(self.offsets["t"])
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"commit_offsets": commit_offsets})
+        for _ in range(3):
+            yield next_batch(consumer)
+        yield until(lambda: stored and not consumer.topics_to_commit)
+        assert (sum(stored.values()), sum(consumer.offsets["t"].values())) == (2, 3)
+        yield consumer.close(acknowledge=True)
+        assert sum(stored.values()) == 3 and not cluster.seen("offset_commit")
+        logbook.expect("commit_offsets() failed")
+
+
+@on_loop()
+def test_hung_commit_override_does_not_deadlock_a_rebalance(member, logbook):
+    with scripted_group(1) as cluster:
+        stuck = Bearing((yield member(cluster, {"commit_offsets": lambda self: Future()})), "t")
+        yield until(lambda: len(stuck.values) == 5)
+        other = Bearing((yield member(cluster)), "t")
+        yield until(lambda: other.values)
+        yield stuck.stop()
+        assert (yield drained(other, 5)) == [1, 2, 3, 4, 5]
+        logbook.expect("records will be redelivered")
+        logbook.allow("commit_offsets()")
+
+
+@on_loop()
+def test_transaction_warns_once_about_a_commit_override(member, logbook):
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"commit_offsets": lambda self: None}, autocommit=False)
+        producer = yield clients.connected(kiel.Producer(cluster.addresses, transactional_id="x"))
+        for _ in range(2):
+            transaction = producer.transaction(consumer)
+            yield transaction.begin()
+            yield transaction.commit()
+        assert len(logbook.expect("without commit_offsets()")) == 1
+        yield [producer.close(), consumer.close()]
+
+
+# determine_coordinator
+
+
+@pytest.mark.parametrize("behaviour", ["inherited", "assigns", "returns", "raises", "hangs"])
+@on_loop()
+def test_coordinator_step_runs_on_connect_and_after_a_move(member, behaviour, logbook):
+    calls = []
+
+    def determine_coordinator(self):
+        calls.append(cluster.coordinator)
+        if behaviour == "assigns":
+            self.coordinator_id = cluster.coordinator
+        elif behaviour == "raises":
+            raise IOError("down")
+        results = {"inherited": lambda: Managed.determine_coordinator(self), "returns": lambda: cluster.coordinator}
+        return Future() if behaviour == "hangs" else results.get(behaviour, lambda: None)()
+
+    with scripted_group(2) as cluster:
+        app = Bearing((yield member(cluster, {"determine_coordinator": determine_coordinator})), "t")
+        yield until(lambda: committed(cluster) == {0: 3, 1: 2})
+        cluster.coordinator = 2
+        append(cluster, 0, 6)
+        yield until(lambda: committed(cluster) == {0: 4, 1: 2})
+        assert (yield drained(app, 6)) == [1, 2, 3, 4, 5, 6]
+        assert calls == ([1] if behaviour == "hangs" else [1, 2])
+        assert bool(cluster.seen("group_coordinator")) == (behaviour not in ("assigns", "returns"))
+        if behaviour == "raises":
+            logbook.expect("determine_coordinator() failed")
+
+
+# Other customizations
+
+
+@on_loop()
+def test_check_topic_may_wait_for_the_assignment(member):
+    def check_topic(self, topic):
+        return Managed.determine_offsets(self, topic)
+
+    with scripted_group(1) as cluster:
+        first = Bearing((yield member(cluster, {"check_topic": check_topic})), "t")
+        yield until(lambda: len(first.values) == 5)
+        second = Bearing((yield member(cluster, {"check_topic": check_topic})), "t")
+        yield until(lambda: len(first.consumer.allocation["t"]) == len(second.consumer.allocation["t"]) == 1)
+        yield [first.stop(), second.stop()]
+        assert sorted(first.values + second.values) == [1, 2, 3, 4, 5]
+
+
+@on_loop()
+def test_original_style_handler_sees_the_group_error_for_each_partition(member):
+    codes = []
+
+    def handle_offset_fetch_response(self, response):
+        topic = response.topics[0].name
+        for partition in response.topics[0].partitions:
+            codes.append(partition.error_code)
+            if partition.error_code == errors.no_error:
+                self.offsets[topic][partition.partition_id] = partition.offset
+        return codes[-1] == errors.offsets_load_in_progress
+
+    with scripted_group(1) as cluster:
+        cluster.group("g").offsets["t", 0] = (2, u"")
+        cluster.brokers[0].on("offset_fetch", [Error(errors.offsets_load_in_progress)])
+        consumer = yield member(cluster, {"handle_offset_fetch_response": handle_offset_fetch_response})
+        assert (yield drained(Bearing(consumer, "t"), 3)) == [3, 4, 5]
+        assert codes == [14, 14, 0, 0]
+
+
+@on_loop()
+def test_ignored_customizations_are_logged_once(member, logbook):
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"allocation": {"t": [0]}, "deserialize_messages": None})
+        values = []
+        while len(values) < 5:
+            values += yield consumer.consume("t", kiel.SingleConsumer.END)
+            consumer.group_name, consumer.coordinator_id = "other", 9
+            consumer.topics_to_commit.add("t")
+        yield consumer.close()
+    for name in "allocation", "deserialize_messages", "`start`", "group_name", "coordinator_id", "topics_to_commit":
+        assert len(logbook.expect(name)) == 1
+
+
+# Idle and reloading members
+
+
+@on_loop()
+def test_idle_member_does_not_delay_a_rebalance(member):
+    with scripted_group(1) as cluster:
+        idle = yield member(cluster)
+        yield next_batch(idle)
+        idle.acknowledge()
+        other = Bearing((yield member(cluster)), "t")
+        yield until(lambda: other.values, 5)
+        yield [idle.close(), other.stop()]
+
+
+@pytest.mark.parametrize("autocommit, reason", [(True, "an unacknowledged batch"), (False, "uncommitted offsets")])
+@on_loop()
+def test_rebalance_waits_for_unfinished_work_and_logs_that(member, autocommit, reason, logbook):
+    with scripted_group(1) as cluster:
+        busy = yield member(cluster, autocommit=autocommit, rebalance_drain_ms=1000)
+        yield next_batch(busy)
+        if not autocommit:
+            busy.acknowledge()
+        other = Bearing((yield member(cluster)), "t")
+        yield until(logbook.lines)
+        assert logbook.expect(reason) and busy.allocation == {"t": [0, 1]}
+        busy.acknowledge()
+        yield busy.commit_offsets()
+        yield until(lambda: other.values, 5)
+        yield [busy.close(), other.stop()]
+
+
+@on_loop()
+def test_member_leaves_before_autoreload(member):
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, heartbeat_interval_ms=2000)
+        yield next_batch(consumer)
+        for hook in autoreload._reload_hooks:
+            hook()
+        # The process is replaced at this point.
+        consumer.cluster.stop()
+        yield until(lambda: not cluster.group("g").members)
+        yield failure(consumer.committed("t"))
+        yield consumer.close()
+
+
+@pytest.mark.parametrize("reset, position, skipped", [("earliest", 2, 0), ("latest", 3, 1)])
+@pytest.mark.parametrize("autocommit", [True, False])
+@on_loop()
+def test_offset_reset_is_logged_and_committed(member, reset, position, skipped, autocommit, logbook):
+    with scripted_group(1) as cluster:
+        cluster.group("g").offsets.update({("t", 0): (1, u""), ("t", 1): (2, u"")})
+        cluster.log("t", 0).start = 2
+        consumer = yield member(cluster, auto_offset_reset=reset, autocommit=autocommit)
+        yield until(lambda: consumer.offsets["t"].get(0) == position)
+        logbook.expect("out of range; resetting to the %s offset, %d, which skips %d " % (reset, position, skipped))
+        if not autocommit:
+            yield consumer.commit_offsets()
+        yield until(lambda: committed(cluster)[0] == position)
+        yield consumer.close()
