@@ -1,8 +1,8 @@
 """The rule for application callbacks: an awaitable result is awaited or refused, never used as a value."""
+import concurrent.futures
 import types
 
 from tornado import gen
-from tornado.concurrent import Future
 
 from kiel.exc import ConfigurationError
 
@@ -26,7 +26,7 @@ def as_future(result):
     # type: (Any) -> Any
     """Return an awaitable `result` as a Future of the current event loop."""
     future = gen.convert_yielded(result)
-    return future if isinstance(future, Future) else _on_event_loop(future)
+    return _on_event_loop(future) if isinstance(future, concurrent.futures.Future) else future
 
 
 @gen.coroutine
