@@ -8,8 +8,8 @@ from kiel.consuming.starting import StartingPartitions
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Set, Tuple  # noqa: F401
 
-    from kiel.clients.consumer import BaseConsumer  # noqa: F401
     from kiel.consuming.consume_call import ConsumeCall  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.delivered_offsets import DeliveredOffsets, Uncommitted  # noqa: F401
     from kiel.consuming.iterator import Cursor  # noqa: F401
     from kiel.consuming.processor_interface import Processor  # noqa: F401
@@ -66,7 +66,7 @@ class Assignment(object):
     acknowledged, taken, uncommitted = _current("_acknowledged"), _current("_taken"), _current("_uncommitted")
 
     def __init__(self, client, tasks):
-        # type: (BaseConsumer, Tasks) -> None
+        # type: (Consumer, Tasks) -> None
         self.topics = set()  # type: Set[str]
         self.begun = set()  # type: Set[Optional[str]]
         self.calls = {}  # type: Dict[Optional[str], ConsumeCall]

@@ -11,7 +11,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     from tornado.concurrent import Future  # noqa: F401
 
-    from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.delivery import Delivery  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
@@ -32,7 +32,7 @@ class ConsumeCall(object):
     """
 
     def __init__(self, consumer, source, topic, delivery):
-        # type: (BaseConsumer, PartitionSource, Optional[str], Delivery) -> None
+        # type: (Consumer, PartitionSource, Optional[str], Delivery) -> None
         self._consumer, self._source, self._assignment = consumer, source, source.assignment
         self._fetcher = source.assignment.fetcher
         self._requested, self.delivery = topic, delivery

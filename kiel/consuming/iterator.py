@@ -13,8 +13,8 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     from tornado.concurrent import Future  # noqa: F401
 
-    from kiel.clients.consumer import BaseConsumer  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.delivery import Delivery  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
@@ -125,7 +125,7 @@ class RecordCall(ConsumeCall):
     """An iterator's call. It returns a record instead of a list, and is repeated until there is one."""
 
     def __init__(self, consumer, source, topic, delivery, iterator):
-        # type: (BaseConsumer, PartitionSource, Optional[str], Delivery, RecordIterator) -> None
+        # type: (Consumer, PartitionSource, Optional[str], Delivery, RecordIterator) -> None
         super(RecordCall, self).__init__(consumer, source, topic, delivery)
         self._iterator = iterator
 

@@ -12,7 +12,7 @@ from kiel.exc import ClosedError
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Optional, Set, TypeVar  # noqa: F401
 
-    from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
 
     T = TypeVar("T")
@@ -36,7 +36,7 @@ class Overrides(object):
     """The overrides of one consumer."""
 
     def __init__(self, consumer, tasks):
-        # type: (BaseConsumer, Tasks) -> None
+        # type: (Consumer, Tasks) -> None
         self._consumer, self._tasks = consumer, tasks
         self.warnings = TopicWarnings(log)
         self._warned = set()  # type: Set[str]

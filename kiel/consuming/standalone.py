@@ -14,8 +14,8 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Collection, Dict, List, Optional, Set  # noqa: F401
 
-    from kiel.clients.consumer import BaseConsumer  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.starting import Start  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
@@ -37,7 +37,7 @@ class Standalone(PartitionSource):
     """
 
     def __init__(self, consumer, tasks, assignment):
-        # type: (BaseConsumer, Tasks, Assignment) -> None
+        # type: (Consumer, Tasks, Assignment) -> None
         super(Standalone, self).__init__(assignment)
         self._consumer, self._tasks, self._fetcher = consumer, tasks, assignment.fetcher
         self.since = {}  # type: Dict[str, Optional[int]]

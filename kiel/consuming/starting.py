@@ -9,8 +9,8 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     import datetime  # noqa: F401
     from typing import Any, Callable, Dict, Iterable, List, Optional, Set, Tuple, Union  # noqa: F401
 
-    from kiel.clients.consumer import BaseConsumer  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
 
@@ -26,7 +26,7 @@ class StartingPartitions(object):
     """
 
     def __init__(self, consumer, tasks, assignment):
-        # type: (BaseConsumer, Tasks, Assignment) -> None
+        # type: (Consumer, Tasks, Assignment) -> None
         self._consumer, self._tasks, self._assignment = consumer, tasks, assignment
         self.steps = {}  # type: Dict[str, Set[PartitionReader]]
         self._queued = {}  # type: Dict[str, Set[PartitionReader]]

@@ -16,8 +16,8 @@ from kiel.exc import DeadlineError, UnknownTopicError, UsageError
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Dict, Optional  # noqa: F401
 
-    from kiel.clients.group import GroupConsumer  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
     from kiel.consuming.starting import Start  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
     from kiel.coordination.subscription import Subscription  # noqa: F401
@@ -38,7 +38,7 @@ class GroupContext(PartitionSource):
     """
 
     def __init__(self, client, tasks, assignment, subscription):
-        # type: (GroupConsumer, Tasks, Assignment, Subscription) -> None
+        # type: (GroupMember, Tasks, Assignment, Subscription) -> None
         super(GroupContext, self).__init__(assignment)
         self.client, self.tasks, self.subscription = client, tasks, subscription
         self.name = client.group_name
