@@ -58,7 +58,7 @@ class ShareFetcher:
         # {partition: reason} for the failed acknowledgements: those not yet reported, and those of each pending flush
         self._unreported: Dict[TP, str] = {}
         self._flushes: Dict[object, Dict[TP, str]] = {}
-        self._assigned: FrozenSet[TP] = frozenset()
+        self._assigned: FrozenSet[SharePartition] = frozenset()
         self._held: Set[TP] = set()
         self._retry_at: Dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
@@ -71,7 +71,7 @@ class ShareFetcher:
 
     # -- routing
 
-    def assign(self, assigned: FrozenSet[TP]) -> None:
+    def assign(self, assigned: FrozenSet[SharePartition]) -> None:
         """Fetch from these partitions. Records of revoked ones stay locked, and can still be acknowledged."""
         self._assigned = assigned
         self.reroute()
@@ -88,8 +88,9 @@ class ShareFetcher:
         cluster = self.client.cluster
         self._retry_at = {tp: due for tp, due in self._retry_at.items() if due > now}
         by_leader: Dict[Any, Set[SharePartition]] = collections.defaultdict(set)
-        for tp in self._assigned.difference(self._retry_at, self._held):
-            by_leader[cluster.leader(*tp)].add(SharePartition(*tp, cluster.topic_ids[tp[0]]))
+        for tp in self._assigned:
+            if tp[:2] not in self._retry_at and tp[:2] not in self._held:
+                by_leader[cluster.leader(*tp[:2])].add(tp)
         if None in by_leader:
             for each in by_leader.pop(None):
                 self._delay(each[:2])

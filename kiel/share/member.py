@@ -10,6 +10,7 @@ from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
 from kiel.protocol.share_fetch import ShareFetchRequest
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
 from kiel.share.fetcher import TP, ShareFetcher
+from kiel.share.lock_tracker import SharePartition
 
 # Kafka's default. The broker does not report the group's session timeout.
 SESSION_SECONDS = 45.0
@@ -32,7 +33,15 @@ def check_broker(connection: Any) -> None:
 
 
 class ShareMember(HeartbeatMember):
+    """``topic_ids`` are those in the latest assignment."""
+
     group_protocol = "share"
+    topic_ids: FrozenSet[bytes] = frozenset()
+
+    def read(self, response: Any) -> None:
+        if response.assignment is not None and id(response.request) in self._asked:
+            self.topic_ids = frozenset(each.topic_id for each in response.assignment.topic_partitions)
+        super().read(response)
 
     def _build_heartbeat(self, action: Any) -> Any:
         return ShareGroupHeartbeatRequest(
@@ -75,7 +84,7 @@ class ShareContext:
 
     def metadata_changed(self) -> None:
         self.member.metadata_changed()
-        self._fetcher.reroute()
+        self._assign(self.assigned)
         for error in self.client.cluster.topic_errors.values():
             if not (error.retriable or isinstance(error, UnknownTopicError)):
                 self._fetcher.report(error)
@@ -93,7 +102,10 @@ class ShareContext:
 
     def _assign(self, assigned: FrozenSet[TP]) -> None:
         self.assigned, self._was_in_doubt = assigned, self.member.machine.is_in_doubt
-        self._fetcher.assign(frozenset() if self._was_in_doubt else assigned)
+        ids = self.client.cluster.topic_ids
+        # A recreated topic has no share state until the coordinator assigns it under its new id.
+        current = [SharePartition(*tp, ids[tp[0]]) for tp in assigned if ids.get(tp[0]) in self.member.topic_ids]
+        self._fetcher.assign(frozenset(() if self._was_in_doubt else current))
 
     def member_changed(self) -> None:
         if self.member.machine.is_in_doubt != self._was_in_doubt:
