@@ -5,21 +5,24 @@ import asyncio
 import contextlib
 import logging
 import math
-from typing import Any, Callable, Dict, List, Optional, Set
+import sys
+from typing import Any, Callable, List, Optional, Set
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.deserializing import RecordDeserializer
-from kiel.processing.base_runner import CHECK_SECONDS, BaseRunner, new_schedule
+from kiel.exc import KielError
+from kiel.processing import events
+from kiel.processing.base_runner import CHECK_SECONDS, BaseRunner
 from kiel.processing.circuit_breaker import MAX_PROBE_SECONDS
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.options import DEAD_LETTER, Options
-from kiel.processing.partition import DONE, RUNNING, TP, PartitionHold, Task
+from kiel.processing.options import Options
+from kiel.processing.partition import EXHAUSTED, TP, Task
 from kiel.processing.record_feeder import FINAL
 from kiel.processing.retry_topics import RetryTopics
+from kiel.processing.share_tracker import ISOLATED_DELIVERIES, ShareOffsetTracker
 from kiel.share.fetcher import ShareFetcher
-from kiel.share.lock_tracker import ACCEPT, REJECT, RELEASE, Acquisition
+from kiel.share.lock_tracker import ACCEPT, RELEASE, Acquisition
 from kiel.share.record_decoder import RecordSlice
 
 log = logging.getLogger(__name__)
@@ -27,72 +30,9 @@ log = logging.getLogger(__name__)
 # With a rate limit, the member acquires the records that it may start within this time.
 RATE_WINDOW_SECONDS = 0.1
 
-
-class ShareOffsetTracker(OffsetTracker):
-    """Schedules acquired records, and acknowledges each when it is finished. Its length is their number."""
-
-    def __init__(self, options: Options) -> None:
-        self.slots = options.concurrency * (options.batch_size or 1)
-        super().__init__(self.slots, options.max_attempts, new_schedule(options))
-        self._on_failure = ACCEPT if options.on_failure == DEAD_LETTER else REJECT
-        self._locks: Dict[Task, Acquisition] = {}
-        self._holding: Set[TP] = set()
-
-    def __len__(self) -> int:
-        return len(self._locks)
-
-    @property
-    def retrying(self) -> int:
-        return len(self._schedule)
-
-    def held(self) -> Set[TP]:
-        """Return the partitions that are held for a deserializer outage."""
-        holds = [self.partition(tp).hold for tp in self._holding if self.has(tp)]
-        self._holding = {each.task.tp for each in holds if each is not None and each.status.attempts}
-        return set(self._holding)
-
-    def hold(self, hold: PartitionHold, tasks: List[Task], due: float) -> None:
-        super().hold(hold, tasks, due)
-        self._holding.add(hold.task.tp)
-
-    def add_slice(self, acquired: RecordSlice, now: float) -> None:
-        tp, records = acquired.acquisition.tp[:2], list(acquired.records())
-        tasks: Dict[int, Task] = self.partition(tp).tasks if self.has(tp) else {}
-        if any(each.offset in tasks and tasks[each.offset].record[:-1] != each[:-1] for each in records):
-            # The topic was recreated or truncated, and its offsets now belong to other records.
-            for task in tasks.values():
-                self._locks.pop(task).acknowledge(RELEASE, task.offset, task.offset)
-            self.drop([tp])
-        if not self.has(tp):
-            self.begin(tp, 0, "", 0)
-            self.partition(tp).is_held = False  # There is no first commit to wait for.
-            tasks = self.partition(tp).tasks
-        for record in records:
-            # A record that returns after a lost lock continues under the new one, instead of running twice.
-            if record.offset not in tasks:
-                self.add(tp, record.offset, None, record, 1, now)
-            self._locks[tasks[record.offset]] = acquired.acquisition
-
-    def take(self, now: float) -> List[Task]:
-        """Return the Tasks to start. A record whose lock is lost belongs to its next delivery, and is dropped."""
-        started: List[Task] = []
-        while True:
-            taken = super().take(now)
-            lost = [task for task in taken if self._locks[task].is_lost]
-            started += [task for task in taken if not self._locks[task].is_lost]
-            if not lost:
-                return started
-            for task in lost:
-                self._free(task)
-                task.state = DONE
-                del self._locks[task]
-                super().done(task)
-
-    def done(self, task: Task) -> None:
-        if not task.partition.is_over:
-            kind = ACCEPT if task.state == RUNNING else self._on_failure
-            self._locks.pop(task).acknowledge(kind, task.offset, task.offset)
-            super().done(task)
+# With this many records in retry backoff, or this many bytes, the member acquires only probes. The number is Kafka's
+# default for share.partition.max.record.locks.
+MAX_RETRYING_RECORDS, MAX_RETRYING_BYTES = 2000, 64 * 2**20
 
 
 class ShareRunner(BaseRunner):
@@ -106,26 +46,48 @@ class ShareRunner(BaseRunner):
     ) -> None:  # fmt: skip
         consumer = fetcher.client
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
-        tracker = ShareOffsetTracker(options)
+        tracker = ShareOffsetTracker(options, fetcher, self._abandon)
         super().__init__(consumer, tracker, deserializer, holds, handler, options, dead_letters, retries)
-        self._fetcher, self._member = fetcher, member
+        self._fetcher, self._member, self._dead_letters = fetcher, member, dead_letters
+        self._abandoning: Set[asyncio.Future[None]] = set()  # the dead-letter writes of last deliveries
+        # The highest in the latest fetch. At first it is unknown: a poison pill may have crashed the previous process.
+        self._delivery_count = sys.maxsize
         self._finished: asyncio.Future[None] = self._loop.create_future()
         self._drain_until = self._next_probe = -math.inf
+        self._abandon_until = math.inf
 
     def held(self) -> Set[TP]:
         return self._tracker.held()
 
     def demand(self) -> int:
-        """Acquire only for free handlers. While records keep failing, acquire one at a time as a probe."""
-        if self._is_over or self._stopped.done():
-            return 0
+        """Acquire only for free handlers."""
         tracker, rate, limit = self._tracker, self._options.rate, int(self._consumer.max_records)
+        if self._is_over or self._stopped.done() or tracker.is_isolating:
+            return 0
         active = len(tracker) - tracker.retrying - sum(len(tracker.partition(tp).ready) for tp in self.held())
         if rate is not None:
             limit = min(limit, math.ceil(rate * RATE_WINDOW_SECONDS) - (active - tracker.running))
-        if tracker.breaker.is_open or tracker.retrying >= max(tracker.slots, self._consumer.max_records):
+        if self._is_probing():
             limit = min(limit, int(clock.now() >= self._next_probe))
-        return min(limit, tracker.slots - active)
+        if self._is_among_last(ISOLATED_DELIVERIES) and not self._fetcher.is_drained:
+            # More such records are likely to follow, and they run one at a time.
+            limit = min(limit, 1)
+        # While the circuit breaker is open, a batch handler gets single records.
+        return min(limit, (self._options.concurrency if tracker.breaker.is_open else tracker.slots) - active)
+
+    def _is_probing(self) -> bool:
+        """Whether to acquire one record per backoff.
+
+        Only a new record's success tells bad records from an outage, so an open circuit breaker is not enough reason.
+        But restarts during an outage must not bring the whole backlog to its isolated deliveries.
+        """
+        tracker = self._tracker
+        if tracker.retrying >= MAX_RETRYING_RECORDS or (tracker.retrying and tracker.size >= MAX_RETRYING_BYTES):
+            return True
+        return tracker.breaker.is_open and self._is_among_last(ISOLATED_DELIVERIES + 1)
+
+    def _is_among_last(self, deliveries: int) -> bool:
+        return self._fetcher.limit.is_among_last(deliveries, self._delivery_count)
 
     def receive(self, slices: List[RecordSlice]) -> None:
         now = clock.now()
@@ -134,6 +96,7 @@ class ShareRunner(BaseRunner):
             self._fetcher.consumed[each.acquisition.tp[:2]]["records"] += len(each)
         if slices:
             self._next_probe = now + min(MAX_PROBE_SECONDS, self._options.backoff(1))
+            self._delivery_count = max(each.acquisition.delivery_count for each in slices)
         self._start_soon()
 
     def _start(self) -> None:
@@ -144,6 +107,7 @@ class ShareRunner(BaseRunner):
             return self._stop(error)
         if error is not None:
             log.warning("share group %s: consuming failed; retrying: %s", self._group_name, error)
+        self._tracker.stuck = {task for job in self._handlers.stuck for task in job.tasks}
         super()._start()
         self._fetcher.wake()
 
@@ -167,13 +131,14 @@ class ShareRunner(BaseRunner):
                 cleanup.push_async_callback(self._reporter.close)
                 cleanup.callback(futures.resolve, self._finished, None)
                 cleanup.callback(lambda: self._tracker.drop(self._tracker.sources()))
-                cleanup.callback(self._failure_policy.cancel)
+                cleanup.callback(self._release_unfinished)
                 await self._handlers.end()
-                await asyncio.gather(*jobs, *self._failure_policy.cancel(), return_exceptions=True)
+                await self._dead_letter_last_deliveries()
+                await asyncio.gather(*jobs, *self._cancel_failure_handling(), return_exceptions=True)
 
-    def drain(self, deadline: float) -> asyncio.Future[None]:
-        """Start no more handlers, and give the running ones until `deadline`."""
-        self._drain_until = deadline
+    def drain(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
+        """Start no more handlers, give the running ones until `handler_deadline`, and finish by `deadline`."""
+        self._drain_until, self._abandon_until = handler_deadline, min(self._abandon_until, deadline)
         futures.resolve(self._stopped, None)
         return self._finished
 
@@ -186,3 +151,59 @@ class ShareRunner(BaseRunner):
             if not jobs:
                 return
             await asyncio.wait(jobs, timeout=self._drain_until - clock.now())
+
+    # -- records that will not run again
+
+    def _abandon(self, task: Task, lock: Acquisition) -> None:
+        """Release the record. Dead-letter it instead if the broker would drop it."""
+        is_last = self._fetcher.limit.is_last(lock.delivery_count)
+        if self._dead_letters is None or not is_last or clock.now() >= self._abandon_until:
+            return lock.acknowledge(RELEASE, task.offset, task.offset)
+
+        def ended(job: asyncio.Future[None]) -> None:
+            self._abandoning.discard(job)
+            # This does nothing if the record has been accepted.
+            lock.acknowledge(RELEASE, task.offset, task.offset)
+
+        job = asyncio.ensure_future(self._dead_letter(self._dead_letters, task, lock))
+        self._abandoning.add(job)
+        job.add_done_callback(ended)
+
+    async def _dead_letter(self, dead_letters: DeadLetters, task: Task, lock: Acquisition) -> None:
+        text = "process() could not finish the record's last delivery (%d)" % lock.delivery_count
+        error = KielError(text if task.error is None else "%s; its last failure was %s" % (text, task.error))
+        what = "share group %s: %s[%d] at offset %d" % (self._group_name, *task.tp, task.offset)
+        try:
+            await dead_letters.put(task.record, task.all_attempts, error, task.partition)
+        except KielError as failure:
+            log.warning("%s could not be sent to the dead-letter topic: %s", what, events.describe(failure))
+            return
+        lock.acknowledge(ACCEPT, task.offset, task.offset)
+        log.warning("%s was sent to the dead-letter topic: %s", what, events.describe(error))
+        self._reporter.emit(events.DEAD_LETTERED, task, error)
+
+    async def _dead_letter_last_deliveries(self) -> None:
+        tracker = self._tracker
+        self._abandon_until = min(self._abandon_until, clock.now() + self._consumer.api_timeout_ms / 1000.0)
+        if self._dead_letters is not None:
+            tracker.abandon([task for task in tracker.unfinished() if task.state != EXHAUSTED])
+            await self._fetcher.finish_acquiring(self._abandon_until)
+        while clock.now() < self._abandon_until:
+            # The failure policy already has the exhausted records.
+            tracker.abandon([task for task in tracker.unfinished() if task.state != EXHAUSTED])
+            tps = {task.tp for task in tracker.unfinished() if tracker.is_last_delivery(task)}
+            jobs = [*self._abandoning, *self._failure_policy.of(tps)]
+            if not jobs:
+                return
+            # A close() may shorten the deadline meanwhile.
+            await asyncio.wait(jobs, timeout=min(CHECK_SECONDS, self._abandon_until - clock.now()))
+
+    def _cancel_failure_handling(self) -> List[asyncio.Future[None]]:
+        self._abandon_until = -math.inf
+        for job in self._abandoning:
+            job.cancel()
+        return [*self._abandoning, *self._failure_policy.cancel()]
+
+    def _release_unfinished(self) -> None:
+        self._cancel_failure_handling()
+        self._tracker.abandon(self._tracker.unfinished())

@@ -72,13 +72,14 @@ class ShareDelivery:
         return {each.acquisition.tp[:2] for each in self.buffer.held()}
 
     def receive(self, slices: List[RecordSlice]) -> None:
-        if self._limit:
+        if self._limit and self._fetcher.may_fetch:
             self.buffer.add(slices)
             self._poll()
         else:
-            # A process() that has ended requested these, and no consume() may ever follow.
+            # The consumer has stopped, or a process() that has ended requested these. No consume() may ever follow.
             for each in slices:
                 each.acknowledge(RELEASE)
+            self._poll()
 
     def suspend(self) -> List[RecordSlice]:
         """Release the batch, and return the undelivered records for ``process()``."""

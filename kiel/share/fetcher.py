@@ -14,7 +14,8 @@ from kiel import clock, futures
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import ConfigurationError, DecompressionLimitError, ProtocolError
-from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, LockTracker, SharePartition
+from kiel.share.delivery_limit import DeliveryLimit
+from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, Acks, Acquisition, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
 from kiel.share.session_handler import LeaderLink
@@ -31,6 +32,9 @@ STALLED_SECONDS = 5.0
 
 # A retriable error is logged after this many consecutive failures.
 QUIET_FAILURES = 8
+
+# A topic gets a warning when this many fetched bytes were over MAX_OVERFETCH times the size of the acquired records.
+OVERFETCH_SAMPLE_BYTES, MAX_OVERFETCH = 16 * 2**20, 20
 
 
 class Receiver(Protocol):
@@ -55,6 +59,11 @@ class ShareFetcher:
         self.outcomes: Counter[str] = collections.Counter(dict.fromkeys([*OUTCOMES.values(), FAILED], 0))
         self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
         self.has_fetched = False
+        self.limit = DeliveryLimit(client, tasks, self.wake)
+        # {topic: bytes} in the current sample
+        self._fetched_bytes: Counter[str] = collections.Counter()
+        self._acquired_bytes: Counter[str] = collections.Counter()
+        self._overfetched: Set[str] = set()
         # {partition: reason} for the failed acknowledgements: those not yet reported, and those of each pending flush
         self._unreported: Dict[TP, str] = {}
         self._flushes: Dict[object, Dict[TP, str]] = {}
@@ -99,7 +108,7 @@ class ShareFetcher:
         for broker_id in by_leader.keys() - self.links.keys():
             session = ShareSession(self.client.group_name, self.member_id)
             max_idle = self.client.connections_max_idle_ms / 1000.0
-            locks = LockTracker(self.outcomes, self.wake, self._acknowledgement_failed, max_idle)
+            locks = LockTracker(self.outcomes, self.wake, self._acknowledgement_failed, self._unfinished, max_idle)
             self.links[broker_id] = LeaderLink(self, broker_id, session, locks)
         for broker_id, link in self.links.items():
             link.assigned = frozenset(by_leader.get(broker_id, ()))
@@ -133,11 +142,11 @@ class ShareFetcher:
             if link.connection is None:
                 if is_needed:
                     link.connect()
-            elif is_needed and link.session.can_piggyback(acks, link.assigned):
+            elif is_needed and now >= link.next_fetch and link.session.can_piggyback(acks, link.assigned):
                 can_fetch.append((link, acks))
             elif acks:
                 link.acknowledge(acks)
-            elif link.session.is_open and not link.locks:
+            elif link.session.is_open and not (link.locks or is_needed):
                 link.close_session()
         if can_fetch:
             self._fetch(sorted(can_fetch, key=lambda each: each[0].fetched_at))
@@ -146,11 +155,12 @@ class ShareFetcher:
 
     def _fetch(self, idle: List[Tuple[LeaderLink, Acks]]) -> None:
         """Leaders that had records split the demand, and the others get one record each."""
-        demand = 0 if self.client.closing or self._fatal is not None else self.receiver.demand()
+        demand = self.receiver.demand() if self.may_fetch and self.limit.is_ready else 0
+        recent, longest = clock.now() - STALLED_SECONDS, self.client.max_wait_time / 2000.0
         leaders = [link for link in self.links.values() if link.assigned and link.connection is not None]
+        leaders = [link for link in leaders if not link.is_busy or link.sent_at > recent]
         active = sum(link.had_records for link in leaders)
         quota = math.ceil((demand - len(leaders) + active) / active if active else demand / len(leaders))
-        recent = clock.now() - STALLED_SECONDS
         left = demand - sum(link.requested for link in self.links.values() if link.fetched_at > recent)
         for link, acks in idle:
             count = min(left, max(1, quota) if link.had_records or not active else 1)
@@ -161,16 +171,32 @@ class ShareFetcher:
                     wait = 0.0
                 elif demand < len(leaders) or link.locks.has_unacknowledged or (active and len(leaders) > 1):
                     wait = BRIEF_WAIT_SECONDS
-                link.fetch(acks, count, min(wait, self.client.max_wait_time / 2000.0))
+                link.fetch(acks, count, min(wait, longest), min(BRIEF_WAIT_SECONDS, longest))
                 self.has_fetched = True
             elif acks:
                 link.acknowledge(acks)
+
+    @property
+    def may_fetch(self) -> bool:
+        return not self.client.closing and self._fatal is None
+
+    @property
+    def is_acquiring(self) -> bool:
+        """Whether a fetch is in flight to a leader that is not stalled."""
+        return any(link.requested and link.fetched_at + STALLED_SECONDS > clock.now() for link in self.links.values())
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether every leader's latest fetch was empty."""
+        leaders = [link for link in self.links.values() if link.assigned]
+        return all(link.is_drained for link in leaders)
 
     def _set_timer(self, now: float) -> None:
         due = self._route_at
         for link in self.links.values():
             if not link.is_busy:
                 due = min(due, link.not_before if link.not_before > now else link.locks.renew_at())
+                due = min(due, link.next_fetch if link.next_fetch > now else math.inf)
             elif link.requested and link.fetched_at + STALLED_SECONDS > now:
                 due = min(due, link.fetched_at + STALLED_SECONDS)
         if due < self._timer_due:
@@ -183,8 +209,12 @@ class ShareFetcher:
 
     # -- results
 
+    def fetch_answered(self, partitions: FrozenSet[SharePartition], failed: Set[SharePartition]) -> None:
+        """A response omits the partitions that have neither records nor an error."""
+        for tp in partitions - failed if self._failures else ():
+            self._failures.pop(tp[:2], None)
+
     def fetched(self, tp: SharePartition, size: int) -> None:
-        self._failures.pop(tp[:2], None)
         counts = self.consumed[tp[:2]]
         counts["bytes"] += size
         counts["fetches"] += 1
@@ -192,6 +222,8 @@ class ShareFetcher:
     def receive(self, decoders: List[AcquiredDecoder]) -> None:
         """A link has finished its request."""
         slices = [each for decoder in decoders for each in decoder.slices]
+        for decoder in decoders:
+            self._check_overfetch(decoder)
         for error in filter(None, [decoder.error for decoder in decoders]):
             if isinstance(error.cause, DecompressionLimitError) or not isinstance(error.cause, ProtocolError):
                 # A codec is missing or the limit is too low. Further fetches would use up valid records' deliveries.
@@ -199,15 +231,44 @@ class ShareFetcher:
             self._delay((error.topic, error.partition))
             self.reroute()
             self.report(error)
-        if self.client.closing or self._fatal is not None:
-            for each in slices:
-                each.acknowledge(RELEASE)
-        elif slices:
-            self.receiver.receive(slices)
+        self.receiver.receive(slices)
         self.wake()
 
+    def _check_overfetch(self, decoder: AcquiredDecoder) -> None:
+        topic = decoder.tp.topic
+        self._fetched_bytes[topic] += decoder.size
+        self._acquired_bytes[topic] += decoder.acquired_size
+        if self._fetched_bytes[topic] < OVERFETCH_SAMPLE_BYTES:
+            return
+        ratio = self._fetched_bytes.pop(topic) // max(1, self._acquired_bytes.pop(topic))
+        if ratio > MAX_OVERFETCH and topic not in self._overfetched:
+            self._overfetched.add(topic)
+            log.warning(
+                "share group %s: fetches from topic %s are %d times the size of the records that they acquire, because "
+                "the broker sends whole record batches; lower the producer's batch_size to about the number of records "
+                "that a worker handles at a time (this is logged once)", self.client.group_name, topic, ratio,
+            )  # fmt: skip
+
+    def throttled(self, broker_id: int, pause: float) -> None:
+        text = "share group %s: broker %d throttled a fetch, which uses up a delivery of records that no member "
+        text += "receives; pausing its fetches for %d s. Raise the client's quota, or lower the producer's batch_size"
+        self._warnings.warn("throttled fetch", text, self.client.group_name, broker_id, pause)
+
+    def _unfinished(self, acquisition: Acquisition, first: int, last: int, reason: str) -> None:
+        if self.limit.is_last(acquisition.delivery_count):
+            offsets = "offset %d" % first if first == last else "offsets %d to %d" % (first, last)
+            log.error(
+                "share group %s: the last delivery (%d) of %s[%d] at %s ended unfinished, so the broker may drop it: "
+                "%s", self.client.group_name, acquisition.delivery_count, *acquisition.tp[:2], offsets, reason,
+            )  # fmt: skip
+
     def back_off(self, tp: SharePartition, error: Any) -> None:
-        self.request_failed(error, error.retriable, self._failures[tp[:2]])
+        failures = self._failures[tp[:2]]
+        # Kafka returns this error to a fetch that was waiting when its topic was deleted.
+        may_be_deleted = error.name == "UNKNOWN_SERVER_ERROR" and failures < QUIET_FAILURES
+        if may_be_deleted:
+            self.refresh_metadata()
+        self.request_failed(error, error.retriable or may_be_deleted, failures)
         self._delay(tp[:2])
         self.reroute()
 
@@ -253,6 +314,10 @@ class ShareFetcher:
     def release_all(self) -> None:
         for link in self.links.values():
             link.locks.release_all()
+
+    async def finish_acquiring(self, deadline: float) -> None:
+        """Wait until the receiver has the results of the fetches in flight."""
+        await self._until(lambda: not self.is_acquiring, deadline)
 
     async def flush(self, deadline: float) -> Optional[Dict[TP, str]]:
         """Wait for the acknowledgements made so far. Return {partition: reason} of failures, or None on a timeout."""

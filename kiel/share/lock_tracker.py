@@ -23,7 +23,8 @@ OUTCOMES = {ACCEPT: "accepted", RELEASE: "released", REJECT: "rejected", RENEW: 
 FAILED = "failed"
 
 _PENDING_RUNS = re.compile(rb"\x00+|\x01+|\x02+|\x03+")
-_UNSETTLED_RUNS = re.compile(_PENDING_RUNS.pattern + rb"|\x04+")
+_HELD_RUNS = re.compile(rb"\x04+")
+_UNSETTLED_RUNS = re.compile(_PENDING_RUNS.pattern + b"|" + _HELD_RUNS.pattern)
 _BYTE = [bytes([state]) for state in range(SETTLED + 1)]
 _HELD_TO = [bytes.maketrans(_BYTE[HELD], state) for state in _BYTE]
 
@@ -35,20 +36,27 @@ class SharePartition(NamedTuple):
 
 
 class Acquisition:
-    """Consecutive offsets that were locked together. ``is_lost`` means that the lock is gone."""
+    """Consecutive offsets that were locked together.
 
-    __slots__ = "locks", "tp", "first", "last", "delivery_count", "states", "since", "locked_at", "is_lost", "renews"
+    ``is_lost`` means that the lock is gone. ``is_kept`` means that a last delivery is still processed after that.
+    """
+
+    __slots__ = (
+        "locks", "tp", "first", "last", "delivery_count", "states", "since", "locked_at", "is_lost", "is_kept", "renews"
+    )  # fmt: skip
 
     def __init__(self, locks: LockTracker, tp: SharePartition, first: int, last: int, count: int, now: float) -> None:
         self.locks, self.tp, self.first, self.last, self.delivery_count = locks, tp, first, last, count
         self.states = bytearray(_BYTE[HELD] * (last - first + 1))
         self.since = self.locked_at = now
-        self.is_lost, self.renews = False, True
+        self.is_lost, self.is_kept, self.renews = False, False, True
 
     def acknowledge(self, kind: int, first: int, last: int) -> None:
         """Acknowledge the offsets from `first` to `last` that are still held."""
         span = slice(first - self.first, last - self.first + 1)
         if HELD in self.states[span]:
+            if kind == RELEASE and (self.is_kept or not self.is_lost):
+                self.locks.report_unfinished(self, first, last, "this member released it")
             self.states[span] = self.states[span].translate(_HELD_TO[kind])
             self.locks.acknowledged(self)
 
@@ -69,13 +77,16 @@ class LockTracker:
     :param counts: receives the number of records for each outcome
     :param changed: called when there is a new acknowledgement to send
     :param failed: called with the partition, the number of records and the reason when acknowledgements fail
+    :param unfinished: called with the Acquisition, the first and last offset and the reason when a delivery ends
+        without an outcome
     :param max_idle: the seconds without a request after which the connection closes, which ends its locks
     """
 
     def __init__(
         self, counts: Counter[str], changed: Callable[[], None], failed: Callable[[SharePartition, int, str], None],
-        max_idle: float = math.inf,
+        unfinished: Callable[[Acquisition, int, int, str], None], max_idle: float = math.inf,
     ) -> None:  # fmt: skip
+        self._unfinished = unfinished
         self._counts, self._changed, self._failed, self._max_idle = counts, changed, failed, max_idle
         self.lock_seconds = 30.0
         self.held: Dict[SharePartition, Set[Acquisition]] = {}
@@ -107,6 +118,12 @@ class LockTracker:
         else:
             self.pending.add(acquisition)
             self._changed()
+
+    def report_unfinished(self, acquisition: Acquisition, first: int, last: int, reason: str) -> None:
+        """Report the held offsets from `first` to `last`."""
+        base = acquisition.first
+        for run in _HELD_RUNS.finditer(acquisition.states, first - base, last - base + 1):
+            self._unfinished(acquisition, base + run.start(), base + run.end() - 1, reason)
 
     def release_all(self) -> None:
         """Release every held record."""
@@ -189,6 +206,8 @@ class LockTracker:
     def lose(self, acquisitions: Iterable[Acquisition], reason: str) -> None:
         """Forget these locks. The broker redelivers their records, so a pending release has not failed."""
         for each in acquisitions:
+            if not (each.is_lost or each.is_kept):
+                self.report_unfinished(each, each.first, each.last, reason)
             count = each.states.count(ACCEPT) + each.states.count(REJECT)
             each.states, each.is_lost = _without_pending(each.states), True
             self._remove(each)

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import collections
 import functools
+import struct
 from itertools import repeat
 from typing import Any, Callable, Iterator, List, NamedTuple, Optional, Tuple
 
@@ -13,6 +14,9 @@ from kiel.share.lock_tracker import GAP, RELEASE, Acquisition
 
 # Small batches are decoded together, up to this decompressed size.
 RUN_BYTES = 256 * 1024
+
+# The first field of a record batch
+_BASE_OFFSET = struct.Struct(">q")
 
 
 class ShareRecord(NamedTuple):
@@ -76,12 +80,14 @@ class RecordSlice:
 class AcquiredDecoder:
     """Decodes one partition's data into ``slices``, and acknowledges acquired offsets without a record as gaps.
 
-    It releases the records of an unreadable batch, and sets ``error``.
+    It releases the records of an unreadable batch, and sets ``error``. ``size`` is the length of the data, and
+    ``acquired_size`` an estimate of the acquired records' part in it.
     """
 
     def __init__(self, span: Any, acquisitions: List[Acquisition], max_decompressed_bytes: int) -> None:
         self._span, self._limit = span, max_decompressed_bytes
-        self._remaining, self._tp = collections.deque(acquisitions), acquisitions[0].tp
+        self._remaining, self.tp = collections.deque(acquisitions), acquisitions[0].tp
+        self.size = self.acquired_size = len(span)
         self._offset, self._end = acquisitions[0].first, acquisitions[-1].last + 1
         self.slices: List[RecordSlice] = []
         self.error: Optional[CorruptRecordError] = None
@@ -90,7 +96,8 @@ class AcquiredDecoder:
         # The broker does not acquire aborted records.
         span, aborted, size = self._span, records.AbortedTransactions([]), 0
         try:
-            for size, _, _ in records.ends(span):
+            for size, next_offset, _ in records.ends(span):
+                self._estimate_acquired_size(size, next_offset)
                 yield None
             cursor = span.start
             while self._remaining and cursor < span.start + size:
@@ -104,6 +111,11 @@ class AcquiredDecoder:
             self._advance(self._end, GAP if size == len(span) else RELEASE)
         except UNREADABLE as cause:
             self._fail(cause, self._end)
+
+    def _estimate_acquired_size(self, size: int, next_offset: int) -> None:
+        (base_offset,) = _BASE_OFFSET.unpack_from(self._span.data, self._span.start)
+        acquired = sum(len(each.states) for each in self._remaining)
+        self.acquired_size = size * acquired // max(acquired, next_offset - base_offset)
 
     def _read(self, batch: Any) -> Iterator[None]:
         try:
@@ -146,5 +158,5 @@ class AcquiredDecoder:
                 self._offset = self._remaining[0].first if self._remaining else end
 
     def _fail(self, cause: Exception, end: int) -> None:
-        self.error = CorruptRecordError(self._tp.topic, self._tp.partition, self._offset, cause)
+        self.error = CorruptRecordError(self.tp.topic, self.tp.partition, self._offset, cause)
         self._advance(end, RELEASE)

@@ -7,6 +7,7 @@ from typing import Any, Dict, FrozenSet, Iterator, List, Optional
 from tornado import gen
 
 from kiel import clock, futures
+from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
 from kiel.exc import BrokerConnectionError, KielError, ProtocolError
 from kiel.protocol import errors
 from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
@@ -18,20 +19,25 @@ LANE = "share"
 # No broker locks this many offsets for one request.
 MAX_ACQUIRED_OFFSETS = 2**26
 
+# Kafka's default quota.window.num times quota.window.size.seconds. A fetch within this time of a throttled one is
+# measured against the same traffic, and is likely to be throttled too.
+QUOTA_WINDOW_SECONDS = 11.0
+
 
 class LeaderLink:
     """The session and locks at one leader. Its ShareFetcher decides when it sends and how much it acquires.
 
-    ``requested`` is the record limit of the fetch in flight. ``had_records`` describes the previous fetch.
+    ``requested`` is the record limit of the fetch in flight. ``had_records`` and ``is_drained`` describe the previous
+    fetch, if any. No request is sent before ``not_before``, and no fetch before ``next_fetch``.
     """
 
     def __init__(self, fetcher: Any, broker_id: int, session: ShareSession, locks: LockTracker) -> None:
         self._fetcher, self._client, self._broker_id = fetcher, fetcher.client, broker_id
         self.session, self.locks = session, locks
         self.assigned: FrozenSet[SharePartition] = frozenset()
-        self.is_busy = self.had_records = False
+        self.is_busy = self.had_records = self.is_drained = False
         self.requested = self._failures = 0
-        self.not_before = self.fetched_at = self._sent_at = -math.inf
+        self.not_before = self.next_fetch = self.fetched_at = self.sent_at = -math.inf
         self.connection: Any = None
         self._acks: Acks = {}
         self._decoders: List[AcquiredDecoder] = []
@@ -59,8 +65,10 @@ class LeaderLink:
 
     # -- requests
 
-    def fetch(self, acks: Acks, count: int, wait: float) -> None:
+    def fetch(self, acks: Acks, count: int, wait: float, idle_interval: float) -> None:
+        """Acquire up to `count` records. If there are none, the next fetch follows after at least `idle_interval`."""
         self.requested, self.fetched_at = count, clock.now()
+        self.next_fetch = self.fetched_at + idle_interval
         self._send(self.session.fetch(self.assigned, acks, count, wait, self._client.max_bytes), acks, wait)
 
     def acknowledge(self, acks: Acks) -> None:
@@ -74,7 +82,7 @@ class LeaderLink:
         self._send(self.session.close(), {})
 
     def _send(self, request: Any, acks: Acks, wait: float = 0.0) -> None:
-        self.is_busy, self._acks, self._sent_at = True, acks, clock.now()
+        self.is_busy, self._acks, self.sent_at = True, acks, clock.now()
         timeout_ms = self._client.request_timeout_ms + 1000 * wait
         self._fetcher.tasks.when_ended(self._client.send({self._broker_id: request}, timeout_ms, LANE), self._answered)
 
@@ -103,7 +111,9 @@ class LeaderLink:
     def _finish(self) -> None:
         decoders, self._decoders = self._decoders, []
         if self.requested:
-            self.had_records = bool(decoders)
+            self.had_records, self.is_drained = bool(decoders), not decoders
+        if decoders:
+            self.next_fetch = -math.inf
         self.is_busy, self.requested, self._acks = False, 0, {}
         self._fetcher.receive(decoders)
 
@@ -129,6 +139,13 @@ class LeaderLink:
                 self._partition_failed(tp, self._error(result.error_code, result.error_message, tp), result, response)
             elif result.acquired_records:
                 self._acquired(tp, result, response.request.max_wait_ms / 1000.0)
+        if is_fetch:
+            self._fetcher.fetch_answered(self.session.partitions, {tp for tp in results if results[tp].error_code})
+        if self.requested and response.throttle_time_ms > 0 and not self._decoders:
+            # The broker acquires records before it checks the quota, and then omits them from its response.
+            pause = QUOTA_WINDOW_SECONDS + min(response.throttle_time_ms / 1000.0, MAX_THROTTLE_SECONDS)
+            self.next_fetch = clock.now() + pause
+            self._fetcher.throttled(self._broker_id, pause)
         if self._failures == failures and (self._acks or self.requested):
             self._failures = 0
         return None
@@ -140,7 +157,7 @@ class LeaderLink:
             return self.locks.lose({each.acquisition for each in ranges}, "the response omitted the partition")
         code = result.acknowledge_error_code if is_fetch else result.error_code
         if not code:
-            return self.locks.confirm(ranges, self._sent_at)
+            return self.locks.confirm(ranges, self.sent_at)
         error = self._error(code, result.acknowledge_error_message if is_fetch else result.error_message, tp)
         if error.name == "INVALID_RECORD_STATE":
             if self.locks.refuse(ranges, clock.now()):
@@ -158,7 +175,7 @@ class LeaderLink:
         if bounds != sorted(bounds) or sum(bounds[1::2]) - sum(bounds[::2]) > MAX_ACQUIRED_OFFSETS:
             raise ProtocolError("invalid acquired offsets for %s[%d]" % tp[:2], "share_fetch")
         # After a blocked event loop, the locks are older than the response seems.
-        acquisitions = self.locks.acquire(tp, ranges, min(clock.now(), self._sent_at + wait))
+        acquisitions = self.locks.acquire(tp, ranges, min(clock.now(), self.sent_at + wait))
         self._decoders.append(AcquiredDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
         self._fetcher.fetched(tp, len(result.records))
 

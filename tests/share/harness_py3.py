@@ -41,9 +41,12 @@ class JobQueue:
         consumer = kiel.ShareConsumer(self.brokers, self.group, [self.topic], **settings)
         return await self.cleanup.enter_async_context(consumer)
 
+    async def proxy(self, index=0):
+        apis = ["share_fetch", "share_acknowledge", "share_group_heartbeat", "describe_configs"]
+        return await self.cleanup.enter_async_context(InterceptingProxy(self.brokers[index], apis))
+
     async def proxied(self, **settings):
-        apis = ["share_fetch", "share_acknowledge", "share_group_heartbeat"]
-        proxy = await self.cleanup.enter_async_context(InterceptingProxy(self.brokers[0], apis))
+        proxy = await self.proxy()
         return proxy, await self.consumer(address_map=proxy.address_map, **settings)
 
     async def until_lag(self, expected=0):

@@ -31,7 +31,7 @@ async def test_accept_release_and_reject(queue):
 
 
 @scenario(BOTH, delivery_count_limit=2)
-async def test_broker_drops_record_at_delivery_limit(queue):
+async def test_broker_drops_record_at_delivery_limit(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     for count in 1, 2:
@@ -39,6 +39,7 @@ async def test_broker_drops_record_at_delivery_limit(queue):
         consumer.give_back()
     await queue.put([1])
     assert await collect(consumer, 1) == [(1, 1)]
+    assert len(logbook.expect("the last delivery (2) of %s[0] at offset 0 ended unfinished" % queue.topic)) == 1
 
 
 @scenario()

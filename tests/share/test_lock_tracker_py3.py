@@ -4,7 +4,7 @@ import collections
 import pytest
 
 from kiel.protocol.primitives import Span
-from kiel.share.lock_tracker import ACCEPT, GAP, REJECT, RENEW, LockTracker, SharePartition
+from kiel.share.lock_tracker import ACCEPT, GAP, REJECT, RELEASE, RENEW, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder
 from kiel.testing.state.batch_format import at_offset
 from tests.support.batches import batch
@@ -18,8 +18,16 @@ def failures():
 
 
 @pytest.fixture
-def locks(failures):
-    return LockTracker(collections.Counter(), lambda: None, lambda tp, count, reason: failures.append(count))
+def unfinished():
+    return []
+
+
+@pytest.fixture
+def locks(failures, unfinished):
+    return LockTracker(
+        collections.Counter(), lambda: None, lambda tp, count, reason: failures.append(count),
+        lambda acquisition, first, last, reason: unfinished.append((first, last)),
+    )  # fmt: skip
 
 
 def due(locks, now):
@@ -49,6 +57,15 @@ def test_earlier_delivery_cannot_acknowledge_a_reacquired_offset(locks, failures
     locks.acquire(TP, [(1, 1, 2)], 31)
     old.acknowledge(ACCEPT, 1, 1)
     assert due(locks, 31) == [] and failures == [1]
+
+
+def test_unfinished_offsets_are_reported_once(locks, unfinished):
+    (held,) = locks.acquire(TP, [(10, 15, 5)], 0)
+    held.acknowledge(ACCEPT, 11, 11)
+    held.acknowledge(RELEASE, 10, 13)
+    locks.expire(30)
+    held.acknowledge(RELEASE, 10, 15)
+    assert unfinished == [(10, 10), (12, 13), (14, 15)]
 
 
 def test_only_acquired_records_are_decoded_and_missing_offsets_are_gaps(locks):

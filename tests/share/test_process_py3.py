@@ -1,5 +1,7 @@
 """ShareConsumer.process(), and the web integrations."""
 import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -99,12 +101,14 @@ async def test_record_acquired_after_cancellation_is_released(queue):
         return await forward()
 
     proxy.hooks["share_fetch"] = cancel_meanwhile
-    processing = consumer.process(fail)
+    processing = consumer.process(fail, on_failure="skip")
     await until(lambda: outcomes(consumer) == {"released": 1}, 5)
 
 
+@pytest.mark.parametrize("bound", ["RECORDS", "BYTES"])
 @scenario(record_lock_duration_ms=2000)
-async def test_outage_acquires_only_probes_and_drops_nothing(queue, logbook):
+async def test_outage_holds_a_bounded_number_of_records_and_drops_nothing(queue, bound, logbook, monkeypatch):
+    monkeypatch.setattr("kiel.processing.share_runner.MAX_RETRYING_" + bound, 10)
     await queue.put(range(100))
     consumer, done, end = await queue.consumer(), [], clock.now() + 10
 
@@ -113,11 +117,36 @@ async def test_outage_acquires_only_probes_and_drops_nothing(queue, logbook):
 
     processing = consumer.process(handle, concurrency=5, max_attempts=2, circuit_breaker_threshold=5)
     await asyncio.sleep(9)
-    assert 5 < locked(consumer) < 30
+    assert 10 < locked(consumer) < 40
     await queue.until_lag()
     await asyncio.gather(consumer.close(), processing)
     assert done == [1] * 100
     logbook.expect("bad job")
+
+
+@scenario()
+async def test_bad_records_do_not_delay_good_ones(queue, logbook):
+    await queue.put([None] * 600 + [1])
+    consumer, done = await queue.consumer(), []
+    processing = consumer.process(lambda record: done.append(record.value or fail(record)), on_failure="skip")
+    await until(lambda: done, 10)
+    await asyncio.gather(consumer.close(), processing)
+    logbook.expect("bad job")
+
+
+@pytest.mark.real_time
+@scenario()
+async def test_executor_acquires_only_for_its_threads(queue):
+    await queue.put(range(20))
+    consumer, started, resume = await queue.consumer(), [], threading.Event()
+    executor = queue.cleanup.enter_context(ThreadPoolExecutor(3))
+    queue.cleanup.callback(resume.set)
+    processing = consumer.process(lambda record: started.append(record) or resume.wait(), executor=executor)
+    await until(lambda: len(started) == 3)
+    assert locked(consumer) == 3
+    resume.set()
+    await until(lambda: len(started) == 20)
+    await asyncio.gather(consumer.close(), processing)
 
 
 @scenario()

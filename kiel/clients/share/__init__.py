@@ -21,6 +21,7 @@ from kiel.exc import CommitFailedError, ConfigurationError, DeadlineError, KielE
 from kiel.metrics.latency_histograms import HANDLER
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 from kiel.share.delivery import ShareDelivery
+from kiel.share.delivery_limit import read_limit
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, REJECT, RELEASE
 from kiel.share.member import ShareContext, check_broker
@@ -125,6 +126,7 @@ class ShareConsumer(Client):
         self.check_usable()
         self.cluster.on_change.append(self._group.metadata_changed)
         self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, list))
+        self._tasks.spawn(self._fetcher.limit.follow())
         self._has_started = True
         self._group.member.start()
 
@@ -154,7 +156,7 @@ class ShareConsumer(Client):
         """Drain the handlers, release the remaining records, and leave the group."""
         seconds, began = self._close_seconds, clock.now()
         if self._processing is not None:
-            yield self._processing.drain(began + max(seconds / 2, seconds - PARTING_SECONDS))
+            yield self._processing.drain(began + max(seconds / 2, seconds - PARTING_SECONDS), began + seconds)
         if self._has_started:
             yield self._fetcher.close(began + seconds)
             yield self._group.member.leave()
@@ -245,6 +247,9 @@ class ShareConsumer(Client):
         `retry_topic`, `transactional_id` and `serializer`. Retries run under a renewed lock, and `max_attempts` counts
         within one delivery. Then `on_failure` applies: "dead-letter" writes the record to ``dlq.GROUP.TOPIC`` and
         accepts it, "skip" and a callback reject it, and "raise" releases it.
+
+        A record runs alone on its last two deliveries. If process() ends during the last one, "dead-letter" also writes
+        the record to that topic, because the broker would drop it.
         """
         from kiel.clients.share.processing import ShareProcessing
 
@@ -298,6 +303,10 @@ class ShareConsumer(Client):
     def handle_group_coordinator_response(self, response: Any) -> Any:
         """Return the Coordinator, or the BrokerError."""
         return coordinator.read(response)
+
+    def handle_describe_configs_response(self, response: Any) -> Union[int, KielError, None]:
+        """Return the group's delivery limit, the BrokerError, or None if the broker does not report the limit."""
+        return read_limit(response)
 
     def handle_share_group_heartbeat_response(self, response: Any) -> None:
         """Renew the membership and apply the assignment."""

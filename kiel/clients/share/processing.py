@@ -26,7 +26,10 @@ def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
         advice = UNSUPPORTED_OPTIONS.get(name, "it accepts " + ", ".join(known))
         raise UnknownSettingError("a share group's process() has no argument %s; %s" % (name, advice))
     del values["transactional_id"], values["serializer"], values["key_serializer"]
-    return options.validate(consumer, **{**values, **given, "ordering": "unordered"})
+    chosen = options.validate(consumer, **{**values, **given, "ordering": "unordered"})
+    # A record that waits for a thread is locked, so an idle member cannot take it. Executors have no public size.
+    threads = getattr(chosen.executor, "_max_workers", chosen.concurrency)
+    return chosen._replace(concurrency=min(chosen.concurrency, threads))
 
 
 class ShareProcessing:
@@ -69,9 +72,9 @@ class ShareProcessing:
             fetcher.release_all()
             member.poll_ended()
 
-    def drain(self, deadline: float) -> Any:
-        """Stop processing. Return a Future that resolves when the handlers have finished or been cancelled."""
-        return futures.resolved(None) if self._runner is None else self._runner.drain(deadline)
+    def drain(self, handler_deadline: float, deadline: float) -> Any:
+        """Stop processing. Return a Future that resolves when every record is acknowledged or released."""
+        return futures.resolved(None) if self._runner is None else self._runner.drain(handler_deadline, deadline)
 
     def health(self) -> Dict[str, Any]:
         return dict(INITIAL_HEALTH) if self._runner is None else self._runner.health()

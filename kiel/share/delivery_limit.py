@@ -1,0 +1,94 @@
+"""Reads the number of deliveries after which the broker drops a record. No share group response reports it."""
+from __future__ import annotations
+
+import logging
+from typing import Any, Callable, Union
+
+from tornado import gen
+
+from kiel import clock
+from kiel.exc import BrokerConnectionError, KielError
+from kiel.protocol import errors
+from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+
+log = logging.getLogger(__name__)
+
+# Kafka's default, and its minimum
+DEFAULT_LIMIT, MIN_LIMIT = 5, 2
+
+# Kafka's config resource types
+BROKER, GROUP = 4, 32
+
+GROUP_CONFIG, BROKER_CONFIG = "share.delivery.count.limit", "group.share.delivery.count.limit"
+
+
+def read_limit(response: Any) -> Union[int, KielError, None]:
+    """Return the limit in a DescribeConfigs response, its error, or None if it has no limit."""
+    for result in response.results:
+        if result.error_code:
+            return errors.exception(result.error_code, result.resource_name, result.error_message)
+        for config in result.configs:
+            if config.name in (GROUP_CONFIG, BROKER_CONFIG) and (config.value or "").isdecimal():
+                return max(MIN_LIMIT, int(config.value))
+    return None
+
+
+class DeliveryLimit:
+    """``value`` is the group's limit, or Kafka's default. ``is_ready`` means that the first lookup has ended."""
+
+    def __init__(self, client: Any, tasks: Any, ready: Callable[[], None]) -> None:
+        self._client, self._tasks, self._ready = client, tasks, ready
+        self.value, self.is_ready = DEFAULT_LIMIT, False
+
+    def is_last(self, delivery_count: int) -> bool:
+        return delivery_count >= self.value
+
+    def is_among_last(self, deliveries: int, delivery_count: int) -> bool:
+        """Whether this is a redelivery, and one of the record's last `deliveries`."""
+        return delivery_count > max(1, self.value - deliveries)
+
+    @gen.coroutine
+    def follow(self) -> Any:
+        """Read the limit now and every `metadata_max_age_ms`, until the client closes."""
+        client, failures = self._client, 0
+        deadline = clock.now() + client.api_timeout_ms / 1000.0
+        while not client.closing:
+            result = yield self._describe(GROUP)
+            if result is None:
+                # Kafka 4.2.0 has only the broker config.
+                result = yield self._describe(BROKER)
+            failures = failures + 1 if _is_retriable(result) else 0
+            if isinstance(result, int):
+                self.value = result
+            if not self.is_ready and (not failures or clock.now() >= deadline):
+                self._become_ready(result)
+            pause = self._tasks.backoff(failures - 1) if failures else client.metadata_max_age_ms / 1000.0
+            yield self._tasks.sleep_unless_closing(pause)
+
+    def _become_ready(self, result: Union[int, Exception, None]) -> None:
+        if not isinstance(result, int):
+            text = "share group %s: cannot read %s; assuming %d: %s"
+            log.info(text, self._client.group_name, GROUP_CONFIG, self.value, result or "the broker does not report it")
+        self.is_ready = True
+        self._ready()
+
+    @gen.coroutine
+    def _describe(self, kind: int) -> Any:
+        cluster = self._client.cluster
+        if not cluster.brokers:
+            return errors.exception(errors.named("LEADER_NOT_AVAILABLE").code, "the metadata lists no broker")
+        broker_id = cluster.in_turn(GROUP_CONFIG)[0]
+        cluster.was_asked(GROUP_CONFIG, broker_id)
+        name, key = (self._client.group_name, GROUP_CONFIG) if kind == GROUP else (str(broker_id), BROKER_CONFIG)
+        resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=[key])
+        try:
+            results = yield self._client.send({broker_id: DescribeConfigsRequest(resources=[resource])})
+        except KielError as error:
+            return error
+        return results[broker_id]
+
+
+def _is_retriable(result: object) -> bool:
+    if isinstance(result, BrokerConnectionError):
+        return not result.permanent
+    return bool(getattr(result, "retriable", False))

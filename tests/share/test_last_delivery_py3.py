@@ -1,0 +1,242 @@
+"""The broker drops a record whose last delivery ends unfinished, so kiel isolates, keeps, dead-letters or logs it."""
+import asyncio
+
+import pytest
+
+import kiel
+from kiel import clock
+from kiel.protocol import errors
+from kiel.protocol.describe_configs import DescribeConfigsResourceResult, DescribeConfigsResult
+from kiel.share.delivery_limit import BROKER, BROKER_CONFIG
+from tests.share.harness_py3 import BOTH, batch, collect, outcomes, scenario
+from tests.support.waiting import until
+
+
+async def use_deliveries(queue, deliveries, count):
+    """Acquire and release the first `count` records this many times."""
+    consumer = await queue.consumer()
+    for _ in range(deliveries):
+        assert len(await batch(consumer, count)) == count
+        consumer.give_back()
+        await consumer.commit()
+    await consumer.close()
+
+
+async def first_dead_letter(queue):
+    async with kiel.SingleConsumer(queue.brokers) as reader:
+        return await reader.records("dlq.%s.%s" % (queue.group, queue.topic), reader.BEGINNING).__anext__()
+
+
+class Calls:
+    """A handler that takes `seconds`. ``started`` has each call's value, and the values that were running then."""
+
+    def __init__(self, seconds=0.2):
+        self.started, self.finished, self._seconds, self._running = [], [], seconds, []
+
+    async def __call__(self, record):
+        value = [each.value for each in record] if isinstance(record, list) else record.value
+        self.started.append((value, list(self._running)))
+        self._running.append(value)
+        await asyncio.sleep(self._seconds)
+        self._running.remove(value)
+        self.finished.append(value)
+
+
+def fail(record):
+    raise ConnectionError("outage")
+
+
+@pytest.mark.parametrize("used", [3, 4])
+@scenario()
+async def test_last_two_deliveries_are_acquired_and_run_alone(queue, used):
+    await queue.put(range(7))
+    await use_deliveries(queue, used, 3)
+    consumer, calls = await queue.consumer(), Calls()
+    processing = consumer.process(calls)
+    await until(lambda: calls.started)
+    assert consumer.health()["locks"][queue.topic][0]["records"] == 1
+    await until(lambda: len(calls.finished) == 7)
+    await asyncio.gather(consumer.close(), processing)
+    assert calls.started[:4] == [(0, []), (1, []), (2, []), (3, [])]
+    assert calls.started[-1] == (6, [3, 4, 5])
+
+
+@pytest.mark.parametrize("batch_size", [None, 5])
+@pytest.mark.parametrize("used, order", [(3, [0, 1, 2]), (4, [2, 1, 0])])
+@scenario()
+async def test_records_acquired_together_wait_for_running_ones_and_alternate_their_order(
+    queue, used, order, batch_size
+):
+    await queue.put(range(3))
+    await use_deliveries(queue, used - 1, 3)
+    other = await queue.consumer()
+    await batch(other)
+    await queue.put([3])
+    consumer, calls = await queue.consumer(), Calls(3)
+    processing = consumer.process(calls, batch_size=batch_size, batch_wait_ms=0)
+    await until(lambda: calls.started)
+    await other.close()
+    await until(lambda: len(calls.finished) == 4)
+    await asyncio.gather(consumer.close(), processing)
+    assert calls.started == [([value] if batch_size else value, []) for value in [3, *order]]
+
+
+@scenario(delivery_count_limit=2)
+async def test_retry_of_a_last_delivery_runs_alone(queue, logbook):
+    await queue.put(range(4))
+    await use_deliveries(queue, 1, 1)
+    consumer, calls, failures = await queue.consumer(), Calls(2), [fail]
+    processing = consumer.process(lambda record: (failures.pop() if failures else calls)(record), concurrency=3)
+    await until(lambda: len(calls.finished) == 4)
+    await asyncio.gather(consumer.close(), processing)
+    assert (0, []) in calls.started and not any(0 in running for _, running in calls.started)
+    logbook.expect("outage")
+
+
+@pytest.mark.parametrize("ending", ["close", "cancel"])
+@pytest.mark.parametrize("state", ["running", "retrying"])
+@scenario(delivery_count_limit=2)
+async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, ending, logbook):
+    await queue.put([7])
+    await use_deliveries(queue, 1, 1)
+    consumer, events = await queue.consumer(), []
+    handler = Calls(1000) if state == "running" else fail
+    processing = consumer.process(handler, circuit_breaker_threshold=1, on_event=events.append)
+    await until(lambda: consumer.health()["processing"][state])
+    if ending == "cancel":
+        processing.cancel()
+        await asyncio.wait([processing])
+    await consumer.close(timeout_ms=5000)
+    await asyncio.wait([processing])
+    dead = await first_dead_letter(queue)
+    assert dead.value == 7 and b"last delivery (2)" in dict(dead.headers)["__dlq.errors.message"]
+    assert outcomes(consumer) == {"accepted": 1} and events[-1].kind == "dead_lettered"
+    logbook.expect("at offset 0 was sent to the dead-letter topic")
+    logbook.allow("circuit breaker open")
+
+
+@scenario(BOTH, delivery_count_limit=2)
+async def test_last_delivery_is_dead_lettered_after_a_fatal_error(queue, logbook):
+    await queue.put([7])
+    await use_deliveries(queue, 1, 1)
+    consumer = await queue.consumer()
+    with pytest.raises(kiel.KielError, match="transactional_id"):
+        await consumer.process(lambda record: kiel.Message("output", 1))
+    assert (await first_dead_letter(queue)).value == 7
+    logbook.expect("was sent to the dead-letter topic")
+    logbook.expect("stopped with an error")
+
+
+@scenario(delivery_count_limit=2)
+async def test_last_delivery_that_arrives_during_close_is_dead_lettered(queue, logbook):
+    await queue.put([7])
+    await use_deliveries(queue, 1, 1)
+    proxy, consumer = await queue.proxied()
+
+    async def close_meanwhile(request, forward):
+        proxy.hooks.clear()
+        consumer.close()
+        await asyncio.sleep(1)
+        return await forward()
+
+    proxy.hooks["share_fetch"] = close_meanwhile
+    await consumer.process(fail)
+    assert (await first_dead_letter(queue)).value == 7
+    logbook.expect("was sent to the dead-letter topic")
+
+
+@scenario(delivery_count_limit=2)
+async def test_last_delivery_is_retried_after_its_lock_is_lost(queue, logbook):
+    await queue.put([7])
+    await use_deliveries(queue, 1, 1)
+    consumer, done = await queue.consumer(), []
+
+    def handle(record):
+        if consumer.health()["locks"]:
+            queue.cluster.push_errors("share_fetch", [queue.cluster.DISCONNECT])
+            raise kiel.Retry(after_ms=3000)
+        done.append(record.value)
+
+    processing = consumer.process(handle)
+    await until(lambda: done == [7])
+    await asyncio.gather(consumer.close(), processing)
+    for text in "retrying", "could not acknowledge":
+        logbook.expect(text)
+
+
+@pytest.mark.parametrize("on_failure", ["skip", "dead-letter"])
+@scenario(delivery_count_limit=2)
+async def test_last_delivery_that_cannot_be_dead_lettered_is_logged(queue, on_failure, logbook):
+    await queue.put([7])
+    await use_deliveries(queue, 1, 1)
+    consumer, calls = await queue.consumer(), Calls(1000)
+    processing = consumer.process(calls, on_failure=on_failure)
+    await until(lambda: calls.started)
+    queue.cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"])
+    await asyncio.gather(consumer.close(timeout_ms=5000), processing)
+    assert logbook.records[-1].levelname == "ERROR"
+    assert len(logbook.expect("the last delivery (2) of %s[0] at offset 0 ended unfinished" % queue.topic)) == 1
+    logbook.allow("TOPIC_AUTHORIZATION_FAILED")
+
+
+@scenario(delivery_count_limit=2)
+async def test_consume_logs_a_lost_last_delivery(queue, logbook):
+    await queue.put(range(3))
+    await use_deliveries(queue, 1, 3)
+    consumer = await queue.consumer()
+    consumer.reject((await batch(consumer))[0])
+    queue.cluster.broker_down()
+    queue.cluster.broker_up()
+    await until(lambda: not consumer.health()["locks"])
+    await consumer.close()
+    assert len(logbook.expect("at offsets 1 to 2 ended unfinished")) == 1
+    logbook.allow("could not acknowledge")
+
+
+@pytest.mark.parametrize("answer, limit", [("denied", 5), ("broker config", 3), ("disconnect", 8)])
+@scenario(delivery_count_limit=8)
+async def test_limit_falls_back_to_the_broker_config_and_the_default(queue, answer, limit, logbook):
+    async def describe(request, forward):
+        result = DescribeConfigsResult(resource_name=queue.group)
+        if answer == "disconnect":
+            return proxy.hooks.clear()
+        if answer == "denied":
+            result.error_code = errors.named("GROUP_AUTHORIZATION_FAILED").code
+        elif request.resources[0].resource_type == BROKER:
+            result.configs = [DescribeConfigsResourceResult(name=BROKER_CONFIG, value="3")]
+        return request.response(results=[result])
+
+    await queue.put([0])
+    proxy = await queue.proxy()
+    proxy.hooks["describe_configs"] = describe
+    consumer = await queue.consumer(address_map=proxy.address_map)
+    while not logbook.records:
+        (record,) = await batch(consumer)
+        consumer.release(record)
+    assert record.delivery_count == limit
+    logbook.expect("ended unfinished")
+
+
+@scenario()
+async def test_changed_limit_is_read_again(queue, logbook):
+    await queue.put([0])
+    consumer = await queue.consumer(metadata_max_age_ms=1000)
+    await batch(consumer)
+    await queue.admin.alter_configs("group", {queue.group: {"share.delivery.count.limit": 2}})
+    await asyncio.sleep(2)
+    consumer.give_back()
+    consumer.release((await batch(consumer))[0])
+    logbook.expect("the last delivery (2)")
+
+
+@scenario()
+async def test_restarts_in_an_outage_spare_the_backlog(queue, logbook):
+    await queue.put(range(200))
+    for _ in range(4):
+        consumer, end = await queue.consumer(), clock.now() + 3
+        processing = consumer.process(fail, concurrency=2, circuit_breaker_threshold=2, backoff_ms=1000)
+        await until(lambda: clock.now() > end)  # noqa: B023
+        await asyncio.gather(consumer.close(), processing)
+    counts = [count for _, count in await collect(await queue.consumer(), 200)]
+    assert counts[0] == 5 and set(counts[20:]) == {3}
+    logbook.expect("outage")
