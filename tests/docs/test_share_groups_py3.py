@@ -31,7 +31,7 @@ def test_handler_enqueues_and_workers_process(kiel_cluster):
         await send_mail(address)
 
     async def enqueue_and_process():
-        async with kiel.Producer(brokers) as producer:
+        async with page["make_producer"](brokers) as producer:
             listener, port = testing.bind_unused_port()
             server = httpserver.HTTPServer(web.Application([("/", page["Signup"], {"producer": producer})]))
             server.add_socket(listener)
