@@ -16,7 +16,7 @@ from typing import Callable, Dict, List, Optional, Set, Tuple
 from kiel.processing.base_runner import new_schedule
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import DEAD_LETTER, Options
-from kiel.processing.partition import BACKOFF, DONE, EXHAUSTED, RUNNING, TP, WAITING, PartitionHold, Task
+from kiel.processing.partition import DONE, EXHAUSTED, RUNNING, TP, WAITING, PartitionHold, Task
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, REJECT, Acquisition
 from kiel.share.record_decoder import RecordSlice
@@ -119,13 +119,15 @@ class ShareOffsetTracker(OffsetTracker):
         if self._must_wait():
             return []
         was_busy, tasks = self._is_busy(), self._take_locked(now)
-        isolated = self._isolated.intersection(tasks)
+        runnable = [task for task in tasks if task.state == RUNNING]
+        isolated = self._isolated.intersection(runnable)
         if not isolated:
             return tasks
         # An isolated record's backoff may have ended while others are running.
-        chosen = [] if was_busy else [min(isolated, key=self._isolation_order)]
-        self.cancelled([task for task in tasks if task not in chosen])
-        return chosen
+        chosen = None if was_busy else min(isolated, key=self._isolation_order)
+        started = [task for task in tasks if task is chosen or task.state != RUNNING]
+        self.cancelled([task for task in runnable if task is not chosen])
+        return started
 
     def _take_locked(self, now: float) -> List[Task]:
         """A record whose lock is lost belongs to its next delivery, and is dropped. A last delivery has no next one."""
@@ -152,8 +154,8 @@ class ShareOffsetTracker(OffsetTracker):
     def is_isolating(self) -> bool:
         """Whether an isolated record is running, is in failure handling, or could start."""
         return any(
-            task.state != BACKOFF and task not in self.stuck and not (task.state == WAITING and _is_blocked(task))
-            for task in self._isolated
+            task.state in (RUNNING, EXHAUSTED) or (task.state == WAITING and not _is_blocked(task))
+            for task in self._isolated - self.stuck
         )
 
     def _is_busy(self) -> bool:
