@@ -88,6 +88,7 @@ class JobQueue:
         self._setup = Setup(limit=pick([2, 3, 3, 5, 5]), has_dead_letters=pick([True] * 3 + [False]),
                             renews=random.random() < 0.9)  # fmt: skip
         self._has_outages = random.random() < 0.35
+        self._fails_deserializer = random.random() < 0.3
         self._options = dict(
             concurrency=pick([1, 3, 10]),
             batch_size=pick([None, None, None, 3]),
@@ -115,8 +116,9 @@ class JobQueue:
             "share.record.lock.duration.ms": str(LOCK_SECONDS * 1000),
             "share.renew.acknowledge.enable": str(setup.renews).lower(),
         }
-        faults = [self._session_errors, self._throttled_fetches, self._deploy] if world.settings.faults else []
-        work = [self._repeat(each) for each in faults if random.random() < 0.35]
+        faults = [self._session_errors, self._throttled_fetches] if world.settings.faults else []
+        work = [self._repeat(each) for each in faults if random.random() < 0.25]
+        work += [self._interrupt_deliveries()] if random.random() < 0.4 else []
         work += [self._outages()] if self._has_outages else []
         delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 0, 1, 2]))]
         work += [self._supervise(f"worker{number}", delay) for number, delay in enumerate(delays)]
@@ -215,7 +217,7 @@ class JobQueue:
         if self._is_finished:
             return
         create = functools.partial(ObservedConsumer, self, process)
-        consumer = await process.connect(create, GROUP, [TOPIC], deserializer=int)
+        consumer = await process.connect(create, GROUP, [TOPIC], deserializer=self._deserialize)
         self._consumers.append(consumer)
         options = dict(self._options)
         if options["on_failure"] == "skip":
@@ -227,6 +229,11 @@ class JobQueue:
             raise
         if not self._is_finished:
             self._history.mark(facts.STOPPED, process.name)
+
+    def _deserialize(self, value):
+        if self._is_outage and self._fails_deserializer:
+            raise ConnectionError("the schema registry is unavailable")
+        return int(value)
 
     async def _handle(self, process, records):
         for record in records if isinstance(records, list) else [records]:
@@ -294,13 +301,30 @@ class JobQueue:
         with registered(self.world.cluster.on_response, on_response), self._history.during(FAULT, "throttled_fetches"):
             await last(self.world, random, "fetches are throttled")
 
-    async def _deploy(self, random):
-        """Restart every worker several times, which brings unfinished jobs to their last delivery."""
-        with self._history.during(FAULT, "close"):
-            for _ in range(random.randint(1, 5)):
-                for process in [] if self.world.has_healed else self.world.processes:
-                    process.close(HURRIED_MS)
-                await self.world.sleep(random.uniform(0.5, 2))
+    async def _interrupt_deliveries(self):
+        """Stop or disconnect workers just as they acquire jobs, which brings those to their last delivery."""
+        world, random = self.world, self.world.random("interruptions")
+        kind = random.choice(["close", "close", "cancellation", "reset"])
+
+        def interrupt(connection):
+            process = connection.socket.process
+            if world.has_healed or process.stopping.done():
+                return
+            self._history.mark(FAULT, kind)
+            if kind == "close":
+                process.close(HURRIED_MS)
+            elif kind == "reset":
+                connection.reset()
+            for call in list(process.calls) if kind == "cancellation" else ():
+                process.cancel(call)
+
+        def on_response(channel, call, response):
+            if _is_fetch(call) and self.deliveries(None, response) and random.random() < 0.6:
+                delay = random.uniform(0, random.choice([2 * world.network.latency, 0.3]))
+                world.network.call_at(world.now() + delay, interrupt, channel.connection)
+
+        with registered(world.cluster.on_response, on_response):
+            await world.sleep(world.heals_at)
 
 
 def _is_fetch(call):
