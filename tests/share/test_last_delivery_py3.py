@@ -1,5 +1,6 @@
 """The broker drops a record whose last delivery ends unfinished, so kiel isolates, keeps, dead-letters or logs it."""
 import asyncio
+import contextlib
 
 import pytest
 
@@ -91,6 +92,29 @@ async def test_retry_of_a_last_delivery_runs_alone(queue, logbook):
     await asyncio.gather(consumer.close(), processing)
     assert (0, []) in calls.started and not any(0 in running for _, running in calls.started)
     logbook.expect("outage")
+
+
+@scenario(delivery_count_limit=2)
+async def test_last_delivery_does_not_wait_for_a_stuck_handler(queue, logbook):
+    await queue.put([0])
+    other = await queue.consumer()
+    await batch(other)
+    await queue.put([1])
+    consumer, started, resume = await queue.consumer(), [], asyncio.Event()
+
+    async def handle(record):
+        started.append(record.value)
+        while record.value and not resume.is_set():
+            with contextlib.suppress(asyncio.CancelledError):
+                await resume.wait()
+
+    processing = consumer.process(handle, timeout_ms=1000)
+    await until(lambda: started)
+    await other.close()
+    await until(lambda: started == [1, 0])
+    resume.set()
+    await asyncio.gather(consumer.close(), processing)
+    logbook.allow("timeout_ms")
 
 
 @pytest.mark.parametrize("ending", ["close", "cancel"])
