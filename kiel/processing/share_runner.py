@@ -6,7 +6,7 @@ import contextlib
 import logging
 import math
 import sys
-from typing import Any, Callable, List, Optional, Set
+from typing import Any, Awaitable, Callable, List, Optional, Set
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import Holds
@@ -132,8 +132,7 @@ class ShareRunner(BaseRunner):
                 cleanup.callback(futures.resolve, self._finished, None)
                 cleanup.callback(lambda: self._tracker.drop(self._tracker.sources()))
                 cleanup.callback(self._release_unfinished)
-                await self._handlers.end()
-                await self._dead_letter_last_deliveries()
+                await _despite_cancellation(self._end_deliveries())
                 await asyncio.gather(*jobs, *self._cancel_failure_handling(), return_exceptions=True)
 
     def drain(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
@@ -182,8 +181,10 @@ class ShareRunner(BaseRunner):
         log.warning("%s was sent to the dead-letter topic: %s", what, events.describe(error))
         self._reporter.emit(events.DEAD_LETTERED, task, error)
 
-    async def _dead_letter_last_deliveries(self) -> None:
+    async def _end_deliveries(self) -> None:
+        """Cancel the handlers, and dead-letter the last deliveries, including those that are still being fetched."""
         tracker = self._tracker
+        await self._handlers.end()
         self._abandon_until = min(self._abandon_until, clock.now() + self._consumer.api_timeout_ms / 1000.0)
         if self._dead_letters is not None:
             tracker.abandon([task for task in tracker.unfinished() if task.state != EXHAUSTED])
@@ -207,3 +208,16 @@ class ShareRunner(BaseRunner):
     def _release_unfinished(self) -> None:
         self._cancel_failure_handling()
         self._tracker.abandon(self._tracker.unfinished())
+
+
+async def _despite_cancellation(work: Awaitable[None]) -> None:
+    """Await `work`, which has its own deadline. A cancellation meanwhile is raised afterwards."""
+    task, cancellation = asyncio.ensure_future(work), None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:
+            cancellation = error
+    task.result()
+    if cancellation is not None:
+        raise cancellation

@@ -127,9 +127,8 @@ async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, en
     handler = Calls(1000) if state == "running" else fail
     processing = consumer.process(handler, circuit_breaker_threshold=1, on_event=events.append)
     await until(lambda: consumer.health()["processing"][state])
-    if ending == "cancel":
-        processing.cancel()
-        await asyncio.wait([processing])
+    while ending == "cancel" and processing.cancel():
+        await asyncio.wait([processing], timeout=0.001)
     await consumer.close(timeout_ms=5000)
     await asyncio.wait([processing])
     dead = await first_dead_letter(queue)
