@@ -49,6 +49,8 @@ async def test_give_back_and_close_release_the_rest(queue):
     assert await first.consume(queue.topic) == [0, 1, 2]
     first.give_back(handled=1)
     assert await first.consume() == [1, 2]
+    with pytest.raises(kiel.ConfigurationError, match="timeout_ms=5000"):
+        first.close(5000)
     await first.close()
     assert [(each.value, each.delivery_count) for each in await batch(second)] == [(1, 3), (2, 3)]
     await second.close(acknowledge=True)

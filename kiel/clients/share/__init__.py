@@ -135,6 +135,7 @@ class ShareConsumer(Client):
 
         The rest of the current batch is released, or accepted if `acknowledge` is true.
         """
+        settings.acknowledge_flag(acknowledge)
         return self._at_home(lambda: self._close(timeout_ms, acknowledge))
 
     @gen.coroutine
