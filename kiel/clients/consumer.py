@@ -270,7 +270,7 @@ class BaseConsumer(OffsetLookup):
     def _start_call(self, topic, start, max_records, form, iterator, future):
         self.check_usable()
         self._source.check_call(topic, start)
-        if max_records is not None:
+        if max_records is not None and iterator is None:
             settings.whole("max_records", max_records, 1)
         return self._take(topic, start, max_records, form, iterator, future)
 

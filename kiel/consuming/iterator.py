@@ -23,6 +23,12 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 MAX_READ_AHEAD = 64
 
 
+class _Ready(Returnable):
+    """The Future of one record. Its slot saves each record an instance dict."""
+
+    __slots__ = ("give_back",)
+
+
 class Cursor(object):
     """Delivers a reader's deserialized records until ``deadline``. Each one acknowledges the one before.
 
@@ -85,7 +91,7 @@ class RecordIterator(object):
         cursor = self._cursor
         if cursor is not None and clock.now() < cursor.deadline and cursor.piece.ahead:
             self._count += 1
-            ready = Returnable()
+            ready = _Ready()
             ready.give_back = cursor.give_back
             ready.set_result(cursor.reader.take_ahead())
             return ready
