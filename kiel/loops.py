@@ -13,13 +13,8 @@ if False:  # Python 2.7 has no typing module.
 if six.PY3:
     import asyncio
 
-    def running():
-        # type: () -> Any
-        """Return the running asyncio loop, or None."""
-        try:
-            return asyncio.get_running_loop()
-        except RuntimeError:
-            return None
+    # Returns the running asyncio loop, or None. asyncio exports it despite the underscore.
+    running = asyncio._get_running_loop  # type: Callable[[], Any]
 
 else:
 

@@ -9,12 +9,12 @@ from tornado.concurrent import Future
 
 from kiel import __version__, backoff, futures, loops, process, settings
 from kiel.clients import unclosed
-from kiel.clients.pending_responses import Dispatch, PendingResponse, send_when_open
+from kiel.clients.pending_responses import Dispatch, PendingResponse
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
 from kiel.connection.address_map import parse as parse_address_map
 from kiel.consuming.handover import Handover
-from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
+from kiel.exc import ClosedError, DeadlineError, KielError, UsageError
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import REQUEST, Durations
 from kiel.protocol.records import chosen
@@ -300,6 +300,9 @@ class Client(object):
 
     def check_usable(self):
         """Raise UsageError unless the client is open and was connected in this process, on this event loop."""
+        is_open = self._is_connected and not self.closing and not self.cluster.stopped
+        if is_open and self._process == process.current_id() and self._home.is_here():
+            return
         if self.closing:
             self._check_process()
             raise ClosedError("this %s is closed" % type(self).__name__)
@@ -350,18 +353,17 @@ class Client(object):
         sending = Dispatch(self, requests, lane)
         try:
             self._check_connected()
-            handlers = [self._handler(request) for request in requests.values()]
+            answers = [PendingResponse(sending, broker_id, request) for broker_id, request in requests.items()]
         except KielError as error:
             futures.reject(sending.ended, error)
             return sending.ended
-        for handler, (broker_id, request) in zip(handlers, requests.items()):
-            answer = PendingResponse(sending, broker_id, request, handler)
-            connection = self.cluster.connected(broker_id, lane)
+        for answer in answers:
+            connection = self.cluster.connected(answer.broker_id, lane)
             if connection is not None:
-                connection.send(request, timeout_ms, answer)
+                connection.send(answer.request, timeout_ms, answer)
             else:
-                opening = self.cluster.connection(broker_id, lane)
-                opening.add_done_callback(functools.partial(send_when_open, request, timeout_ms, answer))
+                opening = self.cluster.connection(answer.broker_id, lane)
+                opening.add_done_callback(functools.partial(answer.send_when_open, timeout_ms))
         if not requests:
             sending.end()
         return sending.ended
@@ -387,12 +389,3 @@ class Client(object):
         if self._is_on_loop():
             found["loop_delay"] = loop_delay.of(self.loop).snapshot()
         return found
-
-    def _handler(self, request):
-        name = "handle_%s_response" % request.api
-        handler = getattr(self, name, None)
-        if handler is None:
-            raise UnhandledResponseError(
-                "%s has no method %s; define it before sending this request" % (type(self).__name__, name)
-            )
-        return handler

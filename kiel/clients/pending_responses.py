@@ -6,11 +6,11 @@ from tornado import gen
 from tornado.concurrent import Future, future_set_exc_info
 
 from kiel import callbacks, clock, futures
-from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
+from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UnhandledResponseError, UsageError
 from kiel.metrics.latency_histograms import REQUEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Optional  # noqa: F401
+    from typing import Any, Dict, Optional  # noqa: F401
 
 # Waiting for a coroutine handler ends with the handler or with the client; this only paces the timer.
 HANDLER_CHECK_SECONDS = 60
@@ -49,12 +49,25 @@ class PendingResponse(object):
     It also records the request latency.
     """
 
-    __slots__ = ("_dispatch", "_broker_id", "_request", "_handler", "_is_done", "_started_at")
+    __slots__ = ("broker_id", "request", "_dispatch", "_handler", "_is_done", "_started_at")
 
-    def __init__(self, dispatch, broker_id, request, handler):
-        # type: (Dispatch, int, Any, Callable[[Any], Any]) -> None
-        self._dispatch, self._broker_id, self._request, self._handler = dispatch, broker_id, request, handler
+    def __init__(self, dispatch, broker_id, request):
+        # type: (Dispatch, int, Any) -> None
+        self._dispatch, self.broker_id, self.request = dispatch, broker_id, request
         self._is_done, self._started_at = False, clock.now()
+        name = "handle_%s_response" % request.api
+        self._handler = getattr(dispatch.client, name, None)  # type: Any
+        if self._handler is None:
+            text = "%s has no method %s; define it before sending this request"
+            raise UnhandledResponseError(text % (type(dispatch.client).__name__, name))
+
+    def send_when_open(self, timeout_ms, opening):
+        # type: (Optional[float], Any) -> None
+        """Send the request on the connection that the completed Future `opening` holds."""
+        if opening.exception() is not None:
+            self.set_exception(opening.exception())
+        else:
+            opening.result().send(self.request, timeout_ms, self)
 
     def done(self):
         # type: () -> bool
@@ -65,7 +78,7 @@ class PendingResponse(object):
         self._record_latency(None)
         result = None
         if response is not None:
-            response.broker_id = self._broker_id
+            response.broker_id = self.broker_id
             try:
                 result = self._handler(response)
             except StopIteration:
@@ -84,7 +97,7 @@ class PendingResponse(object):
     def _await_handler(self, handling):
         # type: (Any) -> Any
         """End with the result of an asynchronous handler. One that hangs does not block close()."""
-        client, name, result = self._dispatch.client, "handle_%s_response" % self._request.api, None
+        client, name, result = self._dispatch.client, "handle_%s_response" % self.request.api, None
         while not (handling.done() or client.cluster.stopped):
             pause = client._tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)
             handling.add_done_callback(functools.partial(futures.resolve, pause))
@@ -115,22 +128,13 @@ class PendingResponse(object):
         if client.closing and getattr(error, "stage", None) == "closed":
             # The client abandoned the request, so this is not a broker failure.
             return
-        which = self._broker_id, self._request.api
+        which = self.broker_id, self.request.api
         client._durations.add(REQUEST, which, clock.now() - self._started_at, error)
 
     def _end(self, result):
         # type: (Any) -> None
         self._is_done = True
-        self._dispatch.results[self._broker_id] = result
+        self._dispatch.results[self.broker_id] = result
         self._dispatch.waits_for -= 1
         if not self._dispatch.waits_for:
             self._dispatch.end()
-
-
-def send_when_open(request, timeout_ms, pending, opening):
-    # type: (Any, Optional[float], PendingResponse, Any) -> None
-    """Send a request on the connection that the completed Future `opening` holds."""
-    if opening.exception() is not None:
-        pending.set_exception(opening.exception())
-    else:
-        opening.result().send(request, timeout_ms, pending)

@@ -222,8 +222,10 @@ class Connection(object):
         """The highest version that both sides speak, and that can carry `request`; else UnsupportedVersionError."""
         (low, kafka), high = request.least_version(), request.last_version()
         theirs = self.versions.get(request.key)
-        if theirs and max(low, theirs[0]) <= min(high, theirs[1]):
-            return min(high, theirs[1])
+        if theirs:
+            version = high if high < theirs[1] else theirs[1]
+            if version >= low and version >= theirs[0]:
+                return version
         if theirs and theirs[0] > high:
             advice = "%s is required" % ("a newer kiel" if high == request.versions[1] else "an older Kafka")
         else:
@@ -247,15 +249,16 @@ class Connection(object):
         except KielError as error:
             future.set_exception(error)
             return future
-        deadline, now = self._deadline(timeout_ms), clock.now()
-        if self._reauthentication.is_over_at(max(now, self._requests.unread_until)):
+        now = clock.now()
+        deadline = now + (self.settings.request_timeout if timeout_ms is None else timeout_ms / 1000.0)
+        if self.settings.sasl is not None and self._reauthentication.is_over_at(max(now, self._requests.unread_until)):
             self._renew()
         if self._requests.held or now < self._requests.held_until or self.state == "renewing":
             return self._send_later(PendingRequest(future, deadline, request, version))
         return self.transmit(request, version, deadline, future)
 
-    def _deadline(self, timeout_ms=None):
-        return clock.now() + (self.settings.request_timeout if timeout_ms is None else timeout_ms / 1000.0)
+    def _deadline(self):
+        return clock.now() + self.settings.request_timeout
 
     def _send_later(self, waiting):
         if not self._requests.held:
@@ -329,17 +332,17 @@ class Connection(object):
 
     def _write(self, correlation_id, data, waiting):
         self._requests.add(correlation_id, waiting)
-        self._idleness.use()
         try:
-            written = self._stream.write(data)
+            if waiting.request.answered:
+                self._stream.send(data)
+            else:
+                future_add_done_callback(self._stream.write(data), functools.partial(self._written, correlation_id))
         except iostream.StreamClosedError as error:
             self._hung_up(error)
-        else:
-            if not waiting.request.answered:
-                future_add_done_callback(written, functools.partial(self._written, correlation_id))
         return waiting.future
 
     def _written(self, correlation_id, written):
+        self._idleness.use()
         if written.exception() is None and correlation_id in self._requests.sent:
             futures.resolve(self._requests.sent.pop(correlation_id).future, None)
 
@@ -379,7 +382,7 @@ class Connection(object):
             self._stream.resume_reading()
 
     def _answer(self, correlation_id, response):
-        refusal = handshake.refusal(self, response)
+        refusal = None if self.state == "ready" else handshake.refusal(self, response)
         if refusal is not None:
             # The broker hangs up after it: that mustn't be what is told.
             self._fail(refusal)

@@ -9,7 +9,15 @@ if False:  # Python 2.7 has no typing module.
 # Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
 MAX_THROTTLE_SECONDS = 300.0
 
-PendingRequest = collections.namedtuple("PendingRequest", ("future", "deadline", "request", "version"))
+
+class PendingRequest(object):
+    """A request, and the Future of its response."""
+
+    __slots__ = ("future", "deadline", "request", "version")
+
+    def __init__(self, future, deadline, request, version):
+        # type: (Any, float, Any, int) -> None
+        self.future, self.deadline, self.request, self.version = future, deadline, request, version
 
 
 class PendingRequests(object):
@@ -39,9 +47,9 @@ class PendingRequests(object):
         # type: (int, PendingRequest) -> None
         self.sent[correlation_id] = pending
         self._alarm.set_by(pending.deadline)
-        # A broker reads a connection's next request only after it has answered the previous one.
-        held = clock.now() + getattr(pending.request, "max_wait_ms", 0) / 1000.0
-        self.unread_until = max(self.unread_until, held)
+        if hasattr(pending.request, "max_wait_ms"):
+            # A broker reads a connection's next request only after it has answered the previous one.
+            self.unread_until = max(self.unread_until, clock.now() + pending.request.max_wait_ms / 1000.0)
 
     def hold(self, pending):
         # type: (PendingRequest) -> None
@@ -55,8 +63,8 @@ class PendingRequests(object):
         now = clock.now()
         self.held_until = max(self.held_until, now + seconds)
         self.unread_until = max(self.unread_until, now) + seconds
-        for correlation_id, each in self.sent.items():
-            self.sent[correlation_id] = each._replace(deadline=each.deadline + seconds)
+        for each in self.sent.values():
+            each.deadline += seconds
 
     def take_all(self):
         # type: () -> List[PendingRequest]

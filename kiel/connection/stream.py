@@ -2,7 +2,8 @@
 
 Tornado connects, performs the TLS handshake, buffers writes and polls the socket. These subclasses override its
 documented ``read_from_fd`` hook to pass received bytes straight to the connection. Resolving a read Future instead
-would cost each response an extra event-loop iteration and an extra system call.
+would cost each response an extra event-loop iteration and an extra system call. A write Future would cost each request
+another iteration, so IOStream receives only the bytes that the socket does not accept immediately.
 """
 import copy
 import errno
@@ -51,6 +52,13 @@ class BrokerStream(iostream.IOStream):
         # type: () -> None
         self._is_paused = False
         self._schedule_receive()
+
+    def send(self, data):
+        # type: (bytes) -> None
+        """Like ``write``, but without a Future if the socket accepts all of `data` immediately."""
+        sent = 0 if self.writing() or self.closed() else self.write_to_fd(memoryview(data))
+        if sent < len(data):
+            self.write(memoryview(data)[sent:])
 
     def read_from_fd(self, buf):
         # type: (Any) -> None

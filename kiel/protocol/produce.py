@@ -69,7 +69,7 @@ def newest_magic(spoken):
 
     None (nothing is known of it) stands for the newest there is.
     """
-    return 2 if spoken is None else min(2, max(0, spoken[1] - 1))
+    return 2 if spoken is None or spoken[1] >= 3 else max(0, spoken[1] - 1)
 
 
 class ProduceRequest(Request):

@@ -107,9 +107,12 @@ class Struct(object):
     def __init__(self, **values):
         # type: (**Any) -> None
         for field in self.parts:
-            setattr(self, field.name, values.pop(field.name) if field.name in values else field.fresh())
-        if values:
-            raise TypeError("%s has no field %s" % (type(self).__name__, ", ".join(sorted(values))))
+            if field.name not in values:
+                values[field.name] = field.fresh()
+        if len(values) > len(self.parts):
+            unknown = set(values) - {field.name for field in self.parts}
+            raise TypeError("%s has no field %s" % (type(self).__name__, ", ".join(sorted(unknown))))
+        self.__dict__.update(values)
 
     def __eq__(self, other):
         # type: (object) -> bool

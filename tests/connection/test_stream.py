@@ -126,6 +126,24 @@ def test_blocked_write_keeps_order_and_does_not_stop_reads(use_tls, authority):
 
 @both_transports
 @on_loop()
+def test_send_buffers_only_what_the_socket_refuses(use_tls, authority):
+    with Pair() as pair:
+        yield pair.start(use_tls and authority)
+        pair.stream.send(b"first")
+        assert not pair.stream.writing()
+        pair.stream.send(LARGE)
+        assert pair.stream.writing()
+        # The socket has space again, but the buffered bytes must go first.
+        received = yield pair.peer.read_bytes(100000)
+        pair.stream.send(b"last")
+        received += yield pair.peer.read_bytes(len(LARGE) + 9 - len(received))
+        assert received == b"first" + LARGE + b"last"
+    with pytest.raises(iostream.StreamClosedError):
+        pair.stream.send(b"closed")
+
+
+@both_transports
+@on_loop()
 def test_paused_stream_writes_but_does_not_read(use_tls, authority):
     with Pair() as pair:
         yield pair.start(use_tls and authority)
