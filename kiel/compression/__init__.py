@@ -8,6 +8,7 @@ imported when that is first used. Each codec is a module of its own with
   MissingDependencyError if the codec's package can't be imported,
 - ``compress_pieces(data, level, magic)``: yields what ``data`` compresses to, piece by piece, for records of the
   message format ``magic``,
+- ``compressor(level)``: see the function of that name below,
 - ``pieces(data, start, end, limit)``: yields the plain bytes of ``data[start:end]`` piece by piece,
 - ``decompressor(limit)``: see the function of that name below.
 """
@@ -19,6 +20,9 @@ from kiel.compression import gzip, lz4, snappy, zstd
 from kiel.constants import GZIP, LZ4, SNAPPY, ZSTD
 
 NONE = 0
+
+# Every codec compresses this many bytes in a single step.
+SMALL_BYTES = 16 * 1024
 
 _NAMES = ("none", "gzip", "snappy", "lz4", "zstd")
 _CODECS = {GZIP: gzip, SNAPPY: snappy, LZ4: lz4, ZSTD: zstd}
@@ -69,6 +73,15 @@ def compress_pieces(number, data, level=None, magic=2):
     """
     check(number, level)
     return iter((data,)) if number == NONE else _codec(number).compress_pieces(data, level, magic)
+
+
+def compressor(number, level=None):
+    """Return a function that compresses up to SMALL_BYTES for message format 2, faster than ``compress``.
+
+    It may keep a compression context, so it must not be shared between threads. Raises as ``check`` does.
+    """
+    check(number, level)
+    return bytes if number == NONE else _codec(number).compressor(level)
 
 
 def decompress(number, data, limit):

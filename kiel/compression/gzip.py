@@ -36,6 +36,10 @@ def compress_pieces(data, level=None, magic=2):
     yield compressor.flush()
 
 
+def compressor(level):
+    return lambda data: b"".join(compress_pieces(data, level))
+
+
 def pieces(data, start, end, limit):
     """Yields the plain bytes of the gzip members in ``data[start:end]``, a bounded piece at a time.
 

@@ -6,6 +6,7 @@ header's checksum is taken over the frame's magic as well (KAFKA-3160, KIP-57).
 
 from __future__ import absolute_import
 
+import functools
 import struct
 
 import six
@@ -45,6 +46,14 @@ def compress_pieces(data, level=None, magic=2):
     for start in range(0, len(data), _BLOCK_BYTES):
         yield compressor.compress(data[start:start + _BLOCK_BYTES])
     yield compressor.flush()
+
+
+def compressor(level):
+    library = _library()
+    return functools.partial(
+        library.compress, compression_level=level or 0, block_size=library.BLOCKSIZE_MAX64KB, block_linked=False,
+        store_size=False,
+    )  # fmt: skip
 
 
 def pieces(data, start, end, limit):

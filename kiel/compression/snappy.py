@@ -39,6 +39,17 @@ def compress_pieces(data, level=None, magic=2):
         yield _LENGTH.pack(len(block)) + block
 
 
+def compressor(level):
+    """Small data fits in one block."""
+    compress_block = _library().compress
+
+    def compress(data):
+        block = compress_block(data)
+        return b"".join((_HEADER, _LENGTH.pack(len(block)), block))
+
+    return compress
+
+
 def pieces(data, start, end, limit, library=None):
     """Yields the plain bytes of ``data[start:end]`` a block at a time, framed or one raw block.
 

@@ -63,6 +63,11 @@ def compress_pieces(data, level=None, magic=2):
     yield stream.flush()
 
 
+def compressor(level):
+    """The calls share one context, which costs more to create than a small frame does to compress."""
+    return _library().ZstdCompressor(level=_DEFAULT_LEVEL if level is None else level).compress
+
+
 def pieces(data, start, end, limit, context=None):
     """Yields the plain bytes of the frames in ``data[start:end]``, a bounded piece at a time.
 

@@ -37,6 +37,14 @@ def test_round_trip(codec, plain, times, data, magic):
 
 
 @every_codec
+def test_compressor_round_trip(codec):
+    for level in codecs.LEVELS[compression.name(codec)]:
+        compress = compression.compressor(codec, level)
+        for plain in (b"", b"a", os.urandom(compression.SMALL_BYTES), b"\0" * compression.SMALL_BYTES):
+            assert compression.decompress(codec, compress(plain), LIMIT) == plain
+
+
+@every_codec
 def test_lengths_around_those_of_blocks(codec):
     noise = os.urandom(256 * 1024 + 1)
     for size in (32, 64, 128, 256):

@@ -46,6 +46,18 @@ def test_java_reads_what_kiel_writes():
         assert answer == binascii.hexlify(plain).decode("ascii"), (len(plain), name, level, magic)
 
 
+def test_java_reads_small_batches():
+    cases = [
+        (plain[:compression.SMALL_BYTES], name, level)
+        for plain in plains() for name, magic in FORMATS if magic == 2 for level in codecs.LEVELS[name]
+    ]
+    answers = ask([
+        ("read", name, "2", compression.compressor(compression.number(name), level)(plain))
+        for plain, name, level in cases
+    ])
+    assert cases and answers == [binascii.hexlify(plain).decode("ascii") for plain, _, _ in cases]
+
+
 def test_kiel_reads_what_java_writes():
     cases = [(plain, name, magic) for plain in plains() for name, magic in FORMATS]
     answers = ask([("write", name, str(magic), plain) for plain, name, magic in cases])

@@ -31,7 +31,6 @@ class _Builder(object):
     """What both have beside ``append``: ``magic`` is the message format, ``codec`` the compression."""
 
     def _begin(self, magic, codec, compression_level):
-        compression.check(codec, compression_level)
         self.magic, self.codec, self._level = magic, codec, compression_level
         self._payload, self._payload_count = None, 0
 
@@ -71,17 +70,23 @@ class BatchBuilder(chosen.Encoder, _Builder):
     far and ``size`` the bytes of the batch so far, uncompressed.
     """
 
-    def __init__(self, codec=compression.NONE, compression_level=None):
-        super(BatchBuilder, self).__init__(batch.HEADER.size)
+    def __init__(self, codec=compression.NONE, compression_level=None, compress=None):
+        chosen.Encoder.__init__(self, batch.HEADER.size)
+        self._compress = compress or compression.compressor(codec, compression_level)
         self._begin(2, codec, compression_level)
+
+    def like(self, magic):
+        """Batch builders share their compressor, which saves checking the codec and creating a context."""
+        return BatchBuilder(self.codec, self._level, self._compress) if magic == 2 else _Builder.like(self, magic)
 
     def build(self, producer_id=-1, producer_epoch=-1, base_sequence=-1, transactional=False):
         """The batch's bytes, at base offset 0.
 
-        May be called again, say with another producer id; compression isn't done again. ProtocolError for a
-        batch of no records, or of too many bytes.
+        May be called again, say with another producer id; only a small batch is compressed again. ProtocolError for
+        a batch of no records, or of too many bytes.
         """
-        payload = self._prepared()
+        is_small = self.count and self.size <= compression.SMALL_BYTES
+        payload = self._compress(self.encoded()) if is_small else self._prepared()
         attributes = self.codec | (batch.TRANSACTIONAL_BIT if transactional else 0)
         try:
             covered = _AFTER_CRC.pack(
@@ -108,6 +113,7 @@ class MessageSetBuilder(_Builder):
             raise exc.UsageError("a message set must have magic 0 or 1, not %r" % (magic,))
         if codec == compression.ZSTD:
             raise exc.UnsupportedVersionError("zstd requires Kafka 2.1 or later; use another compression type")
+        compression.check(codec, compression_level)
         self._begin(magic, codec, compression_level)
         self.count, self.size = 0, len(_message(magic, 0, 0, 0, None, None)) if codec else 0
         self._records, self._max_timestamp = [], pure.NO_TIMESTAMP
