@@ -3,6 +3,7 @@ import numbers
 import uuid
 import zlib
 
+from kiel.protocol.records import to_bytes
 from kiel.protocol.records.chosen import murmur2 as hashed
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -10,17 +11,6 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
 _POSITIVE = 0x7FFFFFFF
 _STRINGS = (bytes, type(u""), bytearray, memoryview)
-
-
-def to_bytes(data, what="a key"):
-    """`data` as bytes: text as UTF-8, bytes and bytearray as they are, None as None; else a TypeError about `what`."""
-    if data is None or type(data) is bytes:
-        return data
-    if isinstance(data, type(u"")):
-        return data.encode("utf-8")
-    if isinstance(data, (bytes, bytearray, memoryview)):
-        return bytes(data.tobytes() if isinstance(data, memoryview) else data)
-    raise TypeError("%s must be a string, bytes, a bytearray or None, not %s" % (what, type(data).__name__))
 
 
 def encode_key(key):
@@ -51,7 +41,7 @@ def keyed(key, partitions):
     It is the one that the Java client's default partitioner chooses, so that records of one key meet in one
     partition whoever wrote them.
     """
-    return partitions[(murmur2(key) & _POSITIVE) % len(partitions)]
+    return partitions[(hashed(key if type(key) is bytes else to_bytes(key)) & _POSITIVE) % len(partitions)]
 
 
 def keyed_by_crc32(key, partitions):

@@ -15,6 +15,7 @@ from kiel.clients.serializing import serialized
 from kiel.clients.times import milliseconds
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner
+from kiel.protocol.records import to_bytes
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
@@ -245,7 +246,7 @@ def _encode(topic, message, key, timestamp, headers, serializer, key_serializer)
             int(time.time() * 1000) if timestamp is None else milliseconds(timestamp),
             None if key is None else partitioner.encode_key(key)[0],
             None if message is None else _serialize(message, serializer, topic, False),
-            [(six.ensure_text(name), partitioner.to_bytes(value, "a header")) for name, value in pairs] or None,
+            [(six.ensure_text(name), to_bytes(value, "a header")) for name, value in pairs] or None,
         )
     except (TypeError, ValueError) as error:
         raise ConfigurationError("cannot encode the record: %s" % error)

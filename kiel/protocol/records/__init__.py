@@ -17,14 +17,24 @@ Kafka 0.10 on).
 
 from kiel.protocol.records.batch import HEADER, Batch
 from kiel.protocol.records.building import BatchBuilder, MessageSetBuilder, builder
-from kiel.protocol.records.chosen import Blank, Record, content_size, convert, implementation, record_size, with_content
+from kiel.protocol.records.chosen import (
+    Blank,
+    Record,
+    content_size,
+    convert,
+    implementation,
+    record_size,
+    to_headers,
+    with_content,
+)
+from kiel.protocol.records.conversion import to_bytes
 from kiel.protocol.records.message_set import MessageSet
 from kiel.protocol.records.spans import AbortedTransactions, batches, ends, first_size, next_run
 
 __all__ = (
     "EMPTY_BYTES", "Batch", "BatchBuilder", "Blank", "MessageSet", "MessageSetBuilder", "Record", "batches", "builder",
     "ends", "first_size", "implementation", "record_size", "AbortedTransactions", "next_run", "content_size", "convert",
-    "with_content",
+    "with_content", "to_bytes", "to_headers",
 )  # fmt: skip
 
 # What a batch takes beside its records.

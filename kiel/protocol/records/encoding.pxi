@@ -1,4 +1,11 @@
 # Encodes records and hashes keys. Part of compiled.pyx.
+#
+# Input of an unusual type goes to the Python implementation, which converts it or raises the error.
+
+from cpython.unicode cimport PyUnicode_AsUTF8AndSize
+
+from kiel.protocol.records import conversion
+
 
 cdef class Encoder:
     """Records one after the other, as they are in a batch: see ``pure.Encoder``."""
@@ -20,9 +27,9 @@ cdef class Encoder:
     def append(self, timestamp, key, value, headers=None):
         cdef int overflow = 0
         cdef int64_t time, delta
-        cdef Py_ssize_t size, bound = MOST_OVERHEAD_BYTES
+        cdef Py_ssize_t size, name_size, count = 0
+        cdef const char *text
         cdef uint8_t *at
-        cdef list named = None
         time = PyLong_AsLongLongAndOverflow(timestamp, &overflow) if type(timestamp) is int else NO_TIMESTAMP - 1
         if overflow or time < NO_TIMESTAMP:
             pure.check_timestamp(timestamp)
@@ -33,14 +40,13 @@ cdef class Encoder:
         size = 1 + _varint_size(_zigzag(delta)) + _varint_size(<uint64_t>self.count << 1)
         size += _bytes_size(key) + _bytes_size(value)
         if headers:
-            named = pure.checked_headers(headers)
-            size += _varint_size(<uint64_t>len(named) << 1)
-            for name, content in named:
-                _check(name)
-                _check(content)
-                size += _bytes_size(name) + _bytes_size(content)
-        else:
-            size += 1
+            if _headers_size(headers) < 0:
+                headers = _plain_headers(headers)
+            count = len(<list>headers)
+            for name, content in <list>headers:
+                PyUnicode_AsUTF8AndSize(name, &name_size)
+                size += _varint_size(<uint64_t>name_size << 1) + name_size + _bytes_size(content)
+        size += _varint_size(<uint64_t>count << 1)
         at = self._make_room(_varint_size(<uint64_t>size << 1) + size)
         at = _write(at, <uint64_t>size << 1)
         at[0] = 0
@@ -48,14 +54,13 @@ cdef class Encoder:
         at = _write(at, <uint64_t>self.count << 1)
         at = _write_bytes(at, key)
         at = _write_bytes(at, value)
-        if named is None:
-            at[0] = 0
-            at += 1
-        else:
-            at = _write(at, <uint64_t>len(named) << 1)
-            for name, content in named:
-                at = _write_bytes(at, name)
-                at = _write_bytes(at, content)
+        at = _write(at, <uint64_t>count << 1)
+        if count:
+            for name, content in <list>headers:
+                text = PyUnicode_AsUTF8AndSize(name, &name_size)
+                at = _write(at, <uint64_t>name_size << 1)
+                memcpy(at, text, name_size)
+                at = _write_bytes(at + name_size, content)
         if not self.count:
             self.base_timestamp = time
         if time > self.max_timestamp:
@@ -126,12 +131,69 @@ cdef inline uint8_t *_write_bytes(uint8_t *at, content):
     return at + size
 
 
+cdef inline Py_ssize_t _plain_size(content) noexcept:
+    """The length of bytes, 0 for None, and -1 for anything else."""
+    if content is None:
+        return 0
+    return PyBytes_GET_SIZE(content) if isinstance(content, bytes) else -1
+
+
+cdef Py_ssize_t _headers_size(headers) except -2:
+    """An upper bound of the encoded size of a list of valid (str, bytes or None) tuples, and -1 for anything else."""
+    cdef Py_ssize_t name_size, content_size, size = 0
+    if type(headers) is not list:
+        return -1
+    for header in <list>headers:
+        if type(header) is not tuple or len(<tuple>header) != 2 or type((<tuple>header)[0]) is not str:
+            return -1
+        content_size = _plain_size((<tuple>header)[1])
+        if content_size < 0:
+            return -1
+        try:
+            PyUnicode_AsUTF8AndSize((<tuple>header)[0], &name_size)
+        except UnicodeError:
+            return -1
+        size += 2 * INT32_BYTES + name_size + content_size
+    return size
+
+
+cdef list _plain_headers(headers):
+    """Return headers in the form that `_headers_size` accepts, or raise ProtocolError."""
+    cdef list plain = []
+    for name, content in pure.checked_headers(headers):
+        _check(name)
+        _check(content)
+        plain.append((PyUnicode_DecodeUTF8(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name), NULL), content))
+    return plain
+
+
+def to_headers(headers):
+    cdef list converted
+    cdef Py_ssize_t index
+    if type(headers) is dict:
+        converted = list((<dict>headers).items())
+    elif type(headers) is list or type(headers) is tuple:
+        converted = list(headers)
+    else:
+        return conversion.to_headers(headers)
+    for index in range(len(converted)):
+        header = converted[index]
+        if type(header) is not tuple or len(<tuple>header) != 2 or type((<tuple>header)[0]) is not str:
+            return conversion.to_headers(headers)
+        name, content = <tuple>header
+        if type(content) is str:
+            converted[index] = name, (<str>content).encode("utf-8")
+        elif content is not None and type(content) is not bytes:
+            return conversion.to_headers(headers)
+    return converted
+
+
 def record_size(key, value, headers):
-    cdef Py_ssize_t size
-    if headers or type(value) is not bytes or key is not None and type(key) is not bytes:
+    cdef Py_ssize_t key_size = _plain_size(key), value_size = _plain_size(value)
+    cdef Py_ssize_t headers_size = _headers_size(headers) if headers else 0
+    if key_size < 0 or value_size < 0 or headers_size < 0:
         return pure.record_size(key, value, headers)
-    size = MOST_OVERHEAD_BYTES + PyBytes_GET_SIZE(value)
-    return size if key is None else size + PyBytes_GET_SIZE(key)
+    return MOST_OVERHEAD_BYTES + key_size + value_size + headers_size
 
 
 def murmur2(bytes data not None):

@@ -339,12 +339,13 @@ def _encode(timestamp_delta, offset_delta, key, value, headers):
 
 
 def _encode_bytes(pieces, content):
-    check_bytes(content)
+    if type(content) is not bytes:
+        check_bytes(content)
     if content is None:
         pieces.append(b"\1")
     else:
-        pieces.append(varints.encode(len(content)))
-        pieces.append(content)
+        size = len(content)
+        pieces += _ENCODED[size] if size < _ENCODED_COUNT else varints.encode(size), content
 
 
 def checked_headers(headers):
@@ -386,10 +387,10 @@ def check_bytes(content):
 
 def record_size(key, value, headers):
     """An upper bound of the bytes that a record adds to an uncompressed batch. Errors as of ``append``."""
-    size = _MOST_OVERHEAD_BYTES
-    for content in (key, value):
-        check_bytes(content)
-        size += len(content or b"")
+    if type(value) is not bytes or key is not None and type(key) is not bytes:
+        check_bytes(key)
+        check_bytes(value)
+    size = _MOST_OVERHEAD_BYTES + len(key or b"") + len(value or b"")
     for name, content in checked_headers(headers) if headers else ():
         check_bytes(content)
         size += 2 * varints.INT32_BYTES + len(name) + len(content or b"")
