@@ -29,6 +29,8 @@ API = "opentelemetry.trace"
 # The application's TracerProvider and its cached Tracer
 _tracer = None, None  # type: Tuple[Any, Any]
 _has_failed = False
+# The API module, once it is known to be fully imported
+_api = None  # type: Any
 
 
 def extract(record):
@@ -46,12 +48,14 @@ def extract(record):
 def api():
     # type: () -> Any
     """The module opentelemetry.trace if the application has imported it, else None."""
-    if API not in sys.modules:
-        return None
-    # The import statement waits if another thread is still importing the module.
-    import opentelemetry.trace
+    global _api
+    module = sys.modules.get(API)
+    if module is not None and module is not _api:
+        # The import statement waits if another thread is still importing the module.
+        import opentelemetry.trace
 
-    return opentelemetry.trace
+        module = _api = opentelemetry.trace
+    return module
 
 
 def context_in(headers):

@@ -36,8 +36,8 @@ class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time
     def _begin(self, client_id, topic, key, value, given):
         # type: (str, str, Optional[bytes], Optional[bytes], List[Tuple[str, Optional[bytes]]]) -> Headers
         import opentelemetry.propagate
-        import opentelemetry.trace as trace
 
+        trace = tracing.api()
         attributes = tracing.operation("send", client_id)
         attributes[tracing.TOPIC] = topic
         tracing.add_content(attributes, key, value)
@@ -66,8 +66,10 @@ def future_to_produce():
     if tracing.API not in sys.modules:
         # This check is the only cost for applications without OpenTelemetry.
         return Future()
-    span = tracing.api().get_current_span()
-    return Traced() if span.get_span_context().is_valid and not tracing.is_suppressed() else Future()
+    trace = tracing.api()
+    span = trace.get_current_span()
+    is_traced = span is not trace.INVALID_SPAN and span.get_span_context().is_valid and not tracing.is_suppressed()
+    return Traced() if is_traced else Future()
 
 
 def _end(span, sending):
