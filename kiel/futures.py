@@ -198,16 +198,17 @@ class Bell(object):
             resolve(future, True)
 
     def wait(self, seconds):
-        """A Future of True at the next ring, or of False after `seconds`."""
+        """A Future of True at the next ring, or of False after `seconds` unless that is None."""
         loop = ioloop.IOLoop.current()
         future = Future()
 
         def ended(_):
-            loop.remove_timeout(timer)
+            if timer is not None:
+                loop.remove_timeout(timer)
             if future in self._waiting:
                 self._waiting.remove(future)
 
-        timer = loop.call_later(max(0, seconds), resolve, future, False)
+        timer = None if seconds is None else loop.call_later(max(0, seconds), resolve, future, False)
         future.add_done_callback(ended)
         self._waiting.append(future)
         return future

@@ -17,7 +17,7 @@ from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.json_values import to_json
 from kiel.clients.record import RecordMetadata
-from kiel.clients.serializing import serialized
+from kiel.clients.serializing import serialized, serialized_key
 from kiel.clients.times import milliseconds
 from kiel.clients.transaction import Transaction
 from kiel.clients.transaction.transaction_lock import TransactionSlot
@@ -27,6 +27,7 @@ from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_protocol
 from kiel.producing import partitioner as partitioning
 from kiel.producing.broker_availability import Availability
+from kiel.producing.coroutines import delegating
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.produce_many import ProduceMany, is_sized
@@ -153,8 +154,7 @@ class Producer(Client):
         self.transaction_timeout_ms = settings.whole("transaction_timeout_ms", transaction_timeout_ms, 1)
         if transactional_id is not None:
             self._check_transactional(required_acks)
-        self._codec = codecs.number(compression)
-        codecs.check(self._codec, compression_level)
+        self._prototype = records.BatchBuilder(codecs.number(compression), compression_level)
         self._accumulator = batching.Accumulator(
             self._new_builder, self.batch_size, min(self.batch_bytes, self.max_request_bytes), self.linger_ms / 1000.0,
             min(self.max_request_bytes, _SHARED_REQUEST_BYTES), self._tasks.backoff,
@@ -200,8 +200,11 @@ class Producer(Client):
 
     def _new_builder(self, topic, partition):
         """For the message format that the leader takes, as far as it is connected."""
+        if self._sender.oldest_magic == 2:
+            # If another leader turns out to be older, the sender converts the batch.
+            return self._prototype.like(2)
         spoken = self.cluster.api_versions(self.cluster.leader(topic, partition), ProduceRequest.key)
-        return records.builder(newest_magic(spoken), self._codec, self.compression_level)
+        return self._prototype.like(newest_magic(spoken))
 
     def metrics(self):
         """Return the client metrics plus per-partition record counts and buffer usage."""
@@ -344,7 +347,7 @@ class Producer(Client):
         self.check_usable()
         yield self._flush(timeout_ms)
 
-    @gen.coroutine
+    @delegating
     def _flush(self, timeout_ms):
         started, readings = clock.now(), self._pending_collections()
         if readings:
@@ -362,7 +365,6 @@ class Producer(Client):
     def _pending_collections(self):
         return [reading for tally, reading in self._collections.items() if not (tally.is_over or reading.done())]
 
-    @gen.coroutine
     def _flush_records(self, timeout_ms, elapsed=0.0):
         """Wait for the records accepted so far; `elapsed` seconds of the timeout have already passed."""
         last = self._accumulator.flush()
@@ -370,8 +372,8 @@ class Producer(Client):
         deadline = None if timeout_ms is None else clock.now() + timeout_ms / 1000.0 - elapsed
         unsent = self._outcomes.unsent
         while any(generation <= last for generation in unsent):
-            left = self.delivery_timeout_ms / 1000.0 if deadline is None else deadline - clock.now()
-            if left <= 0:
+            left = None if deadline is None else deadline - clock.now()
+            if left is not None and left <= 0:
                 number = sum(count for generation, count in six.iteritems(unsent) if generation <= last)
                 raise DeadlineError("%d records were not acknowledged within %d ms" % (number, timeout_ms))
             yield self._outcomes.progress.wait(left)
@@ -450,52 +452,52 @@ class Producer(Client):
             self._slot.scope.check()
 
     def _take(self, waiter, topic, message, key, partition, timestamp, headers, key_maker, cost):
-        """Encode a record and put it where it waits; if that can't be, it alone fails."""
+        """Serialize and validate a record, and pass it to the intake. An invalid record fails alone."""
         try:
             if key is None and key_maker is not None:
-                key = key_maker(message)
-                if type(key) not in _PLAIN_KEYS:
-                    callbacks.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
-            value = message
-            if message is not None and (self.serializer is not bytes or type(message) is not bytes):
-                value = serialized(message, self.serializer, topic)
-            if key is not None and self.key_serializer is not None:
-                key = serialized(key, self.key_serializer, topic, True)
-            deferred = None
-            if type(value) is Deferred or (key is not None and type(key) is Deferred):
-                deferred, key, value = (key, value), placeholder(key), placeholder(value)
+                key = self._make_key(key_maker, message)
+            value = None if message is None else serialized(message, self.serializer, topic)
             partitioner_key = key
-            if key is not None and type(key) is not bytes:
-                key, partitioner_key = partitioning.encode_key(key)
+            if key is not None and (type(key) is not bytes or self.key_serializer is not None):
+                key, partitioner_key = serialized_key(key, self.key_serializer, topic)
             timestamp = int(time.time() * 1000) if timestamp is None else milliseconds(timestamp)
             if headers is not None:
-                headers = _to_headers(headers)
+                headers = records.to_headers(headers)
                 if isinstance(self.serializer, Serde) or isinstance(self.key_serializer, Serde):
                     headers = without_id_header(headers, self.serializer, False)
                     headers = without_id_header(headers, self.key_serializer, True)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
-            if waiter.__class__ is Traced:
-                headers = self._traced(waiter, topic, key, value, headers)
-            size = records.record_size(key, value, headers)
+            if type(waiter) is Traced or type(value) is Deferred or type(key) is Deferred:
+                headers, size, cost = self._measure(waiter, topic, placeholder(key), placeholder(value), headers, cost)
+            else:
+                size = records.record_size(key, value, headers)
+                cost += size
         except Exception as error:  # serializer and key_maker are the application's: any error may come
             number = partition if isinstance(partition, numbers.Integral) else None
             self._outcomes.refuse([waiter], topic, number, error, True)
             return
-        cost += size
-        if waiter.__class__ is Traced:
-            # (No record is refused for its span.)
-            cost = max(cost, min(cost + waiter.span_bytes, self.buffer_bytes))
-        if deferred is not None:
-            key, value = deferred[0] if type(deferred[0]) is Deferred else key, deferred[1]
-        is_plain = key is None and partition is None and headers is None and deferred is None
-        if not (is_plain and self._intake.join(waiter, topic, timestamp, value, size, cost)):
-            self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key)
+        self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key)
 
-    def _traced(self, waiter, topic, key, value, headers):
-        """Begin the record's span: its headers with those of the trace, unless they alone would make it too large."""
-        traced = waiter.begin(self.client_id, topic, key, value, headers)
-        return traced if records.record_size(key, value, traced) <= self.max_request_bytes else headers
+    def _make_key(self, key_maker, message):
+        key = key_maker(message)
+        if type(key) not in _PLAIN_KEYS:
+            callbacks.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
+        return key
+
+    def _measure(self, waiter, topic, key, value, headers, cost):
+        """Return a record's (headers, size, cost), after starting its span if it is traced.
+
+        Neither the span's memory nor its trace headers can make the record too large.
+        """
+        span_bytes = 0
+        if type(waiter) is Traced:
+            traced = waiter.begin(self.client_id, topic, key, value, headers)
+            if records.record_size(key, value, traced) <= self.max_request_bytes:
+                headers = traced
+            span_bytes = waiter.span_bytes
+        size = records.record_size(key, value, headers)
+        return headers, size, max(cost + size, min(cost + size + span_bytes, self.buffer_bytes))
 
     def handle_produce_response(self, response):
         """Acknowledge, fail or retry each batch of the request."""
@@ -547,11 +549,3 @@ def _check_partition(topic, partition):
         settings.whole("partition", partition)
     if not isinstance(topic, six.string_types):
         raise ConfigurationError("topic must be a string, not %s" % settings.describe(topic))
-
-
-def _to_headers(headers):
-    made = []
-    for name, value in headers.items() if isinstance(headers, dict) else headers:
-        name = name.decode("utf-8") if isinstance(name, bytes) else name
-        made.append((name, partitioning.to_bytes(value, "the header %s" % name)))
-    return made

@@ -5,11 +5,12 @@ import six
 
 from kiel import callbacks
 from kiel.clients.json_values import to_json
-from kiel.producing.partitioner import to_bytes
-from kiel.serde import Serde
+from kiel.producing.partitioner import encode_key
+from kiel.protocol.records import to_bytes
+from kiel.serde import Deferred, Serde
 
 if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable  # noqa: F401
+    from typing import Any, Callable, Optional, Tuple  # noqa: F401
 
 # bytes() turns an integer into that many zeros and rejects strings. On Python 2 it is str(), which writes digits.
 _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Integral)
@@ -21,10 +22,13 @@ def serialized(message, serializer, topic="", is_key=False):
 
     The caller handles None, which is a tombstone. A Serde needs the topic, and may return a Deferred.
     """
-    if serializer is not to_json and isinstance(serializer, Serde):
+    if serializer is bytes:
+        if type(message) is bytes:
+            return message
+        if isinstance(message, _NOT_FOR_BYTES):
+            return to_bytes(message, "a key with key_serializer=bytes" if is_key else "a value with serializer=bytes")
+    elif serializer is not to_json and isinstance(serializer, Serde):
         return serializer.encode(message, topic, is_key)
-    if serializer is bytes and isinstance(message, _NOT_FOR_BYTES):
-        return to_bytes(message, "a key with key_serializer=bytes" if is_key else "a value with serializer=bytes")
     try:
         value = serializer(message)
     except (TypeError, ValueError) as error:
@@ -40,3 +44,13 @@ def serialized(message, serializer, topic="", is_key=False):
     except TypeError:
         callbacks.refuse_awaitable(name, value)
         raise
+
+
+def serialized_key(key, serializer, topic):
+    # type: (Any, Optional[Callable[[Any], Any]], str) -> Tuple[Any, Any]
+    """Return (the key's bytes, Deferred or None, the key to pass to a custom partitioner)."""
+    if serializer is not None:
+        key = serialized(key, serializer, topic, True)
+    elif type(key) is six.text_type:
+        key = key.encode("utf-8")
+    return (key, key) if key is None or type(key) is bytes or type(key) is Deferred else encode_key(key)

@@ -46,7 +46,7 @@ class Batch(object):
     partitioner has accounted for.
 
     ``deadline`` is that of the newest record, so that no record expires early. The batch accepts no record whose
-    deadline is after ``max_deadline``. ``is_deadline_stale`` means that ``deadline`` omits the latest records.
+    deadline is after ``max_deadline``.
 
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be.
@@ -58,7 +58,7 @@ class Batch(object):
         "topic", "partition", "builder", "waiters", "timestamps", "cost", "generation", "created", "deadline",
         "most_bytes", "is_full", "sent_bytes", "sent_at", "broker_id", "attempts", "retry_at", "failure", "identity",
         "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_overtaken", "search_range",
-        "is_oversized", "disconnects", "max_deadline", "is_deadline_stale",
+        "is_oversized", "disconnects", "max_deadline",
     )  # fmt: skip
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -66,7 +66,7 @@ class Batch(object):
         self.topic, self.partition, self.builder = topic, partition, builder
         self.waiters, self.timestamps, self.cost = [], [], 0  # type: List[Any], List[int], int
         self.generation, self.created, self.deadline = generation, created, deadline
-        self.max_deadline, self.is_deadline_stale = deadline, False
+        self.max_deadline = deadline
         self.most_bytes, self.is_full, self.sent_bytes, self.counted_bytes = most_bytes, False, 0, 0
         self.sent_at = None  # type: Optional[float]
         self.broker_id, self.failure = None, None  # type: Optional[int], Optional[KielError]

@@ -75,8 +75,6 @@ class Accumulator(object):
         self._in_flight = collections.defaultdict(int)
         self._next_due = self._next_deadline = NEVER
         self._delivery_timeout = delivery_timeout
-        # The batches that `join` has appended to since the last call of `expire`
-        self._stale_deadlines = []
 
     # -- records come in
 
@@ -102,53 +100,35 @@ class Accumulator(object):
         """
         queue = self._queues.get((topic, partition)) or self._new_queue(topic, partition)
         batch = queue.waiting[-1] if queue.waiting else None
-        is_new = batch is None or not batch.takes(size, generation) or deadline > batch.max_deadline
+        # This repeats Batch.takes, because it runs for every record.
+        is_new = (
+            batch is None or batch.is_full or batch.generation != generation or deadline > batch.max_deadline
+            or batch.builder.size + size > batch.most_bytes
+        )  # fmt: skip
         if is_new:
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
-        self._put(batch, timestamp, key, value, headers, cost, waiter)
+        builder = batch.builder
+        if headers and builder.magic < 2:
+            headers = needed(headers, waiter)
+        builder.append(timestamp, key, value, headers)
+        batch.waiters.append(waiter)
+        batch.timestamps.append(timestamp)
+        batch.cost += cost
+        self.used_bytes += cost
         if is_new:
-            batch.is_oversized = batch.builder.size > self._batch_bytes
-            batch.max_deadline += max(self._linger, min(MAX_OPEN_SECONDS, MAX_OPEN_FRACTION * self._delivery_timeout()))
             self._enqueue(queue, batch)
         elif deadline > batch.deadline:
             batch.deadline = deadline
-        if self._is_filled(batch):
+        if len(batch.waiters) >= self._batch_size or builder.size >= batch.most_bytes:
             batch.is_full = True
         elif not is_new:
             return False
         self._update(queue)
         return True
 
-    def join(self, batch, timestamp, value, size, cost, waiter):
-        """Do what `append` does where a record of nothing but a value neither begins a batch nor fills it.
-
-        False if it would, with nothing changed. `batch` is what `last_batch` gave for the partition.
-        To save reading the clock per record, the next call of `expire` sets the deadline.
-        """
-        builder = batch.builder
-        if (
-            batch.is_full or batch.generation != self.generation or builder.count + 1 >= self._batch_size
-            or builder.size + size >= batch.most_bytes
-        ):  # fmt: skip
-            return False
-        self._put(batch, timestamp, None, value, None, cost, waiter)
-        if not batch.is_deadline_stale:
-            batch.is_deadline_stale = True
-            self._stale_deadlines.append(batch)
-        return True
-
-    def _put(self, batch, timestamp, key, value, headers, cost, waiter):
-        if headers and batch.builder.magic < 2:
-            headers = needed(headers, waiter)
-        batch.builder.append(timestamp, key, value, headers)
-        batch.waiters.append(waiter)
-        batch.timestamps.append(timestamp)
-        batch.cost += cost
-        self.used_bytes += cost
-
     def last_batch(self, topic, partition):
-        """For `join`, after anything was appended for the partition."""
+        """Return the batch that the partition's latest record was appended to."""
         return self._queues[topic, partition].waiting[-1]
 
     def extend(self, topic, partition, timestamp, values, cost, waiter, now, deadline, generation):
@@ -166,7 +146,8 @@ class Accumulator(object):
             add(timestamp, None, value)
         batch.waiters.extend([waiter] * (len(values) - 1))
         batch.timestamps.extend([timestamp] * (len(values) - 1))
-        batch.is_full = batch.is_full or self._is_filled(batch)
+        if len(batch.waiters) >= self._batch_size or batch.builder.size >= batch.most_bytes:
+            batch.is_full = True
         self._update(queue)
         return needs_wakeup or batch.is_full
 
@@ -193,6 +174,9 @@ class Accumulator(object):
         return queue
 
     def _enqueue(self, queue, batch):
+        """Queue a new batch, which has its first record."""
+        batch.is_oversized = batch.builder.size > self._batch_bytes
+        batch.max_deadline += max(self._linger, min(MAX_OPEN_SECONDS, MAX_OPEN_FRACTION * self._delivery_timeout()))
         if queue.waiting:
             # Nothing may join it any more, or it would overtake what is in the new one.
             queue.waiting[-1].is_full = True
@@ -211,9 +195,6 @@ class Accumulator(object):
         """Whether the next batch may follow those in flight, if their broker has that many `requests` in flight."""
         is_useful = queue.waiting[0].is_full or requests < self.windows[queue.in_flight[-1].broker_id].size
         return is_useful and self.numbering.continues(queue) and pipelining.is_safe(queue)
-
-    def _is_filled(self, batch):
-        return batch.builder.count >= self._batch_size or batch.builder.size >= batch.most_bytes
 
     def flush(self):
         """Let no batch so far wait for more records; gives the last generation of what there is so far."""
@@ -259,11 +240,11 @@ class Accumulator(object):
             if broker_id not in requests and (broker_id in self.unconnected or not connection(broker_id)):
                 self.unconnected.add(broker_id)
                 continue
-            size, limit = sizes.get(broker_id, (0, NEVER))
-            size += batch.builder.size
-            limit = min(limit, oversized.request_bytes(batch, self._max_request_bytes))
-            if broker_id in requests and size > limit:
-                continue
+            size, limit = batch.builder.size, oversized.request_bytes(batch, self._max_request_bytes)
+            if broker_id in requests:
+                size, limit = size + sizes[broker_id][0], min(limit, sizes[broker_id][1])
+                if size > limit:
+                    continue
             if not self.numbering.number(queue, batch):
                 continue
             if broker_id not in requests:
@@ -422,9 +403,6 @@ class Accumulator(object):
 
     def expire(self, now):
         """[Outcome] of all whose deadline has come, in flight or not."""
-        while self._stale_deadlines:
-            batch = self._stale_deadlines.pop()
-            batch.deadline, batch.is_deadline_stale = max(batch.deadline, now + self._delivery_timeout()), False
         if now < self._next_deadline:
             return []
         outcomes = []

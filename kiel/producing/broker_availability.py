@@ -62,11 +62,15 @@ class Availability(object):
         since = self._since.get(broker_id)
         return since is not None and 0 < self.timeout < now - since
 
+    @property
+    def has_silent(self):
+        # type: () -> bool
+        """Whether `silent` would return any broker."""
+        return len(self._since) != len(self._in_flight)
+
     def silent(self):
         # type: () -> List[int]
         """Return the ids of brokers that have failed or are connecting, and have no request in flight."""
-        if len(self._since) == len(self._in_flight):
-            return []
         return [broker_id for broker_id in self._since if broker_id not in self._in_flight]
 
     def forgive(self, broker_id):

@@ -38,10 +38,11 @@ class Coordinators(object):
         broker_id = self._known.get((kind, key))
         return None if broker_id is None else self._client.cluster.connected(broker_id, LANE)
 
-    @gen.coroutine
     def ask(self, kind, key, make, seconds, is_wanted=lambda: True, may_retry=lambda error: False):
         # type: (int, str, Callable[[Any], Any], float, Callable[[], bool], Callable[[Exception], bool]) -> Any
         """Send ``make(connection)`` to the coordinator and return the response handler's result.
+
+        This is a generator for a ``delegating`` coroutine.
 
         Non-retriable errors are raised. Others are retried until `seconds` pass or `is_wanted` returns False, which
         raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one. `may_retry` declares
@@ -70,7 +71,6 @@ class Coordinators(object):
                 raise DeadlineError(text % (coordinator.KINDS[kind], key, result), unanswered or result)
             yield self._tasks.sleep_unless_closed(pause)
 
-    @gen.coroutine
     def _ask_once(self, kind, key, make):
         # type: (int, str, Callable[[Any], Any]) -> Any
         client, broker_id = self._client, self._known.get((kind, key))
@@ -79,7 +79,7 @@ class Coordinators(object):
             if isinstance(broker_id, KielError):
                 raise broker_id
             self._known[kind, key] = broker_id
-        connection = yield client.cluster.connection(broker_id, LANE)
+        connection = client.cluster.connected(broker_id, LANE) or (yield client.cluster.connection(broker_id, LANE))
         results = yield client.send({broker_id: make(connection)}, lane=LANE)
         if isinstance(results[broker_id], (BrokerConnectionError, ProtocolError)):
             self.has_lost_request = True

@@ -17,8 +17,8 @@ from kiel.serde import Deferred, NotReady, encoded
 class TopicState(object):
     """A topic's sorted ``partitions`` (None until they are known), and in ``line`` who waits for them.
 
-    ``led`` are those with a leader, ``turn`` says which one gets records without a key, and ``used_at`` is when any
-    record came that didn't join others. ``partitions`` is None again while the topic is deleted or refused.
+    ``led`` are those with a leader, ``turn`` says which one gets records without a key, and ``used_at`` is when the
+    latest record came. ``partitions`` is None again while the topic is deleted or refused.
     """
 
     __slots__ = ("name", "partitions", "led", "turn", "line", "line_bytes", "has_lookup", "used_at")
@@ -67,32 +67,23 @@ class Intake(object):
         self._lookup_wakeup = futures.Bell()
         outcomes.on_reported.append(self.admit_waiting)
 
-    def join(self, waiter, topic, timestamp, value, size, cost):
-        """Have a record follow the one before it into the same batch, as most do; gives whether it could."""
-        known = self.topics.get(topic)
-        if (
-            known is None or known.turn.batch is None or self._line or known.line
-            or size > self._client.max_request_bytes or not self._has_room(cost)
-            or not self._accumulator.join(known.turn.batch, timestamp, value, size, cost, waiter)
-        ):  # fmt: skip
-            return False
-        self._outcomes.unsent[self._accumulator.generation] += 1
-        return True
-
     def put(self, waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key=None):
         """Put a record into the accumulator, or where it waits for its topic or for room."""
-        if size > self._client.max_request_bytes or cost > self._client.buffer_bytes:
+        client, accumulator, known = self._client, self._accumulator, self.topics.get(topic)
+        if size > client.max_request_bytes or cost > client.buffer_bytes:
             self._outcomes.refuse([waiter], topic, partition, self._too_large(size, cost), True)
             return
-        known = self.topics.get(topic)
         if known is None:
             known = self.topics[topic] = TopicState(topic)
-        generation = self._accumulator.generation
+        generation = accumulator.generation
         self._outcomes.unsent[generation] += 1
         known.used_at = now = clock.now()
-        deadline = now + self._client.delivery_timeout_ms / 1000.0
-        must_look_up = known.partitions is None or known.line or type(value) is Deferred or type(key) is Deferred
-        if not must_look_up and not self._line and self._has_room(cost):
+        deadline = now + client.delivery_timeout_ms / 1000.0
+        if known.partitions is None or known.line or type(value) is Deferred or type(key) is Deferred:
+            wait = self._wait_for_topic
+        elif self._line or accumulator.used_bytes + cost > client.buffer_bytes and cost > self.buffer.free_bytes:
+            wait = self._wait_for_space
+        else:
             self._admit(
                 now, known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
                 partitioner_key,
@@ -101,10 +92,7 @@ class Intake(object):
         entry = _Entry(
             known, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation, partitioner_key
         )  # fmt: skip
-        if must_look_up:
-            self._wait_for_topic(entry)
-        else:
-            self._wait_for_space(entry)
+        wait(entry)
         self.sender.schedule()
 
     def _wait_for_topic(self, entry):
@@ -132,10 +120,6 @@ class Intake(object):
         return RecordTooLargeError(
             "a record that needs %d bytes exceeds buffer_bytes=%d" % (cost, self._client.buffer_bytes)
         )
-
-    def _has_room(self, cost):
-        # The first test saves a call for most records.
-        return self._accumulator.used_bytes + cost <= self._client.buffer_bytes or cost <= self.buffer.free_bytes
 
     def _admit(
         self, now, topic, waiter, partition, timestamp, key, value, headers, size, cost, deadline, generation,
@@ -317,7 +301,7 @@ class Intake(object):
         return self.buffer.refusal(self.topics.get(name) if isinstance(name, six.string_types) else None)
 
     def _may_admit(self):
-        return bool(self._line) and self._has_room(self._line[0].cost)
+        return bool(self._line) and self._line[0].cost <= self.buffer.free_bytes
 
     def _fail_line(self, line, error, overdue=None):
         """Fail those who wait in a line; if `overdue` is a time, only those with a deadline up to then."""

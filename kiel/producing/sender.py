@@ -10,6 +10,7 @@ import random
 from tornado import gen, locks
 
 from kiel import clock, constants
+from kiel.compression import SMALL_BYTES
 from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
 from kiel.producing import batching, completion, log_search
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
@@ -42,7 +43,7 @@ class Sender(object):
     :param counts: a ProducerCounts
 
     ``transactions`` is the TransactionManager or None. Unless ``dropping`` is None, all batches that are not in flight
-    fail with that error.
+    fail with that error. ``oldest_magic`` is the oldest message format that a leader has required, or None.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class Sender(object):
         self._counts = counts
         self._acks, self._ack_timeout_ms = acks, ack_timeout_ms
         self._is_idempotence_wanted = is_idempotence_wanted
-        self.is_over, self.transactions, self.dropping = False, None, None
+        self.is_over, self.transactions, self.dropping, self.oldest_magic = False, None, None, None
         # {id of the request: (broker_id, [Batch], when it was sent or None)}
         self._requests = {}
         # {broker_id: the connection that its PipelineWindow measures}
@@ -124,7 +125,8 @@ class Sender(object):
                 self._tasks.spawn(self._ask_identity())
             else:
                 wake_at = min(wake_at, self._ask_identity_at)
-        self._connections.open_needed()
+        if self._accumulator.unconnected or self._availability.has_silent:
+            self._connections.open_needed()
         self._wake(min(wake_at, self._accumulator.wake_at(), self._turns.end_some(now)))
 
     def _wake(self, when):
@@ -165,7 +167,11 @@ class Sender(object):
         """What `_send` has begun; `steps` are those that are left."""
         try:
             yield self._finish_loading(steps)
-            self._transmit(request, connection)
+            if self._connections.get(self._requests[id(request)][0]) is connection:
+                self._transmit(request, connection)
+            else:
+                # A new connection might lead to another cluster, so the batches return to their queues.
+                self._end_without_response(request, connection.cause or _NO_ANSWER)
         except Exception as error:
             self._send_failed(request, error)
         if self._accumulator.are_waiting:
@@ -173,8 +179,7 @@ class Sender(object):
 
     def _transmit(self, request, connection):
         broker_id, batches, _ = self._requests[id(request)]
-        if not batches or self.is_over or self._connections.get(broker_id) is not connection:
-            # A new connection might lead to another cluster, so the batches return to their queues.
+        if not batches or self.is_over:
             self._end_without_response(request, connection.cause or _NO_ANSWER)
             return
         if self._acks == 0:
@@ -249,6 +254,8 @@ class Sender(object):
     def _magic_of(self, connection):
         """The message format that a broker takes."""
         magic = newest_magic(connection.versions.get(ProduceRequest.key))
+        if self.oldest_magic is None or magic < self.oldest_magic:
+            self.oldest_magic = magic
         if magic < 2 and self._is_idempotence_wanted:
             text = "enable_idempotence=True requires Kafka 0.11 or later, but the broker at %s is older"
             raise UnsupportedVersionError(text % connection.address)
@@ -270,7 +277,8 @@ class Sender(object):
                 continue
             unsupported = {}
             try:
-                if batch.waiters and (batch.builder.codec or batch.builder.magic != magic):
+                builder = batch.builder
+                if batch.waiters and (builder.magic != magic or builder.codec and builder.size > SMALL_BYTES):
                     for _ in batch.prepare(magic):
                         yield
             except UnsupportedRecords as error:
@@ -312,7 +320,7 @@ class Sender(object):
         now, cluster, leaders = clock.now(), self._client.cluster, {}
         self._availability.answered(broker_id, now)
         self._update_window(broker_id, now - sent_at)
-        pending = {(batch.topic, batch.partition): batch for batch in batches}
+        pending, outcomes = {(batch.topic, batch.partition): batch for batch in batches}, []
         for topic in response.responses:
             for answer in topic.partition_responses:
                 batch = pending.pop((topic.name, answer.index), None)
@@ -322,16 +330,17 @@ class Sender(object):
                     self._note_check(broker_id, batch, answer)
                 if answer.error_code and errors.lookup(answer.error_code).reaction == errors.REFRESH_METADATA:
                     leaders[topic.name, answer.index] = answer.current_leader
-                self._settle(self._accumulator.answered(batch, answer, now))
+                outcomes += self._accumulator.answered(batch, answer, now)
         for batch in pending.values():
             missing = ProtocolError("the response omits %s" % batch.partition_name, "produce")
-            self._settle(self._accumulator.unanswered(batch, missing, now))
+            outcomes += self._accumulator.unanswered(batch, missing, now)
+        self._settle(outcomes)
         if leaders:
             cluster.follow(leaders, response.node_endpoints)
             if any(cluster.leader(*tp) in (broker_id, None) for tp in leaders):
                 self._client.heal_cluster = True
-        if self._accumulator.are_waiting:
-            self.schedule()
+        # This runs right after the callers that were just woken, so their next records need no further iteration.
+        self.schedule()
 
     def _update_window(self, broker_id, round_trip):
         connection = self._client.cluster.connected(broker_id)

@@ -36,8 +36,8 @@ _BEHIND = 3
 class StickyState(object):
     """A topic's current or most recent sticky ``partition``.
 
-    ``batch`` is the batch that further records can join (Accumulator.join), or None between turns. ``size`` is the
-    number of bytes in the last turn.
+    ``batch`` is the batch of the current turn, or None between turns. ``size`` is the number of bytes
+    in the last turn.
     """
 
     __slots__ = ("partition", "batch", "ends_at", "size", "_assigned_bytes", "_faded_at")

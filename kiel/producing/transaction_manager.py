@@ -2,6 +2,8 @@
 
 Operations run one at a time. The coordinator knows a transaction only once a partition or group has been added to it;
 until then, ending it requires no request.
+
+Undecorated generator methods run inside a ``delegating`` coroutine that yields them.
 """
 import logging
 
@@ -21,12 +23,13 @@ from kiel.exc import (
 from kiel.producing import transaction_state
 from kiel.producing.batch import Identity
 from kiel.producing.coordinator_client import Coordinators
+from kiel.producing.coroutines import delegating
 from kiel.producing.transaction_protocol import EpochBumpUnsupportedError, TransactionRequests, refused_partitions
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
 if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
     from kiel.producing.transaction_protocol import GroupMetadata  # noqa: F401
@@ -57,7 +60,7 @@ class TransactionManager(object):
     :param tasks: its Tasks
     :param sequences: its TransactionalSequences
     :param sender: its Sender
-    :param flush: returns a Future that resolves when every accepted record is acknowledged or has failed
+    :param flush: returns a generator that waits until every accepted record is acknowledged or has failed
     """
 
     def __init__(self, client, tasks, sequences, sender, flush, transactional_id, timeout_ms):
@@ -73,15 +76,15 @@ class TransactionManager(object):
         self._is_known, self._is_timed, self._ended_at = False, False, 0.0
         self._end_attempts = 0
         self._groups = set()  # type: Set[str]
-        self._adding = None  # type: Any
-        # Futures of requests that belong to the transaction
-        self._in_flight = set()  # type: Set[Any]
+        self._is_adding = False
+        # Futures of requests that belong to the transaction; some may have completed
+        self._in_flight = []  # type: List[Any]
         # {(topic, partition): the coordinator's latest error for it}
         self._refused = {}  # type: Dict[Tuple[str, int], KielError]
 
     def _ask(self, make, is_wanted=lambda: True):
         # type: (Callable[[Any], Any], Callable[[], bool]) -> Any
-        """Return a Future of the transaction coordinator's response."""
+        """Return a generator of the transaction coordinator's response."""
         return self._coordinators.ask(TRANSACTION, self._id, make, self._seconds, is_wanted)
 
     @property
@@ -100,14 +103,13 @@ class TransactionManager(object):
 
     # -- beginning
 
-    @gen.coroutine
+    @delegating
     def prepare(self):
         # type: () -> Any
         """Obtain a producer id and epoch. This fences the previous producer and aborts its transaction."""
         with (yield self._lock.acquire()):
             yield self._prepare()
 
-    @gen.coroutine
     def _prepare(self):
         # type: () -> Any
         machine = self.machine
@@ -135,7 +137,6 @@ class TransactionManager(object):
         connection = self._coordinators.connected(TRANSACTION, self._id)
         return connection is not None and self._requests.is_outdated(connection)
 
-    @gen.coroutine
     def _get_epoch(self):
         # type: () -> Any
         try:
@@ -159,7 +160,6 @@ class TransactionManager(object):
         self._requests.identity = self._sequences.identity = Identity(response.producer_id, response.producer_epoch)
         self._coordinators.has_lost_request, self._sequences.recreated = False, set()
 
-    @gen.coroutine
     def begin(self):
         # type: () -> Any
         """Begin a transaction. This sends requests only to recover from the previous one."""
@@ -245,34 +245,33 @@ class TransactionManager(object):
             recreated = self._sequences.recreated
             reason = "topic %s was recreated" % min(recreated) if recreated else _SEQUENCES_LOST
             self.fail(KielError("%s; retry the transaction" % reason))
-        if self._sequences.unknown and self._adding is None and self._may_send():
-            is_held = self._sequences.is_held
-            self._adding = self.note(self._await_completion() if is_held else self._add_partitions())
-            self._tasks.when_ended(self._adding, self._added)
+        if self._sequences.unknown and not self._is_adding and self._may_send():
+            self._tasks.spawn(self.note(self._unblock()))
 
     def note(self, asking):
         # type: (Any) -> Any
         """Make commit and abort wait for a Future."""
-        self._in_flight.add(asking)
-        asking.add_done_callback(self._in_flight.discard)
+        self._in_flight = [each for each in self._in_flight if not each.done()] + [asking]
         return asking
 
-    @gen.coroutine
     def _await_all(self):
         # type: () -> Any
         """Wait for all in-flight requests: one that arrived after EndTxn would start another transaction."""
         yield self._flush()
-        while self._in_flight:
-            yield futures.ended(list(self._in_flight))
+        while not all(each.done() for each in self._in_flight):
+            yield futures.ended(self._in_flight)
+        self._in_flight = []
 
-    def _added(self, adding):
-        # type: (Any) -> None
-        self._adding = None
-        if adding.exception() is not None:
-            self._tasks.log_error(adding.exception())
-        self._sender.schedule()
+    @delegating
+    def _unblock(self):
+        # type: () -> Any
+        self._is_adding = True
+        try:
+            yield self._await_completion() if self._sequences.is_held else self._add_partitions()
+        finally:
+            self._is_adding = False
+            self._sender.schedule()
 
-    @gen.coroutine
     def _add_partitions(self):
         # type: () -> Any
         sequences, tps = self._sequences, self._sequences.unknown
@@ -302,7 +301,6 @@ class TransactionManager(object):
         self._refused = {tp: error for tp, error in found.items() if error.name in transaction_state.PARTITION_ERRORS}
         return transaction_state.decisive(found.values())
 
-    @gen.coroutine
     def _register(self, make):
         # type: (Callable[[Any], Any]) -> Any
         """Add partitions or a group. Unless the coordinator rejects the request, it now knows the transaction."""
@@ -313,7 +311,6 @@ class TransactionManager(object):
             raise
         self._is_known = True
 
-    @gen.coroutine
     def _await_completion(self):
         # type: () -> Any
         """Wait until the previous transaction has completed.
@@ -340,7 +337,7 @@ class TransactionManager(object):
         """Add {(topic, partition): Committed} to the transaction. `committer` returns the member for each attempt."""
         return self.note(self._commit_offsets(group, committer, offsets, may_retry))
 
-    @gen.coroutine
+    @delegating
     def _commit_offsets(self, group, committer, offsets, may_retry):
         # type: (str, Callable[[], GroupMetadata], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
         self.check_open()
@@ -372,7 +369,6 @@ class TransactionManager(object):
 
     # -- ending
 
-    @gen.coroutine
     def commit(self):
         # type: () -> Any
         """Commit the records and offsets, or raise the reason for the failure.
@@ -395,7 +391,7 @@ class TransactionManager(object):
             if error is not None:
                 raise error
 
-    @gen.coroutine
+    @delegating
     def abort(self):
         # type: () -> Any
         """Abort the transaction, if there is one."""
@@ -403,7 +399,7 @@ class TransactionManager(object):
             yield self._abort()
             self.machine.forget()
 
-    @gen.coroutine
+    @delegating
     def close(self):
         # type: () -> Any
         """Abort any transaction because the producer is closing, and keep that cause for its owner."""
@@ -411,13 +407,12 @@ class TransactionManager(object):
             self.fail(ClosedError("the producer was closed"))
             yield self._abort()
 
-    @gen.coroutine
+    @delegating
     def _abort_overdue(self):
         # type: () -> Any
         with (yield self._lock.acquire()):
             yield self._abort()
 
-    @gen.coroutine
     def _abort(self):
         # type: () -> Any
         machine = self.machine
@@ -433,7 +428,6 @@ class TransactionManager(object):
         if machine.state == "aborting":
             yield self._end(False)
 
-    @gen.coroutine
     def _end(self, is_committed):
         # type: (bool) -> Any
         """Send EndTxn if the coordinator knows the transaction."""

@@ -161,17 +161,18 @@ class TransactionState(object):
     def check_open(self):
         # type: () -> None
         """Raise unless a transaction is open and has not failed."""
+        if self.state == "open" and self.cause is None:
+            return
         error = self.error()
         if error is not None:
             raise error
-        if self.state != "open":
-            if self.state in ("committing", "in doubt", "aborting"):
-                text = "transactional id %s: the transaction is being committed or aborted; begin a new one"
-                raise UsageError(text % self._id)
-            raise UsageError(
-                "transactional id %s: cannot produce outside a transaction; use `async with producer.transaction():` "
-                "or yield producer.transaction().begin()" % self._id
-            )
+        if self.state in ("committing", "in doubt", "aborting"):
+            text = "transactional id %s: the transaction is being committed or aborted; begin a new one"
+            raise UsageError(text % self._id)
+        raise UsageError(
+            "transactional id %s: cannot produce outside a transaction; use `async with producer.transaction():` "
+            "or yield producer.transaction().begin()" % self._id
+        )
 
 
 def outcome_lost(error):

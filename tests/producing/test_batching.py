@@ -137,30 +137,15 @@ def test_many_values_join_the_open_batch_at_once_as_far_as_it_has_room():
     assert outcome.waiters == [b"a", "many", "many", "many"] and outcome.timestamps == [1000, 2000, 2000, 3000]
 
 
-def test_a_value_joins_the_last_batch_unless_it_would_fill_it_or_begin_another():
-    box = accumulator(batch_size=4)
-    put(box, b"a")
-    batch = box.last_batch("t", 0)
-    assert box.join(batch, 2000, b"b", 50, 60, "b") and box.join(batch, 3000, None, 50, 60, "null")
-    assert not box.join(batch, 4000, b"fills", 50, 60, "it") and box.used_bytes == 220
-    box.flush()
-    assert not box.join(batch, 4000, b"c", 50, 60, "c")
-    assert only_batch(box) is batch
-    assert not box.join(batch, 4000, b"c", 50, 60, "c")
-    assert content(batch) == ((7, 0, 0), [b"a", b"b", None]) and batch.waiters == [b"a", "b", "null"]
-    put(box, b"x" * 9000)
-    assert not box.join(box.last_batch("t", 0), 4000, b"x" * 990, 1000, 1000, "too much")
-
-
-def test_nothing_joins_a_batch_that_others_follow_or_that_has_failed():
+def test_records_do_not_join_an_overtaken_or_failed_batch():
     box = accumulator()
-    put(box, b"a", b"x" * 9950)
-    small, large = box._queues["t", 0].waiting
-    assert not box.join(small, 2000, b"b", 50, 60, "b")
+    put(box, b"a", b"x" * 9950, b"b")
+    small, large = list(box._queues["t", 0].waiting)[:2]
     put(box, b"c", partition=1, deadline=5)
     late = box.last_batch("t", 1)
     assert [each.waiters for each in box.expire(6)] == [[b"c"]]
-    assert not box.join(late, 2000, b"d", 50, 60, "d")
+    put(box, b"d", partition=1)
+    assert box.last_batch("t", 1).waiters == [b"d"]
     assert [each.waiters for each in (small, large, late)] == [[b"a"], [b"x" * 9950], []]
 
 

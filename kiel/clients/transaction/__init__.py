@@ -11,6 +11,7 @@ from kiel.consuming.delivered_offsets import Owner
 from kiel.consuming.handover import Handover
 from kiel.coordination import arguments
 from kiel.exc import FencedError, TransactionAbortedError, UncertainError, UsageError
+from kiel.producing.coroutines import delegating
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
@@ -84,7 +85,7 @@ class Transaction(object):
             else:
                 source.go_back()
 
-    @gen.coroutine
+    @delegating
     def _begin(self):
         # type: () -> Any
         if self._state != "new":
@@ -113,7 +114,6 @@ class Transaction(object):
             ended.set_result(None)
         raise gen.Return(self)
 
-    @gen.coroutine
     def _open(self):
         # type: () -> Any
         try:
@@ -231,7 +231,7 @@ class Transaction(object):
         ending.add_done_callback(report)
         return future
 
-    @gen.coroutine
+    @delegating
     def _commit(self, is_in_doubt):
         # type: (bool) -> Any
         self._state, self._ended, self._outcome_error = "ending", Future(), None
@@ -329,20 +329,17 @@ class Transaction(object):
     def __aexit__(self, kind, error, trace):
         # type: (Any, Any, Any) -> Any
         self._slot.scope.leave(self._block)
-        leaving = self._shielded(self._leave(kind))
         if kind is None:
             # A caller that is cancelled here misses the outcome, so abort() must report it.
-            self._committing = leaving
-        return leaving
+            self._committing = self.commit() if self._state == "open" else futures.resolved(None)
+            return self._committing
+        return self._shielded(self._leave(kind))
 
     @gen.coroutine
     def _leave(self, kind):
         # type: (Any) -> Any
-        if kind is not None:
-            # No other error may replace a cancellation. The next transaction waits for a pending commit.
-            if self._state == "open" and issubclass(kind, CancelledError):
-                self._slot.tasks.spawn(self._abort())
-            elif self._state == "open" or issubclass(kind, Exception):
-                yield self.abort()
-        elif self._state == "open":
-            yield self.commit()
+        # No other error may replace a cancellation. The next transaction waits for a pending commit.
+        if self._state == "open" and issubclass(kind, CancelledError):
+            self._slot.tasks.spawn(self._abort())
+        elif self._state == "open" or issubclass(kind, Exception):
+            yield self.abort()
