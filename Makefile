@@ -53,7 +53,7 @@ lint: $(TOOLS)/stamp
 docs: $(VENV)/docs.stamp
 	$(VENV)/bin/python -m sphinx -W --keep-going -b html docs docs/_build/html
 
-# Takes about 12 minutes and needs an idle machine. ONLY=name,... reruns some scenarios and keeps the other results.
+# Needs an idle machine for about 8 minutes. ONLY=name,... reruns some scenarios and keeps the other results.
 bench: $(VENV)/bench.stamp $(VENV)/demo.stamp
 	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY))
 

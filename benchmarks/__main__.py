@@ -1,10 +1,12 @@
 """Benchmark kiel against other Kafka clients.
 
-    python -m benchmarks                                   everything, in about 12 minutes
-    python -m benchmarks --only consume-6 --rounds 1       one scenario, or all whose names have a prefix
-    python -m benchmarks --only json --clients kiel,aiokafka
+    python -m benchmarks                                   all published figures
+    python -m benchmarks --only service --rounds 1         one scenario, or all whose names have a prefix
+    python -m benchmarks --only tls --clients kiel,aiokafka
 
 Scenarios and clients are listed in benchmarks/scenarios.py. --only also accepts the modules in benchmarks/suites.
+The output ends with kiel's goals. The exit status is 1 only if kiel raises an error in a scenario, not for a missed
+goal or a timeout.
 """
 import argparse
 import sys
@@ -15,17 +17,18 @@ from benchmarks.runner import Runner
 from benchmarks.scenarios import CLIENTS, SCENARIOS
 
 NAMES = list(SCENARIOS) + suites.NAMES
+DEFAULT = list(SCENARIOS) + suites.PUBLISHED
 
 
 def main(arguments=None):
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--only", metavar="NAME,...", type=_scenarios, default=NAMES, help="scenario names or prefixes")
+    parser.add_argument("--only", metavar="NAME,...", type=_scenarios, default=DEFAULT, help="names or prefixes")
     parser.add_argument("--clients", metavar="NAME,...", type=_clients, default=list(CLIENTS), help="clients to run")
     parser.add_argument("--rounds", type=int, default=3, metavar="N")
     parser.add_argument("--seconds", type=float, default=0.8, metavar="S", help="time limit per measurement")
-    parser.add_argument("--minutes", type=float, default=11.5, metavar="M", help="repeat no scenario after this time")
+    parser.add_argument("--minutes", type=float, default=7.5, metavar="M", help="repeat no scenario after this time")
     parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
     parser.add_argument("--smoke", action="store_true", help="one tiny round, to check that the scenarios run")
     parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
@@ -83,7 +86,7 @@ def measure(options, kafka, deadline):
         report.publish(options.save)
     for failure in runner.failures:
         print("no result: %s, %s" % failure)
-    return 1 if runner.failures else 0
+    return 1 if runner.is_broken else 0
 
 
 if __name__ == "__main__":

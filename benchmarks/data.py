@@ -7,6 +7,7 @@ import struct
 
 from tornado import gen
 
+from benchmarks import orders
 from kiel import compression
 from kiel.clients.lookup import OffsetLookup
 from kiel.exc import KielError
@@ -19,7 +20,6 @@ from tests.support import batches
 TIMEOUT_MS = 30000
 # Requests that are on their way together, and about how many bytes one may have.
 AT_ONCE, REQUEST_BYTES = 8, 10 * 1024 * 1024
-HEADERS = [("content-type", b"application/json"), ("request-id", b"0123456789abcdef")]
 PRODUCER_ID = 10**9
 WORDS = "delayed cancelled boarding departed arrived diverted landed gate runway weather crew fuel".split()
 
@@ -54,9 +54,12 @@ def in_order(data, handler_ms):
 def batch(data):
     """A record batch for `data` (kiel's own bytes: a broker checks each of them)."""
     builder = records.builder(2, compression.number(data.codec))
-    drawn = keys(data.batch, data.keys) if data.keys else [None] * data.batch
-    for number, (key, value) in enumerate(zip(drawn, values(data.batch, data.size))):
-        builder.append(1700000000000 + number, key, value, HEADERS if data.headers else None)
+    if data.orders:
+        content = [(key, json.dumps(value, separators=(",", ":")).encode()) for key, value in orders.orders(data.batch)]
+    else:
+        content = zip(keys(data.batch, data.keys) if data.keys else [None] * data.batch, values(data.batch, data.size))
+    for number, (key, value) in enumerate(content):
+        builder.append(1700000000000 + number, key, value, orders.HEADERS if data.orders else None)
     if data.markers:
         return builder.build(producer_id=PRODUCER_ID, producer_epoch=0, base_sequence=0, transactional=True)
     return builder.build()

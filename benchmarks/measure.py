@@ -24,11 +24,11 @@ def main(job):
     if job.loads:
         job.loads = importlib.import_module(job.loads).loads
     began = time.perf_counter()
-    client = importlib.import_module("benchmarks.clients." + job.module)
+    client = importlib.import_module("%s.%s" % (job.package, job.module))
     result = {"import_ms": 1000 * (time.perf_counter() - began)}
     if job.work is None:
         return result
-    meter = Meter(job.total, job.seconds, job.value if job.json else job.value.encode("ascii"), job.warm_up)
+    meter = Meter(job.total, job.seconds, job.value.encode("ascii"), job.warm_up)
     work = getattr(client, job.work)(job, meter)
     if job.beside_web:
         from benchmarks import web

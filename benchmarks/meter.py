@@ -6,6 +6,8 @@ import time
 SETTLING_SECONDS = 4
 # How many values are produced between two looks at the clock.
 CHUNK = 100
+# Enough to connect, and to use every kind of request once
+WARM_UP_ROUNDS = 5
 
 
 class Meter:
@@ -63,6 +65,17 @@ class Meter:
         while time.perf_counter() < end:
             yield values
             self.records += size
+
+    def rounds(self, records):
+        """Yield the same list while there is time, and then stop. The first rounds warm up and are not counted."""
+        for _ in range(WARM_UP_ROUNDS):
+            yield records
+        self._start()
+        end = self._began + self._seconds
+        while not self.records or time.perf_counter() < end:
+            yield records
+            self.records += len(records)
+        self.stop()
 
     def is_quiet(self):
         """Whether to go on waiting for records that don't come: only the processor's time is measured."""

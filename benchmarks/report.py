@@ -8,11 +8,12 @@ import os
 import platform
 import re
 import sys
+import textwrap
 import time
 
 import kiel
-from benchmarks import goals, plot, suites
-from benchmarks.scenarios import AIOKAFKA, BARE_LOOP, CLIENTS, CONFLUENT, CONFLUENT_AIO, FLOOR, KIEL, SCENARIOS
+from benchmarks import goals, suites
+from benchmarks.scenarios import AIOKAFKA, BULK, CONFLUENT, CONFLUENT_AIO, KAFKA_PYTHON, KIEL, PURE, SCENARIOS, SERVICE
 from kiel.protocol import records
 from tests.support import maven
 
@@ -40,36 +41,28 @@ COLUMNS = (
 
 FORMS = {figure: form for figure, _, form in COLUMNS}
 
-START = (("import_ms", "import, ms"), ("first_record_ms", "first record, ms"), ("peak_mib", "memory, MiB"))
-# What a web application does: (scenario, figure, what that is)
-SINGLY = (
-    ("produce-awaited", "latency_ms", "p50 ms"), ("produce-awaited", "cpu_us", "CPU µs"),
-    ("produce-handled", "rate", "records/s"), ("produce-handled", "cpu_us", "CPU µs"),
-    ("echo", "latency_ms", "p50 ms"), ("echo", "cpu_us", "CPU µs"),
-    ("quiet", "quiet_ms", "CPU ms/s"), ("delayed-latency", "latency_ms", "p50 ms"),
-)  # fmt: skip
-# A handler for each record
-HANDLED = (
-    ("handle-waiting", "rate", "records/s"), ("zipf-waiting", "rate", "records/s"),
-    ("handle-nothing", "cpu_us", "CPU µs"), ("zipf-nothing", "cpu_us", "CPU µs"),
-)  # fmt: skip
-LATE = (
-    ("delay_p50_ms", "lag p50"), ("delay_p99_ms", "p99"), ("delay_max_ms", "max"),
-    ("answer_p50_ms", "HTTP p50"), ("answer_p99_ms", "p99"), ("answer_max_ms", "max"),
-)  # fmt: skip
-IN_BULK = [name for name in CLIENTS if name not in (CONFLUENT_AIO, FLOOR, BARE_LOOP)]
-PLOTTED = ("consume-6", "batch-1", "consume-kib", "usual-json-consume", "produce-many", "delayed-produce")
-# The README's rows: (scenario, figure, label)
-HEADLINES = (
-    ("consume-6", "rate", "Consume 100-byte values, 1,000 per batch (records/s)"),
-    ("batch-1", "rate", "Consume 100-byte values, one per batch (records/s)"),
-    ("consume-kib", "rate", "Consume 1 KiB values (records/s)"),
-    ("delayed-produce", "rate", "Produce 1 kB values over a 20 ms link (records/s)"),
-    ("transactions-1", "rate", "One-record transactions (per second)"),
-    ("produce-awaited", "latency_ms", "Await one record on loopback (p50, ms)"),
-    ("loop", "delay_p99_ms", "Event-loop lag while consuming (p99, ms)"),
-    ("import", "import_ms", "Import time (ms)"),
-)
+# The columns of the performance page. The other clients are baselines for the goals.
+PUBLISHED_CLIENTS = (KIEL, PURE, CONFLUENT, AIOKAFKA, KAFKA_PYTHON)
+# Its tables: {name of the marker in measured.inc: [(scenario, figure, unit or None)]}
+TABLES = {
+    "service-cpu": [(each.name, "cpu_us", None) for each in SERVICE],
+    "service-rate": [(each.name, "rate", None) for each in SERVICE],
+    "bulk": [(each.name, "rate", None) for each in BULK],
+    "latency": [
+        ("service-awaited", "latency_ms", "p50"), ("echo", "latency_ms", "p50"),
+        ("delayed-latency", "latency_ms", "p50"), ("loop", "delay_p99_ms", "event-loop lag, p99"),
+        ("loop", "answer_p99_ms", "HTTP response, p99"),
+    ],
+    "resources": [
+        ("import", "import_ms", "ms"), ("consume-6", "peak_mib", "peak MiB"), ("quiet", "quiet_ms", "CPU ms/s"),
+        ("handle-waiting", "rate", "records/s"), ("zipf-waiting", "rate", "records/s"),
+        ("partitions-10", "rate", "records/s"), ("partitions-1000", "rate", "records/s"),
+        ("trace-unsampled", "cpu_us", "CPU µs/record"), ("trace-sampled", "cpu_us", "CPU µs/record"),
+    ],
+}  # fmt: skip
+# The README's rows, all in CPU time per record: (scenario, label)
+HEADLINES = [(each.name, each.title) for each in SERVICE]
+HEADLINES.append(("consume-6", "Best case: consume bare 100-byte values, 1,000 per batch"))
 
 
 def machine():
@@ -102,7 +95,8 @@ def text(scenario, clients):
 
 
 def suite_text(suite):
-    return "\n".join([suite["title"]] + list(_lines(list(_suite_rows(suite))))[1:])
+    _, *rows = _lines(list(_suite_rows(suite)))
+    return "\n".join([suite["title"], textwrap.fill(suite["description"], 120)] + rows)
 
 
 def _suite_rows(suite):
@@ -110,15 +104,11 @@ def _suite_rows(suite):
     for row in suite["rows"]:
         value, bounds = row["value"], (row.get("at_least"), row.get("at_most"))
         goal = "" if bounds == (None, None) else "%s: %s" % goals.verdict(value, *bounds)
-        yield [row["label"], ("{:,.0f} {}" if abs(value) >= 100 else "{:.3g} {}").format(value, row["unit"]), goal]
+        yield [row["label"], _suite_value(row), goal]
 
 
-def _losses(results):
-    yield ["\\", KIEL, "best", "client"]
-    units = {figure: heading for figure, heading, _ in COLUMNS}
-    for scenario, figure, best in goals.losses(results):
-        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in (KIEL, best)])
-        yield ["%s: %s" % (SCENARIOS[scenario].title, units[figure])] + cells + [best]
+def _suite_value(row):
+    return ("{:,.0f} {}" if abs(row["value"]) >= 100 else "{:.3g} {}").format(row["value"], row["unit"])
 
 
 def _lines(rows):
@@ -128,22 +118,17 @@ def _lines(rows):
         yield "  ".join([row[0].ljust(widths[0])] + cells).rstrip()
 
 
-def _by_scenario(results, figure, form):
-    """A figure of all scenarios in bulk that several clients were measured in, a column for each client."""
-    yield ["\\"] + list(IN_BULK)
-    for name, clients in results.items():
-        if len(clients) > 1 and name not in ["import"] + [each for each, _, _ in SINGLY + HANDLED]:
-            yield [SCENARIOS[name].title] + _cells(results, [(name, client, figure, form) for client in IN_BULK])
-
-
-def _chosen(results, chosen):
-    """The figures of SINGLY or HANDLED, a column for each client."""
-    clients = [name for name in CLIENTS if any(name in results.get(scenario, ()) for scenario, _, _ in chosen)]
-    yield ["\\"] + clients
-    for scenario, figure, what in chosen:
-        if scenario in results:
-            cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in clients])
-            yield ["%s: %s" % (SCENARIOS[scenario].title, what)] + cells
+def _comparison(results, chosen):
+    """Return the rows of an entry of TABLES, with a column for each client that has a figure."""
+    rows = [["\\", *PUBLISHED_CLIENTS]]
+    for scenario, figure, unit in chosen:
+        # Its asyncio clients stand in for confluent-kafka where a scenario needs them.
+        confluent = CONFLUENT_AIO if CONFLUENT_AIO in results.get(scenario, ()) else CONFLUENT
+        clients = [confluent if client == CONFLUENT else client for client in PUBLISHED_CLIENTS]
+        title = SCENARIOS[scenario].title + (" (%s)" % unit if unit else "")
+        rows.append([title] + _cells(results, [(scenario, client, figure, FORMS[figure]) for client in clients]))
+    columns = [column for at, column in enumerate(zip(*rows)) if at < 2 or any(column[1:])]
+    return [list(row) for row in zip(*columns)]
 
 
 def _by_client(results, scenario, columns):
@@ -153,15 +138,6 @@ def _by_client(results, scenario, columns):
         yield [client] + _cells(results, [(scenario, client, figure, FORMS[figure]) for figure, _ in columns])
 
 
-def _growth(results):
-    """The scenarios that only kiel was measured in."""
-    yield ["\\", "records/s", "CPU µs/record"]
-    for name, clients in results.items():
-        if list(clients) == [KIEL]:
-            cells = [(name, KIEL, "rate", "{:,.0f}"), (name, KIEL, "cpu_us", "{:.2f}")]
-            yield [SCENARIOS[name].title] + _cells(results, cells)
-
-
 def _cells(results, wanted):
     """The texts of (scenario, client, figure, format) each; "" for what wasn't measured."""
     values = [goals.over_rounds(results, (scenario, client), figure) for scenario, client, figure, _ in wanted]
@@ -169,25 +145,15 @@ def _cells(results, wanted):
 
 
 def rst(machine, results, suite_results):
-    """The tables of docs/performance.rst."""
-    yield "Measured on %s with %s." % (machine["date"], about(machine))
-    for title, rows in (
-        ("Where kiel is slower", _losses(results)),
-        ("Throughput (records per second)", _by_scenario(results, "rate", "{:,.0f}")),
-        ("CPU time per record (µs)", _by_scenario(results, "cpu_us", "{:.2f}")),
-        ("Startup time and peak memory", _by_client(results, "consume-6", START)),
-        ("Single-record latency and CPU time", _chosen(results, SINGLY)),
-        ("Concurrent processing", _chosen(results, HANDLED)),
-        ("Event-loop lag and HTTP latency while consuming (ms)", _by_client(results, "loop", LATE)),
-        ("Scaling with partitions, topics and batch size", _growth(results)),
-        ("Goals", [("\\", "goal", "measured", "result")] + [row[1:] for row in goals.rows(results)]),
-    ):  # fmt: skip
-        rows = list(rows)
-        if len(rows) > 1:
-            yield "\n%s\n%s\n\n%s" % (title, "~" * len(title), _rst_table(rows))
-    for suite in filter(None, suite_results.values()):
-        title, table = suite["title"], _rst_table(list(_suite_rows(suite)))
-        yield "\n%s\n%s\n\n%s\n\n%s" % (title, "~" * len(title), suite["description"].strip(), table)
+    """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
+    parts = {"machine": "Measured on %s with %s." % (machine["date"], about(machine))}
+    parts.update((name, _rst_table(_comparison(results, chosen))) for name, chosen in TABLES.items())
+    for name in suites.PUBLISHED:
+        rows = [row for row in (suite_results.get(name) or {}).get("rows", ()) if row.get("is_published")]
+        table = [["\\", "measured"]] + [[row["label"], _suite_value(row)] for row in rows]
+        parts[name] = _rst_table(table) if rows else "The latest run produced no result."
+    for name, part in parts.items():
+        yield ".. begin %s\n\n%s\n\n.. end %s\n" % (name, part, name)
 
 
 def _rst_table(rows):
@@ -196,31 +162,18 @@ def _rst_table(rows):
     return "\n".join([rule, lines[0], rule] + lines[1:] + [rule])
 
 
-def picture(results):
-    """The plot of docs/performance.rst."""
-    groups = []
-    for name in PLOTTED:
-        medians = [(client, goals.over_rounds(results, (name, client), "rate")) for client in results.get(name, ())]
-        groups.append((SCENARIOS[name].title, [(client, rate) for client, rate in medians if rate]))
-    return plot.bars([group for group in groups if group[1]])
-
-
 def write(saved, folder=DOCS):
-    """Write both, of what ``save`` has kept."""
+    """Write the tables of the performance page from saved results."""
     with open(os.path.join(folder, "measured.inc"), "w", encoding="utf-8") as target:
-        target.write("\n".join(rst(saved["machine"], saved["results"], saved["suites"])) + "\n")
-    with open(os.path.join(folder, "measured.svg"), "w", encoding="utf-8") as target:
-        target.write(picture(saved["results"]))
+        target.write("\n".join(rst(saved["machine"], saved["results"], saved["suites"])))
 
 
 def headlines(results):
     """The README's table, in Markdown."""
     clients = [KIEL, CONFLUENT, AIOKAFKA]
-    rows = [[""] + clients, ["---"] + ["---:"] * len(clients)]
-    for scenario, figure, label in HEADLINES:
-        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in clients])
-        if cells[0]:
-            rows.append([label] + cells)
+    rows = [["CPU time per record (µs)"] + clients, ["---"] + ["---:"] * len(clients)]
+    for scenario, label in HEADLINES:
+        rows.append([label] + _cells(results, [(scenario, client, "cpu_us", FORMS["cpu_us"]) for client in clients]))
     return "".join("| %s |\n" % " | ".join(row) for row in rows)
 
 
@@ -245,7 +198,7 @@ def load(path):
         for name, each in SCENARIOS.items()
         if name in saved["results"]
     }
-    kept = {name: suite for name, suite in saved.get("suites", {}).items() if name in suites.NAMES}
+    kept = {name: suite for name, suite in saved.get("suites", {}).items() if name in suites.PUBLISHED}
     return dict(saved, results=results, suites=kept)
 
 
@@ -254,7 +207,7 @@ def save(path, machine, results, suite_results):
     saved = load(path) if os.path.exists(path) else {"results": {}, "suites": {}}
     for name, clients in results.items():
         saved["results"].setdefault(name, {}).update(clients)
-    saved["suites"].update(suite_results)
+    saved["suites"].update((name, suite) for name, suite in suite_results.items() if name in suites.PUBLISHED)
     with open(path + ".new", "w") as target:
         json.dump(dict(saved, machine=machine), target, indent=1)
         target.write("\n")

@@ -8,11 +8,11 @@ import traceback
 import uuid
 
 from benchmarks import data
-from benchmarks.scenarios import CLIENTS, JOB
+from benchmarks.scenarios import CLIENTS, JOB, KIEL, PURE
 from tests.support import admin
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-# A measurement that takes so long never ends.
+# A measurement that takes longer is stopped, and has no result.
 LIMIT_SECONDS, SUITE_LIMIT_SECONDS = 60, 600
 SMOKE_SECONDS, SMOKE_RECORDS = 0.05, 30000
 # Room for batches of 10,000 records. With indexes of the usual 10 MiB a thousand partitions take minutes to fill.
@@ -23,11 +23,12 @@ class Runner:
     """Measures against a BenchmarkBroker, each time for `seconds` at most. `most` bounds the records of a topic.
 
     ``results`` is {scenario: {client: [result of each round]}}, and ``suites`` is {name: result or None}. ``failures``
-    lists the (scenario, client) that failed; they are not repeated.
+    lists the (scenario, client) without a result; they are not repeated. ``is_broken`` means that kiel raised an error
+    in a scenario. A slow machine causes the other failures too: timeouts, and suites that cannot sustain their load.
     """
 
     def __init__(self, broker, seconds, most=None, smoke=False):
-        self.results, self.suites, self.failures = {}, {}, []
+        self.results, self.suites, self.failures, self.is_broken = {}, {}, [], False
         self._broker, self._port, self._seconds = broker, broker.ports["plain"], seconds
         self._smoke, self._most = smoke, SMOKE_RECORDS if smoke else most
         self._brokers = "127.0.0.1:%d" % self._port
@@ -50,17 +51,21 @@ class Runner:
             self.failures += [(scenario.name, client) for client in clients]
             return
         for client in clients[number % len(clients):] + clients[:number % len(clients)]:
-            result = self._measure(CLIENTS[client], job)
-            if result is None:
+            try:
+                results[client].append(self._measure(CLIENTS[client], job))
+            except (subprocess.SubprocessError, ValueError) as error:
+                print(error, file=sys.stderr)
                 self.failures.append((scenario.name, client))
-            else:
-                results[client].append(result)
+                self.is_broken |= client in (KIEL, PURE) and not isinstance(error, subprocess.TimeoutExpired)
 
     def run_suite(self, name):
         arguments = ["benchmarks.suites", name, str(self._port)] + (["--smoke"] if self._smoke else [])
-        self.suites[name] = _run_module(arguments, {}, SUITE_LIMIT_SECONDS)
-        if self.suites[name] is None:
-            self.failures.append((name, "kiel"))
+        try:
+            self.suites[name] = _run_module(arguments, {}, SUITE_LIMIT_SECONDS)
+        except (subprocess.SubprocessError, ValueError) as error:
+            print(error, file=sys.stderr)
+            self.suites[name] = None
+            self.failures.append((name, KIEL))
 
     def _job(self, scenario):
         shape = scenario.data
@@ -99,7 +104,7 @@ class Runner:
         return names
 
     def _measure(self, client, job):
-        """The result of one process, or None: then it has said why on stderr."""
+        """Return the result of one process."""
         job = dict(job, **client.job)
         if job["group"]:
             job["group"] += "-" + uuid.uuid4().hex
@@ -107,13 +112,9 @@ class Runner:
 
 
 def _run_module(arguments, variables, seconds):
-    """Return the JSON on the last line of a module's output, or print the error and return None."""
+    """Return the JSON on the last line of a module's output."""
     command, environment = [sys.executable, "-m"] + arguments, dict(os.environ, **variables)
     # What was imported once is compiled, as it is for users.
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    try:
-        out = subprocess.check_output(command, cwd=ROOT, env=environment, timeout=seconds)
-        return json.loads(out.strip().rpartition(b"\n")[2])
-    except (subprocess.SubprocessError, ValueError) as error:
-        print(error, file=sys.stderr)
-        return None
+    out = subprocess.check_output(command, cwd=ROOT, env=environment, timeout=seconds)
+    return json.loads(out.strip().rpartition(b"\n")[2])

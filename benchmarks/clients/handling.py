@@ -7,7 +7,7 @@ CHUNK = 100
 
 
 class Handler:
-    """Waits for ``handler_ms`` of the job, as for a database, or does nothing.
+    """Waits for ``handler_ms`` of the job, as for a database.
 
     ``enough`` is an Event that is set when it was measured.
     """
@@ -17,8 +17,7 @@ class Handler:
         self._ended, self.enough = 0, asyncio.Event()
 
     async def __call__(self, record):
-        if self._seconds:
-            await asyncio.sleep(self._seconds)
+        await asyncio.sleep(self._seconds)
         self._ended += 1
         if self._ended % CHUNK == 0 and not (self.enough.is_set() or self._meter.add(CHUNK)):
             self.enough.set()

@@ -7,7 +7,6 @@ import time
 PAUSE_SECONDS = 0.005
 # 500 records a second
 PACED_SECONDS = 0.002
-HANDLERS = 100
 
 
 async def echo(meter, send, take):
@@ -49,27 +48,6 @@ async def paced(meter, produce):
         due += PACED_SECONDS
         await asyncio.sleep(due - time.perf_counter())
     await asyncio.gather(*tasks)
-    meter.stop()
-
-
-async def awaited(meter, produce):
-    """One record after another."""
-    for value in meter.values():
-        began = time.perf_counter()
-        await produce(value)
-        meter.latencies.append(time.perf_counter() - began)
-    meter.stop()
-
-
-async def handled(meter, produce):
-    """As many requests as a busy web application handles at once, each of which waits for its record."""
-    values = meter.values()
-
-    async def handle():
-        for value in values:
-            await produce(value)
-
-    await asyncio.gather(*[handle() for _ in range(HANDLERS)])
     meter.stop()
 
 

@@ -1,12 +1,11 @@
 """aiokafka, with ``getmany``, which its documentation has for batches."""
 import asyncio
-import json
 import ssl
 
 import aiokafka
 
-from benchmarks.clients import singly, window
-from benchmarks.clients.batches import flat, read_fields
+from benchmarks.clients import singly
+from benchmarks.clients.batches import flat
 
 # It is fastest with so many at a time, and holds the loop for less.
 BATCH = 1000
@@ -28,20 +27,18 @@ async def consume(job, meter):
     await consumer.start()
     while True:
         batches = await consumer.getmany(timeout_ms=1000, max_records=BATCH)
-        if not meter.add(len(read_fields(flat(batches, job.as_records), job))):
+        if not meter.add(len(flat(batches))):
             break
     await consumer.stop()
 
 
 async def _producer(job):
     settings = dict(_tls(job), acks="all", enable_idempotence=job.idempotent)
-    if job.json:
-        settings["value_serializer"] = lambda value: json.dumps(value).encode()
     if job.link == "delayed":
         settings["max_batch_size"] = TRANSACTION_BATCH_BYTES
     producer = aiokafka.AIOKafkaProducer(bootstrap_servers=job.brokers, **settings)
     await producer.start()
-    await producer.send_and_wait(job.topics[0], job.value if job.json else b"the first")
+    await producer.send_and_wait(job.topics[0], b"the first")
     return producer
 
 
@@ -50,16 +47,6 @@ async def produce_many(job, meter):
     for value in meter.values():
         await producer.send(job.topics[0], value)
     await producer.flush()
-    meter.stop()
-    await producer.stop()
-
-
-async def produce_futures(job, meter):
-    producer = await _producer(job)
-    futures = window.Window()
-    for value in meter.values():
-        await futures.add(await producer.send(job.topics[0], value))
-    await futures.end()
     meter.stop()
     await producer.stop()
 
@@ -80,21 +67,9 @@ async def transactions(job, meter):
     await producer.stop()
 
 
-async def produce_awaited(job, meter):
-    producer = await _producer(job)
-    await singly.awaited(meter, lambda value: producer.send_and_wait(job.topics[0], value))
-    await producer.stop()
-
-
 async def produce_paced(job, meter):
     producer = await _producer(job)
     await singly.paced(meter, lambda value: producer.send_and_wait(job.topics[0], value))
-    await producer.stop()
-
-
-async def produce_handled(job, meter):
-    producer = await _producer(job)
-    await singly.handled(meter, lambda value: producer.send_and_wait(job.topics[0], value))
     await producer.stop()
 
 
@@ -106,7 +81,7 @@ async def echo(job, meter):
     await consumer.getmany(timeout_ms=1000)
 
     async def take():
-        return len(flat(await consumer.getmany(timeout_ms=1000), False))
+        return len(flat(await consumer.getmany(timeout_ms=1000)))
 
     # (send() is a coroutine, which gives the record's Future.)
     await singly.echo(meter, lambda value: asyncio.ensure_future(producer.send(topic, value)), take)

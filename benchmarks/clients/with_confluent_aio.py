@@ -19,18 +19,6 @@ async def _produce(producer, topic, value):
     return await (await producer.produce(topic, value))
 
 
-async def produce_awaited(job, meter):
-    producer = await _producer(job)
-    await singly.awaited(meter, lambda value: _produce(producer, job.topics[0], value))
-    await producer.close()
-
-
-async def produce_handled(job, meter):
-    producer = await _producer(job)
-    await singly.handled(meter, lambda value: _produce(producer, job.topics[0], value))
-    await producer.close()
-
-
 async def _consumer(job):
     consumer = aio.AIOConsumer({"bootstrap.servers": job.brokers, "group.id": job.group, "auto.offset.reset": "latest"})
     await consumer.subscribe(job.topics)

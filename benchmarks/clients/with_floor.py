@@ -84,14 +84,6 @@ async def _producer(job):
     return producer
 
 
-async def produce_awaited(job, meter):
-    await singly.awaited(meter, (await _producer(job)).produce)
-
-
-async def produce_handled(job, meter):
-    await singly.handled(meter, (await _producer(job)).produce)
-
-
 class Consumer:
     """Fetches from the end on, and gives the number of records that came."""
 

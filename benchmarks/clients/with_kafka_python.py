@@ -1,10 +1,6 @@
 """kafka-python."""
-import collections
-import time
-
 import kafka
 
-from benchmarks.clients import window
 from benchmarks.clients.batches import flat
 
 
@@ -15,7 +11,7 @@ def consume(job, meter):
     )  # fmt: skip
     while True:
         batches = consumer.poll(timeout_ms=1000)
-        if not meter.add(len(flat(batches, job.as_records))):
+        if not meter.add(len(flat(batches))):
             break
     consumer.close()
 
@@ -31,28 +27,5 @@ def produce_many(job, meter):
     for value in meter.values():
         producer.send(job.topics[0], value)
     producer.flush()
-    meter.stop()
-    producer.close()
-
-
-def produce_futures(job, meter):
-    producer = _producer(job)
-    futures = collections.deque()
-    for value in meter.values():
-        futures.append(producer.send(job.topics[0], value))
-        if len(futures) >= window.SIZE:
-            futures.popleft().get()
-    for future in futures:
-        future.get()
-    meter.stop()
-    producer.close()
-
-
-def produce_awaited(job, meter):
-    producer = _producer(job)
-    for value in meter.values():
-        began = time.perf_counter()
-        producer.send(job.topics[0], value).get()
-        meter.latencies.append(time.perf_counter() - began)
     meter.stop()
     producer.close()

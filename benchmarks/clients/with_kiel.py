@@ -2,8 +2,7 @@
 import asyncio
 
 import kiel
-from benchmarks.clients import handling, singly, window
-from benchmarks.clients.batches import read_fields
+from benchmarks.clients import handling, singly
 from kiel.groups import machine
 
 
@@ -13,33 +12,18 @@ def _tls(job):
 
 async def consume(job, meter):
     (topic,) = job.topics
-    if job.group:
-        consumer, start = member(job), {}
-    else:
-        consumer = kiel.SingleConsumer(
-            job.brokers, deserializer=None if job.json else job.loads or bytes, isolation_level=job.isolation_level,
-            **_tls(job),
-        )  # fmt: skip
-        start = {"start": consumer.BEGINNING}
+    consumer = kiel.SingleConsumer(
+        job.brokers, deserializer=None if job.json else bytes, isolation_level=job.isolation_level, **_tls(job)
+    )
     await consumer.connect()
-    take = consumer.consume_records if job.as_records else consumer.consume
-    while meter.add(len(read_fields(await take(topic, **start), job))):
-        pass
-    await consumer.close()
-
-
-async def consume_any(job, meter):
-    """Records of any topic, as a member of a group."""
-    consumer = member(job)
-    await consumer.connect()
-    while meter.add(len(await consumer.consume_records())):
+    while meter.add(len(await consumer.consume(topic, start=consumer.BEGINNING))):
         pass
     await consumer.close()
 
 
 def member(job, **settings):
     return kiel.ManagedConsumer(
-        job.brokers, job.group, job.topics, deserializer=job.loads or bytes, auto_offset_reset="earliest", **settings
+        job.brokers, job.group, job.topics, deserializer=bytes, auto_offset_reset="earliest", **settings
     )
 
 
@@ -53,25 +37,15 @@ async def handle(job, meter):
 
 
 async def _producer(job):
-    producer = kiel.Producer(job.brokers, serializer=None if job.json else bytes, **_tls(job))
+    producer = kiel.Producer(job.brokers, serializer=bytes, **_tls(job))
     await producer.connect()
-    await producer.produce(job.topics[0], job.value if job.json else b"the first")
+    await producer.produce(job.topics[0], b"the first")
     return producer
 
 
 async def produce_many(job, meter):
     producer = await _producer(job)
     await producer.produce_many(job.topics[0], meter.values())
-    meter.stop()
-    await producer.close()
-
-
-async def produce_futures(job, meter):
-    producer = await _producer(job)
-    futures = window.Window()
-    for value in meter.values():
-        await futures.add(producer.produce(job.topics[0], value))
-    await futures.end()
     meter.stop()
     await producer.close()
 
@@ -84,30 +58,14 @@ async def transactions(job, meter):
         await producer.produce(topic, b"the first")
     for values in meter.transactions(job.transaction_size):
         async with producer.transaction():
-            if len(values) == 1:
-                # (The transaction's end waits for it.)
-                producer.produce(topic, values[0])
-            else:
-                await producer.produce_many(topic, values)
+            await producer.produce_many(topic, values)
     meter.stop()
-    await producer.close()
-
-
-async def produce_awaited(job, meter):
-    producer = await _producer(job)
-    await singly.awaited(meter, lambda value: producer.produce(job.topics[0], value))
     await producer.close()
 
 
 async def produce_paced(job, meter):
     producer = await _producer(job)
     await singly.paced(meter, lambda value: producer.produce(job.topics[0], value))
-    await producer.close()
-
-
-async def produce_handled(job, meter):
-    producer = await _producer(job)
-    await singly.handled(meter, lambda value: producer.produce(job.topics[0], value))
     await producer.close()
 
 

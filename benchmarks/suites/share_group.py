@@ -188,8 +188,8 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
         runs.append([await client(limit) for client in clients])
     ours, theirs, ceiling = (sorted(each)[len(each) // 2] for each in zip(*runs))
     rows: List[Row] = [
-        {"label": "kiel", "value": ours.rate, "unit": "records/s"},
-        {"label": "confluent-kafka", "value": theirs.rate, "unit": "records/s"},
+        {"label": "kiel", "value": ours.rate, "unit": "records/s", "is_published": True},
+        {"label": "confluent-kafka", "value": theirs.rate, "unit": "records/s", "is_published": True},
         {"label": "kiel / confluent-kafka", "value": ours.rate / theirs.rate, "unit": "times", "at_least": 1.5},
         {"label": "broker's ceiling / confluent-kafka", "value": ceiling.rate / theirs.rate, "unit": "times"},
         {"label": "kiel's CPU", "value": ours.busy, "unit": "% of a core"},

@@ -15,7 +15,7 @@ from tests.support.stream_load import StreamLoad
 
 TITLE = "Browser streams and rolling deploys"
 DESCRIPTION = (
-    "A :doc:`TopicStream <web>` with a full buffer serves 100-byte records as server-sent events. Latency runs from "
+    "A TopicStream with a full buffer serves 100-byte records as server-sent events. Latency runs from "
     "broker acknowledgement to the client, and memory growth covers 5 seconds. The deploy replaces three of ten group "
     "members in turn; an idle group notices the first change at its next heartbeat."
 )
@@ -35,7 +35,7 @@ RESTLESS_SECONDS = 2.0
 
 
 def measure(port: int, smoke: bool) -> Rows:
-    """Return the rows for the performance page."""
+    """Return the result rows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 4096), hard))
     rows = [row for label in STREAMS for row in _streams(port, label, smoke)]
@@ -57,8 +57,8 @@ def _streams(port: int, label: str, smoke: bool) -> Rows:
     result = asyncio.run(load.run(0, 100) if smoke else load.run(WARM_UP, SECONDS * options["rate"]))
     p99 = result.latencies[len(result.latencies) * 99 // 100]
     return [
-        {"label": label + ": p99 latency", "value": 1000 * p99, "unit": "ms", "at_most": 50},
-        {"label": label + ": server CPU", "value": 100 * result.cores, "unit": "% of a core"},
+        {"label": label + ": p99 latency", "value": 1000 * p99, "unit": "ms", "at_most": 50, "is_published": True},
+        {"label": label + ": server CPU", "value": 100 * result.cores, "unit": "% of a core", "is_published": True},
         {"label": label + ": memory growth", "value": result.growth / 2**20, "unit": "MiB", "at_most": 8},
     ]
 

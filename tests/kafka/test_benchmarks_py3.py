@@ -1,9 +1,7 @@
 """benchmarks/ still measures, and shows what it has measured."""
-import xml.etree.ElementTree
-
 import pytest
 
-from benchmarks import goals, report
+from benchmarks import goals, report, runner
 from benchmarks.__main__ import main
 from benchmarks.scenarios import SCENARIOS
 from tests.support import needs
@@ -26,8 +24,8 @@ RESULTS = {
     },
     "quiet": {"kiel": [{"quiet_ms": 2}], "aiokafka": [{"quiet_ms": 2.5}]},
     "loop": {"kiel": measured(1000000, delay_p50_ms=1, delay_p99_ms=4, delay_max_ms=30)},
-    "handle-nothing": {"kiel": measured(20000), "bare-loop": measured(50000)},
-    "zipf-waiting": {"kiel": measured(600), "bare-loop": measured(9000)},
+    "service-produce": {"kiel": measured(125000), "confluent-kafka": measured(250000)},
+    "zipf-waiting": {"kiel": measured(600)},
     "partitions-10": {"kiel": measured(1000000)},
     "partitions-1000": {"kiel": measured(500000)},
 }  # fmt: skip
@@ -37,11 +35,20 @@ RESULTS = {
 def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
-    path, working = str(tmpdir.join("results.json")), ["consume-1", "produce-futures", "transactions-1"]
+    path, working = str(tmpdir.join("results.json")), ["service-process", "service-txn", "produce-many"]
     options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
     assert main(options) == 1
     assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")
     assert [name for name, clients in report.load(path)["results"].items() if clients["kiel"]] == working
+
+
+@pytest.mark.slow
+def test_timeout_is_reported_but_is_no_error(monkeypatch, capsys):
+    needs.kafka()
+    monkeypatch.setattr(runner, "LIMIT_SECONDS", 0)
+    monkeypatch.setattr(runner, "SUITE_LIMIT_SECONDS", 0)
+    assert main(["--smoke", "--clients", "kiel", "--only", "import,share_group"]) == 0
+    assert capsys.readouterr().out.endswith("no result: import, kiel\nno result: share_group, kiel\n")
 
 
 def test_rerun_replaces_only_its_own_results(tmpdir):
@@ -59,33 +66,28 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
     report.publish(path, str(tmpdir), str(readme))
     text = readme.read()
     assert text.startswith("Before") and text.endswith("After") and "stale" not in text
-    assert "| 2,000,000 | 500,000 | 200,000 |" in text
-
-
-def test_losses_name_the_best_other_client():
-    results = dict(RESULTS, json={"kiel": measured(100), "aiokafka": measured(200), "confluent-kafka": measured(150)})
-    assert list(goals.losses(results)) == [("json", "rate", "aiokafka"), ("json", "cpu_us", "aiokafka")]
+    rows = [line for line in text.splitlines() if line.startswith("|")][2:]
+    assert len(rows) == 8 and rows[3] == "| Produce bursts of 1,000 | 8.00 | 4.00 |  |"
+    assert rows[7].startswith("| Best case") and rows[7].endswith("| 0.50 | 2.00 | 5.00 |")
 
 
 def test_goals():
     lines = list(goals.lines(RESULTS))
     assert [line.rsplit("; measured ", 1)[1] for line in lines] == [
-        "0.80: NOT MET", "4.00: met", "4.00: met", "30.00: NOT MET", "0.56: met", "2.00: NOT MET", "600.00: met",
-        "2.50: NOT MET",
+        "2.00: NOT MET", "0.80: NOT MET", "4.00: met", "4.00: met", "30.00: NOT MET", "0.56: met", "2.00: NOT MET",
+        "600.00: met",
     ]  # fmt: skip
-    assert lines[0].startswith("1. idle group member, CPU") and "at most 0.5 times that of aiokafka" in lines[0]
+    assert lines[1].startswith("Idle group member, CPU") and "at most 0.5 times that of aiokafka" in lines[1]
 
 
-def test_tables_and_plot(tmpdir):
-    suite = {"title": "Stalls", "description": "", "rows": [{"label": "join", "value": 2, "unit": "s", "at_most": 1}]}
-    report.write({"machine": MACHINE, "results": RESULTS, "suites": {"stalls": suite}}, str(tmpdir))
-    tables = tmpdir.join("measured.inc").read_text("utf-8").splitlines()
-    (rates, costs) = [line.split() for line in tables if line.startswith("raw values, 6 partitions  ")][:2]
-    assert rates[4:] == ["2,000,000", "600,000", "500,000", "200,000"]
-    assert costs[4:] == ["0.50", "1.67", "2.00", "5.00"]
-    rows = [" ".join(line.split()) for line in tables]
-    assert "idle group member: CPU ms/s 2.00 2.50" in rows
-    assert "no-op handlers: CPU µs 50.00 20.00" in rows
-    assert "join 2 s at most 1: NOT MET" in rows
-    picture = xml.etree.ElementTree.fromstring(tmpdir.join("measured.svg").read_text("utf-8"))
-    assert len(picture.findall("{http://www.w3.org/2000/svg}rect")) == 5
+def test_tables_have_figures_but_no_goals(tmpdir):
+    row = {"label": "join", "value": 2, "unit": "s", "at_most": 1}
+    suite = {"title": "Stalls", "description": "", "rows": [dict(row, is_published=True), dict(row, label="internal")]}
+    report.write({"machine": MACHINE, "results": RESULTS, "suites": {"share_group": suite}}, str(tmpdir))
+    text = tmpdir.join("measured.inc").read_text("utf-8")
+    rows = [" ".join(line.split()) for line in text.splitlines()]
+    assert "Consume 2,000,000 600,000 500,000 200,000" in rows
+    assert "Produce bursts of 1,000 8.00 4.00" in rows
+    assert "Idle group member (CPU ms/s) 2.00 2.50" in rows
+    assert "join 2 s" in rows and "internal" not in text and "MET" not in text
+    assert "at most 1: NOT MET" in report.suite_text(suite)

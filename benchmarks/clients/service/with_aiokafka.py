@@ -1,0 +1,62 @@
+"""The service scenarios with aiokafka."""
+import asyncio
+from typing import Any
+
+import aiokafka
+import orjson
+
+from benchmarks.clients import service
+from benchmarks.clients.with_aiokafka import BATCH
+from benchmarks.meter import Meter
+from benchmarks.orders import HEADERS
+
+
+def _member(job: Any) -> Any:
+    return aiokafka.AIOKafkaConsumer(
+        *job.topics, bootstrap_servers=job.brokers, group_id=job.group, value_deserializer=orjson.loads,
+        auto_offset_reset="earliest",
+    )  # fmt: skip
+
+
+async def batches(job: Any, meter: Meter) -> None:
+    async with _member(job) as consumer:
+        while True:
+            by_partition = await consumer.getmany(timeout_ms=1000, max_records=BATCH)
+            for records in by_partition.values():
+                for record in records:
+                    record.key, record.value["id"], record.headers[1], record.offset
+            if not meter.add(sum(map(len, by_partition.values()))):
+                return
+
+
+async def iterate(job: Any, meter: Meter) -> None:
+    async with _member(job) as consumer:
+        await service.iterate(consumer, meter)
+
+
+def _producer(job: Any, **settings: Any) -> Any:
+    return aiokafka.AIOKafkaProducer(
+        bootstrap_servers=job.brokers, value_serializer=orjson.dumps, compression_type="lz4", enable_idempotence=True,
+        **settings,
+    )  # fmt: skip
+
+
+async def bursts(job: Any, meter: Meter) -> None:
+    (topic,) = job.topics
+    async with _producer(job) as producer:
+        for burst in meter.rounds(service.BURST):
+            await asyncio.gather(*[await producer.send(topic, value, key=key, headers=HEADERS) for key, value in burst])
+
+
+async def awaited(job: Any, meter: Meter) -> None:
+    async with _producer(job) as producer:
+        await service.await_each(producer.send_and_wait, job, meter)
+
+
+async def transactions(job: Any, meter: Meter) -> None:
+    (topic,) = job.topics
+    async with _producer(job, transactional_id=job.transactional_id) as producer:
+        for records in meter.rounds(service.TRANSACTION):
+            async with producer.transaction():
+                for key, value in records:
+                    await producer.send(topic, value, key=key, headers=HEADERS)

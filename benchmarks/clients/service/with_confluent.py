@@ -1,0 +1,96 @@
+"""The service scenarios with confluent-kafka's blocking clients."""
+import contextlib
+import itertools
+import time
+from typing import Any
+
+import confluent_kafka
+import orjson
+
+from benchmarks.clients import service
+from benchmarks.clients.with_confluent import BATCH, TUNED_CONSUMER
+from benchmarks.meter import CHUNK, Meter
+from benchmarks.orders import HEADERS
+
+
+def _member(job: Any, **settings: Any) -> Any:
+    group = {"bootstrap.servers": job.brokers, "group.id": job.group, "auto.offset.reset": "earliest"}
+    consumer = confluent_kafka.Consumer({**group, **TUNED_CONSUMER, **settings})
+    consumer.subscribe(job.topics)
+    return contextlib.closing(consumer)
+
+
+def batches(job: Any, meter: Meter) -> None:
+    with _member(job) as consumer:
+        while True:
+            messages = consumer.consume(BATCH, 0.1)
+            for message in messages:
+                if message.error():
+                    raise confluent_kafka.KafkaException(message.error())
+                message.key(), orjson.loads(message.value())["id"], message.headers()[1], message.offset()
+            if not meter.add(len(messages)):
+                return
+
+
+def iterate(job: Any, meter: Meter, stores_offsets: bool = False) -> None:
+    count = 0
+    with _member(job, **{"enable.auto.offset.store": not stores_offsets}) as consumer:
+        while True:
+            message = consumer.poll(0.1)
+            if message is None:
+                continue
+            if message.error():
+                raise confluent_kafka.KafkaException(message.error())
+            message.key(), orjson.loads(message.value())["id"], message.headers()[1], message.offset()
+            if stores_offsets:
+                consumer.store_offsets(message)
+            count += 1
+            if count % CHUNK == 0 and not meter.add(CHUNK):
+                return
+
+
+def process(job: Any, meter: Meter) -> None:
+    """A poll loop that stores each offset after handling its record."""
+    iterate(job, meter, stores_offsets=True)
+
+
+def _producer(job: Any, **settings: Any) -> Any:
+    defaults = {"bootstrap.servers": job.brokers, "enable.idempotence": True, "compression.type": "lz4"}
+    return confluent_kafka.Producer({**defaults, **settings})
+
+
+def _delivered(error: Any, _: Any) -> None:
+    if error is not None:
+        raise confluent_kafka.KafkaException(error)
+
+
+def bursts(job: Any, meter: Meter) -> None:
+    (topic,), producer = job.topics, _producer(job)
+    for burst in meter.rounds(service.BURST):
+        for key, value in burst:
+            producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
+        producer.flush()
+
+
+def awaited(job: Any, meter: Meter) -> None:
+    """One thread that flushes after each record."""
+    (topic,), producer = job.topics, _producer(job, **{"linger.ms": 0})
+    for key, value in service.BURST:
+        producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
+    producer.flush()
+    for _, (key, value) in zip(meter.values(), itertools.cycle(service.BURST)):
+        began = time.perf_counter()
+        producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
+        producer.flush()
+        meter.latencies.append(time.perf_counter() - began)
+    meter.stop()
+
+
+def transactions(job: Any, meter: Meter) -> None:
+    (topic,), producer = job.topics, _producer(job, **{"transactional.id": job.transactional_id})
+    producer.init_transactions()
+    for records in meter.rounds(service.TRANSACTION):
+        producer.begin_transaction()
+        for key, value in records:
+            producer.produce(topic, orjson.dumps(value), key, headers=HEADERS)
+        producer.commit_transaction()

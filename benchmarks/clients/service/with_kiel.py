@@ -1,0 +1,82 @@
+"""The service scenarios with kiel."""
+import asyncio
+from typing import Any
+
+import orjson
+
+import kiel
+from benchmarks.clients import service
+from benchmarks.meter import CHUNK, Meter
+from benchmarks.orders import HEADERS
+
+
+def _member(job: Any) -> Any:
+    return kiel.ManagedConsumer(
+        job.brokers, job.group, job.topics, deserializer=orjson.loads, auto_offset_reset="earliest"
+    )
+
+
+async def batches(job: Any, meter: Meter) -> None:
+    async with _member(job) as consumer:
+        while True:
+            records = await consumer.consume_records(job.topics[0])
+            for record in records:
+                record.key, record.value["id"], record.headers[1], record.offset
+            if not meter.add(len(records)):
+                return
+
+
+async def iterate(job: Any, meter: Meter) -> None:
+    async with _member(job) as consumer:
+        await service.iterate(consumer.records(job.topics[0]), meter)
+
+
+async def process(job: Any, meter: Meter) -> None:
+    count, enough = 0, asyncio.get_running_loop().create_future()
+
+    async def handle(record: Any) -> None:
+        nonlocal count
+        record.key, record.value["id"], record.headers[1], record.offset
+        count += 1
+        if count % CHUNK == 0 and not (enough.done() or meter.add(CHUNK)):
+            enough.set_result(None)
+
+    async with _member(job) as consumer:
+        processing = consumer.process(handle, on_failure="raise")
+        await asyncio.wait([processing, enough], return_when=asyncio.FIRST_COMPLETED)
+    await processing
+
+
+def _producer(job: Any, **settings: Any) -> Any:
+    return kiel.Producer(job.brokers, serializer=orjson.dumps, compression="lz4", **settings)
+
+
+async def bursts(job: Any, meter: Meter) -> None:
+    (topic,) = job.topics
+    async with _producer(job) as producer:
+        for burst in meter.rounds(service.BURST):
+            await asyncio.gather(*[producer.produce(topic, value, key=key, headers=HEADERS) for key, value in burst])
+
+
+async def traced_bursts(job: Any, meter: Meter) -> None:
+    """Produce inside an application span, which is recorded if ``job.sampled``. Nothing exports the spans."""
+    from opentelemetry import trace
+    from opentelemetry.sdk.trace import TracerProvider, sampling
+
+    trace.set_tracer_provider(TracerProvider(sampling.DEFAULT_ON if job.sampled else sampling.DEFAULT_OFF))
+    with trace.get_tracer("benchmark").start_as_current_span("request"):
+        await bursts(job, meter)
+
+
+async def awaited(job: Any, meter: Meter) -> None:
+    async with _producer(job) as producer:
+        await service.await_each(producer.produce, job, meter)
+
+
+async def transactions(job: Any, meter: Meter) -> None:
+    (topic,) = job.topics
+    async with _producer(job, transactional_id=job.transactional_id) as producer:
+        for records in meter.rounds(service.TRANSACTION):
+            async with producer.transaction() as transaction:
+                for key, value in records:
+                    transaction.produce(topic, value, key=key, headers=HEADERS)
