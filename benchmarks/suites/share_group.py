@@ -205,8 +205,8 @@ async def _measure(port: int, smoke: bool) -> List[Row]:
         for _ in range(0 if smoke else WARM_UP_RUNS):
             await bench.ceiling(DEFAULT_LIMIT)
         growth = await bench.growth_mib()
-        rows = await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 11)
-        rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 5)
+        rows = await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 5)
+        rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 3)
         response, lag = await bench.response_ms(), await bench.lag_ms()
     return rows + [
         {"label": "broker's time to fetch 500 records", "value": response["fetch"], "unit": "ms"},
