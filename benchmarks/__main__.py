@@ -14,7 +14,7 @@ import time
 
 from benchmarks import broker, goals, report, suites
 from benchmarks.runner import Runner
-from benchmarks.scenarios import CLIENTS, SCENARIOS
+from benchmarks.scenarios import CLIENTS, SCENARIOS, SERVICE
 
 NAMES = list(SCENARIOS) + suites.NAMES
 DEFAULT = list(SCENARIOS) + suites.PUBLISHED
@@ -28,7 +28,7 @@ def main(arguments=None):
     parser.add_argument("--clients", metavar="NAME,...", type=_clients, default=list(CLIENTS), help="clients to run")
     parser.add_argument("--rounds", type=int, default=3, metavar="N")
     parser.add_argument("--seconds", type=float, default=0.8, metavar="S", help="time limit per measurement")
-    parser.add_argument("--minutes", type=float, default=7.5, metavar="M", help="repeat no scenario after this time")
+    parser.add_argument("--minutes", type=float, default=6.5, metavar="M", help="then repeat only service scenarios")
     parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
     parser.add_argument("--smoke", action="store_true", help="one tiny round, to check that the scenarios run")
     parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
@@ -68,7 +68,8 @@ def measure(options, kafka, deadline):
     for number in range(1 if options.smoke else options.rounds):
         for name in options.only:
             began = time.monotonic()
-            if number and (name not in SCENARIOS or began > deadline):
+            # The README's figures get every round: the first one runs on a cold broker.
+            if number and (name not in SCENARIOS or began > deadline and SCENARIOS[name] not in SERVICE):
                 continue
             if name in SCENARIOS:
                 runner.run(SCENARIOS[name], options.clients, number)
