@@ -337,6 +337,7 @@ def test_send_offsets_fails_where_an_earlier_batch_is_of_a_partition_that_was_lo
 def test_commit_waits_for_offsets_that_nobody_has_waited_for(protocol):
     with scripted(protocol) as cluster:
         consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        yield until(lambda: consumer.allocation)
         transaction = yield begun(producer)
         cluster.brokers[0].on("txn_offset_commit", [Error(14), Error(14)])  # COORDINATOR_LOAD_IN_PROGRESS
         sending = transaction.send_offsets(consumer, {"in": {0: 1}})
