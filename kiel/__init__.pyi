@@ -78,6 +78,7 @@ _K = TypeVar("_K", default=bytes)
 
 _Brokers = str | Sequence[str]
 _Data = str | bytes | bytearray | memoryview
+_Header = _Data | Sequence[object] | None  # mypy infers Sequence[object] for a mix of str and bytes
 _Serializer = Callable[[Any], _Data | None] | Serde
 _Time = datetime.datetime | int
 _Start = datetime.datetime | datetime.timedelta | int
@@ -405,7 +406,7 @@ class Producer(_Client):
         key: Any = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
-        headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
+        headers: Mapping[str, _Header] | Iterable[tuple[str, _Header]] | None = None,
     ) -> Future[RecordMetadata]: ...
     def try_produce(
         self,
@@ -414,7 +415,7 @@ class Producer(_Client):
         key: Any = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
-        headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
+        headers: Mapping[str, _Header] | Iterable[tuple[str, _Header]] | None = None,
     ) -> Future[RecordMetadata]: ...
     def produce_many(
         self,
@@ -445,7 +446,7 @@ class Transaction:
         key: Any = None,
         partition: int | None = None,
         timestamp: _Time | None = None,
-        headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
+        headers: Mapping[str, _Header] | Iterable[tuple[str, _Header]] | None = None,
     ) -> Future[RecordMetadata]: ...
     def produce_many(
         self,

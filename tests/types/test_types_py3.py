@@ -23,7 +23,8 @@ def run(module, arguments, cache):
 
 
 def test_a_checker_knows_the_types_of_records_and_finds_mistakes(tmp_path):
-    code, said = run("mypy", ["--config-file", CONFIG, os.path.join(HERE, "program.py")], tmp_path)
+    programs = [os.path.join(HERE, name) for name in ("program.py", "headers_and_records.py")]
+    code, said = run("mypy", ["--config-file", CONFIG] + programs, tmp_path)
     assert code == 0, said
 
 
