@@ -1,0 +1,235 @@
+"""The manual's recipes keep their delivery guarantees through rebalances and crashes, with every group protocol."""
+import asyncio
+import contextlib
+import itertools
+import re
+import sqlite3
+
+import pytest
+
+import kiel
+from kiel.testing import EmbeddedCluster
+from tests.docs import blocks
+from tests.docs.trial import AFTER_COMMIT, BEFORE_COMMIT, HANDLER, PROTOCOLS, Trial, is_in_failed_member, recipe
+from tests.support import virtual_time
+
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
+
+EVERYWHERE = HANDLER, BEFORE_COMMIT, AFTER_COMMIT
+
+
+@pytest.fixture(params=list(PROTOCOLS))
+def trial(request, monkeypatch, logbook):
+    """Return a function that runs a Trial until ``total(cluster)`` is the sum of the amounts, and checks it again."""
+    logbook.addFilter(lambda record: not is_in_failed_member())
+
+    def run(group, topic, program, total, points=(HANDLER, BEFORE_COMMIT), may_raise=(), **options):
+        async def main():
+            with EmbeddedCluster(threaded=False) as cluster:
+                for name in "sums", "euros":
+                    cluster.create_topic(name)
+                trial = Trial(cluster, monkeypatch, request.param, group, topic, program, **options)
+                await trial.run(points, lambda: total(cluster) >= sum(trial.sent), may_raise)
+                assert total(cluster) == sum(trial.sent)
+
+        with virtual_time.installed():
+            asyncio.run(main())
+
+    return run
+
+
+def order(amount):
+    return {"total": amount}
+
+
+async def until_stopped(member, coroutine):
+    """Run a recipe that has no end, and cancel it at shutdown."""
+    tasks = [asyncio.ensure_future(coroutine), asyncio.ensure_future(member.stopping.wait())]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+    with contextlib.suppress(asyncio.CancelledError):
+        await tasks[0]
+
+
+class SqliteStore:
+    """The store that docs/offsets.rst describes, with the page's SQL."""
+
+    CREATE, INSERT, UPDATE = [
+        re.search(r"^    %s .*?;$" % verb, blocks.page("docs/offsets.rst"), re.DOTALL | re.MULTILINE).group()
+        for verb in ("CREATE", "INSERT", "UPDATE")
+    ]
+
+    def __init__(self, database, member):
+        self._database, self._member = database, member
+
+    async def next_offset(self, tp):
+        self._database.execute(self.INSERT, {"topic": tp[0], "partition": tp[1]})
+        query = "SELECT next_offset FROM totals WHERE topic = ? AND partition = ?"
+        (offset,) = self._database.execute(query, tp).fetchone()
+        await asyncio.sleep(0.05)  # the offset may be stale on arrival
+        return offset
+
+    async def add(self, tp, amount, offset):
+        await self._member.wait_for_io()
+        self._database.execute(self.UPDATE, {"topic": tp[0], "partition": tp[1], "amount": amount, "offset": offset})
+
+
+def test_totals_in_a_database_are_exact(trial):
+    async def program(member):
+        names = await member.play(recipe("docs/offsets.rst", "class Totals"))
+        await until_stopped(member, names["Totals"](names["BROKERS"], SqliteStore(database, member)).run())
+
+    def total(cluster):
+        return database.execute("SELECT sum(total) FROM totals").fetchone()[0]
+
+    with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as database:
+        database.execute(SqliteStore.CREATE)
+        trial("totals", "orders", program, total, points=[HANDLER], value=order)
+
+
+@pytest.mark.parametrize(
+    "page, text",
+    [("docs/groups.rst", "while serving"), ("docs/offsets.rst", "commit_offsets()")],
+    ids=["auto commit", "manual commits"],
+)
+def test_consume_loop_loses_nothing(trial, page, text):
+    handled = set()
+
+    async def program(member):
+        def handle(amount):
+            member.work()
+            handled.add(amount)
+
+        await member.play(recipe(page, text), handle=handle)
+
+    trial("billing", "orders", program, lambda _: sum(handled))
+
+
+def test_give_back_loses_nothing(trial):
+    handled, calls = set(), itertools.count(1)
+
+    async def program(member):
+        async def handle(amount):
+            await member.wait_for_io()
+            if next(calls) % 29 == 0:
+                raise IOError("the database is unavailable")
+            handled.add(amount)
+
+        consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", ["events"])
+        await consumer.connect()
+        await member.play(recipe("docs/consuming.rst", "give_back"), consumer=consumer, handle=handle)
+
+    trial("billing", "events", program, lambda _: sum(handled), points=[HANDLER])
+
+
+@pytest.mark.parametrize("text", ["def store_next", "def poll"])
+def test_cancelled_child_tasks_lose_nothing(trial, text):
+    handled, calls = set(), itertools.count(1)
+
+    async def program(member):
+        async def store(amounts):
+            if amounts:
+                await member.wait_for_io()
+                if next(calls) % 7 == 0:
+                    parent.cancel()
+                    await asyncio.sleep(1)
+                handled.update(amounts)
+
+        member.trial.cluster.produce_many("events", [0])
+        topics = ["orders", "events"]
+        consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", topics, max_wait_time=100)
+        await consumer.connect()
+        code = recipe("docs/integration.rst", text)
+        while member:
+            parent = asyncio.ensure_future(member.play(code, consumer=consumer, store=store))
+            try:
+                await asyncio.wait([parent])
+            finally:
+                parent.cancel()
+            if not parent.cancelled():
+                parent.result()
+
+    trial("billing", "orders", program, lambda _: sum(handled), points=[HANDLER])
+
+
+def test_process_loses_nothing(trial):
+    handled = set()
+
+    async def program(member):
+        async def charge(order):
+            await member.wait_for_io()
+            handled.add(order["total"])
+
+        await member.play(recipe("docs/processing.rst", "charge(record"), charge=charge, serve=member.stopping.wait)
+
+    trial("billing", "orders", program, lambda _: sum(handled), value=order)
+
+
+def test_batch_handler_loses_nothing(trial):
+    handled = set()
+
+    async def program(member):
+        class Database:
+            async def insert_many(self, amounts):
+                await member.wait_for_io()
+                handled.update(amounts)
+
+        consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", ["orders"])
+        code = recipe("docs/processing.rst", "batch_size=500")
+        await until_stopped(member, member.play(code, consumer=consumer, database=Database()))
+
+    trial("billing", "orders", program, lambda _: sum(handled), points=[HANDLER])
+
+
+def sum_of(topic):
+    return lambda cluster: sum(cluster.values(topic))
+
+
+def sum_as_work(member):
+    """Return a ``sum`` for recipes that call no other function of the application."""
+
+    def add(numbers):
+        member.work()
+        return sum(numbers)
+
+    return add
+
+
+def test_consume_transform_produce_is_exact(trial):
+    async def program(member):
+        producer = kiel.Producer(member.trial.cluster.brokers, transactional_id=member.name)
+        await producer.connect()
+        code = recipe("docs/transactions.rst", '"sums", ["numbers"]')
+        await member.play(code, producer=producer, sum=sum_as_work(member))
+
+    trial("sums", "numbers", program, sum_of("sums"), EVERYWHERE, may_raise=kiel.FencedError)
+
+
+def test_transactional_process_is_exact(trial):
+    async def program(member):
+        async def exchange(amount):
+            await member.wait_for_io()
+            return amount
+
+        consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "converters", ["dollars"])
+        code = recipe("docs/transactions.rst", "async def convert").replace("converter-1", member.name)
+        await until_stopped(member, member.play(code, consumer=consumer, exchange=exchange))
+
+    trial("converters", "dollars", program, sum_of("euros"), EVERYWHERE, may_raise=kiel.FencedError)
+
+
+def test_one_producer_per_partition_is_exact(trial):
+    async def program(member):
+        names = await member.play(recipe("docs/transactions.rst", "async def add_up"), sum=sum_as_work(member))
+        consumer = kiel.ManagedConsumer(
+            names["BROKERS"], "sums", ["numbers"], autocommit=False, auto_offset_reset="earliest",
+            pre_rebalance_callback=names["before"], post_rebalance_callback=names["after"],
+        )  # fmt: skip
+        await consumer.connect()
+        while member:
+            await names["add_up"](consumer, await consumer.consume_records("numbers"))
+
+    trial("sums", "numbers", program, sum_of("sums"), EVERYWHERE, may_raise=kiel.KielError)
