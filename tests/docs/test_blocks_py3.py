@@ -33,6 +33,7 @@ PLAYED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.
 PLAYED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
 PLAYED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing_py3.py
 PLAYED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
+PLAYED.add(("README.md", "run_until_stopped"))  # by test_readme_service_py3.py
 PLAYED.add(("docs/share_groups.rst", ""))  # by test_share_groups_py3.py
 PLAYED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 PLAYED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py

@@ -1,0 +1,40 @@
+"""The README's Tornado service, run as a process of its own."""
+import asyncio
+import signal
+
+from tornado import httpclient
+
+from tests.docs import blocks
+from tests.docs.web_application import WebApplication
+
+
+def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
+    (code,) = [block for block in blocks.python("README.md") if "run_until_stopped" in block]
+    for topic in "orders", "dlq.billing.orders":
+        kiel_cluster.create_topic(topic)
+    application = WebApplication(code, kiel_cluster.brokers[0])
+
+    async def is_ready():
+        try:
+            return await application.ask("/health/ready") is not None
+        except httpclient.HTTPClientError as error:
+            assert error.code == 503
+            return False
+
+    async def has_billed():
+        return "billed" in application.log()
+
+    async def scene():
+        await application.until(is_ready)
+        assert await application.ask("/health/alive") is not None
+        assert await application.ask("/orders", "item=book") == {"item": "book"}
+        await application.until(has_billed)
+
+    try:
+        asyncio.run(scene())
+        assert application.stop(signal.SIGTERM) == 0
+        lines = [line for line in application.log().splitlines() if not line.startswith("503 GET /health/ready")]
+        assert lines == ["billed: {'item': 'book'}"]
+    finally:
+        application.close()
+    kiel_cluster.wait_until_caught_up("billing", "orders")
