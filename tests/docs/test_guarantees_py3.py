@@ -223,6 +223,8 @@ def test_transactional_process_is_exact(trial):
 
 def test_one_producer_per_partition_is_exact(trial):
     async def program(member):
+        # As before Kafka 2.5, the broker does not learn the member's generation, so only the transactional id fences.
+        member.trial.cluster.set_api_versions("txn_offset_commit", 0, 2)
         names = await member.play(recipe("docs/transactions.rst", "async def add_up"), sum=sum_as_work(member))
         consumer = kiel.ManagedConsumer(
             names["BROKERS"], "sums", ["numbers"], autocommit=False, auto_offset_reset="earliest",
