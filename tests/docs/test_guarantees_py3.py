@@ -208,7 +208,7 @@ def test_consume_transform_produce_is_exact(trial):
     trial("sums", "numbers", program, sum_of("sums"), EVERYWHERE, may_raise=kiel.FencedError)
 
 
-def test_transactional_process_is_exact(trial):
+def test_transactional_process_is_exact(trial, logbook):
     async def program(member):
         async def exchange(amount):
             await member.wait_for_io()
@@ -219,6 +219,8 @@ def test_transactional_process_is_exact(trial):
         await until_stopped(member, member.play(code, consumer=consumer, exchange=exchange))
 
     trial("converters", "dollars", program, sum_of("euros"), EVERYWHERE, may_raise=kiel.FencedError)
+    # A cooperative member keeps committing during a rebalance, so a commit can cross a change of generation.
+    logbook.allow("the group generation is stale")
 
 
 def test_one_producer_per_partition_is_exact(trial):
