@@ -26,7 +26,7 @@ def trial(request, monkeypatch, logbook):
     def run(group, topic, program, total, points=(HANDLER, BEFORE_COMMIT), may_raise=(), **options):
         async def main():
             with EmbeddedCluster(threaded=False) as cluster:
-                for name in "sums", "euros":
+                for name in {"sums", "euros", "events"} - {topic}:
                     cluster.create_topic(name)
                 trial = Trial(cluster, monkeypatch, request.param, group, topic, program, **options)
                 await trial.run(points, lambda: total(cluster) >= sum(trial.sent), may_raise)

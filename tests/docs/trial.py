@@ -14,7 +14,8 @@ import kiel
 from tests.docs import blocks
 from tests.support.relay import Relay
 
-PARTITIONS = 4
+# With one more partition in a second topic, a balanced assignment still gives each of three members one of these.
+PARTITIONS = 6
 SESSION_MS = 1000
 PROTOCOLS = {
     "eager": {},
@@ -264,7 +265,11 @@ class Trial:
                     self._start(name)
             return condition()
 
-        await until(supervise, what)
+        try:
+            await until(supervise, what)
+        except AssertionError as error:
+            state = {name: each.consumer and each.consumer.allocation for name, each in self._running.items()}
+            raise AssertionError("%s; assignments: %r" % (error, state)) from error
 
     async def _settle(self):
         """Wait until the partitions are divided among the running members, and each has handled more records."""
