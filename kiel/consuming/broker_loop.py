@@ -217,6 +217,8 @@ class BrokerLoop(object):
         """A fetch is over, and what it brought is taken in."""
         self.reserved, asked = 0, self._requests.over()
         if isinstance(result, KielError):
+            # The end offsets are unknown until the broker answers again.
+            self._answered_about = -1
             self._requests.session.renew()
             elsewhere = [reader for reader in self.readers if reader.replica is not None]
             if elsewhere:
