@@ -20,8 +20,9 @@ from kiel.consuming.deserializing import RecordDeserializer
 from kiel.consuming.handover import Handover
 from kiel.consuming.iterator import RecordCall, RecordIterator
 from kiel.consuming.partition import APPLICATION
-from kiel.consuming.standalone import Standalone
-from kiel.exc import UsageError
+from kiel.consuming.standalone import LEAST_WAIT_MS, Standalone
+from kiel.exc import DeadlineError, UsageError
+from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 
 log = logging.getLogger(__name__)
@@ -267,14 +268,18 @@ class BaseConsumer(OffsetLookup):
         """
         return RecordIterator(functools.partial(self._start_call, topic, start, 1, as_records))
 
-    def _start_call(self, topic, start, max_records, form, iterator, future):
+    def _consume_until(self, topic, until, max_records=None, form=as_records):
+        """Like ``consume_records``, for a call that an Until bounds or ends."""
+        return self._start_call(topic, None, max_records, form, None, Handover(), until)
+
+    def _start_call(self, topic, start, max_records, form, iterator, future, until=None):
         self.check_usable()
         self._source.check_call(topic, start)
         if max_records is not None and iterator is None:
             settings.whole("max_records", max_records, 1)
-        return self._take(topic, start, max_records, form, iterator, future)
+        return self._take(topic, start, max_records, form, iterator, future, until)
 
-    def _take(self, topic, start, max_records, form, iterator, future):
+    def _take(self, topic, start, max_records, form, iterator, future, until=None):
         """Start the ConsumeCall that resolves `future`, and return that."""
         if topic in self._assignment.calls:
             call = "consume_records() without a topic" if topic is None else "consume() of %s" % topic
@@ -288,9 +293,9 @@ class BaseConsumer(OffsetLookup):
             self.max_bytes, self.skipped, self._slice_clock, self._fetcher, iterator.read_ahead if iterator else 0,
         )  # fmt: skip
         if iterator is None:
-            ConsumeCall(self, self._source, topic, delivery).start(future, start, check)
+            ConsumeCall(self, self._source, topic, delivery).start(future, start, check, until)
         else:
-            RecordCall(self, self._source, topic, delivery, iterator).start(future, start, check)
+            RecordCall(self, self._source, topic, delivery, iterator).start(future, start, check, until)
         return future
 
     # -- acknowledging
@@ -420,6 +425,28 @@ class BaseConsumer(OffsetLookup):
             number: self._fetcher.lag(reader)
             for number, reader in self._fetcher.readers.get(topic, {}).items()
         }
+
+    @futures.public_coroutine
+    def end_offsets(self, topic):
+        """Return a Future of {partition: end offset} for all of the topic's partitions, assigned or not.
+
+        The end offset is the high watermark, or the last stable offset with "read_committed". The call refreshes
+        metadata first, so it includes new partitions. Each of its two requests may wait for a fetch in flight.
+
+        :raises UnknownTopicError: the topic does not appear within `max_wait_time` (at least one second)
+        :raises DeadlineError: a partition's leader does not answer within `api_timeout_ms`
+        """
+        self.check_usable()
+        settings.check_topic(topic)
+        if topic in self.cluster.topics:
+            yield self.cluster.heal()
+        try:
+            partitions = yield self.cluster.topic(topic, max(self.max_wait_time, LEAST_WAIT_MS))
+        except DeadlineError:
+            # No broker has said that the topic is missing.
+            partitions = yield self.cluster.topic(topic, self.api_timeout_ms)
+        found = yield self._find_offsets({(topic, each): LATEST for each in partitions})
+        raise gen.Return({partition: found[topic, partition].offset for _, partition in sorted(found)})
 
     def metrics(self):
         """Return the client's metrics, with per-partition counts under ``consumed``."""

@@ -1,5 +1,6 @@
 """SingleConsumer: all partitions of a topic, for a process that shares them with no other."""
 import datetime
+import functools
 import logging
 
 import six
@@ -9,7 +10,10 @@ from kiel import futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.times import ago, milliseconds
 from kiel.consuming import new_partition_offsets, overrides
+from kiel.consuming.delivery import as_records
+from kiel.consuming.iterator import RecordIterator
 from kiel.consuming.standalone import Standalone
+from kiel.consuming.until import UntilOffsets
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
@@ -63,6 +67,18 @@ class SingleConsumer(BaseConsumer):
         super(SingleConsumer, self).__init__(brokers, auto_offset_reset=auto_offset_reset, **options)
         self.partitions = None if partitions is None else _check_partitions(partitions)
         self._source = _SingleSource(self, self._tasks, self._assignment)
+
+    def records(self, topic, start=None, until=None):
+        """Return an asynchronous iterator over the topic's Records (Python 3). See ``BaseConsumer.records``.
+
+        :param until: ``SingleConsumer.END`` ends the loop at the ``end_offsets`` as of its first step. A dict
+            {partition: offset} ends it before those offsets, and omits other partitions. The next call resumes with
+            the records that follow. If the consumer closes before the end, the loop raises ClosedError.
+        """
+        if until is None:
+            return super(SingleConsumer, self).records(topic, start)
+        start_call = functools.partial(self._start_call, topic, start, 1, as_records)
+        return RecordIterator(start_call, UntilOffsets(self, topic, _check_until(until)))
 
     @overrides.default
     def determine_offsets(self, topic, start=None):
@@ -175,6 +191,19 @@ def _check_partitions(given):
             )
         chosen[topic] = sorted({settings.whole("each number in partitions", number) for number in numbers})
     return chosen
+
+
+def _check_until(until):
+    """Return {partition: offset}, or None for END."""
+    if until == LATEST:
+        return None
+    if not isinstance(until, dict):
+        text = "until must be SingleConsumer.END or {partition: offset}, not %s"
+        raise ConfigurationError(text % settings.describe(until))
+    return {
+        settings.whole("each partition in until", partition): settings.offset("each offset in until", offset)
+        for partition, offset in until.items()
+    }
 
 
 def _name_of(start):

@@ -16,6 +16,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
     from kiel.consuming.starting import Start  # noqa: F401
+    from kiel.consuming.until import Until  # noqa: F401
 
     # A Future, or the seconds to sleep unless the topic changes
     Wait = Union[Future[Any], float]
@@ -41,8 +42,8 @@ class ConsumeCall(object):
         self._delivered = None  # type: Optional[Dict[int, Tuple[int, int]]]
         self._is_running = False
 
-    def start(self, future, start, check):
-        # type: (Any, Start, Optional[Future[Any]]) -> None
+    def start(self, future, start, check, until=None):
+        # type: (Any, Start, Optional[Future[Any]], Optional[Until]) -> None
         """Begin the call, which resolves the Handover `future`. `check` is the running ``check_topic``, if any."""
         assignment = self._assignment
         self._future, self._topic = future, self._requested
@@ -51,7 +52,7 @@ class ConsumeCall(object):
         previous = assignment.last_for_any if self._requested is None else self._requested
         if previous is not None:
             self._acknowledge(previous)
-        self._steps = self._run(start, check)
+        self._steps = self._run(start, check, until)
         self._advance(is_first=True)
 
     def _acknowledge(self, topic):
@@ -62,8 +63,8 @@ class ConsumeCall(object):
             assignment.last_for_any = None
         self._consumer.acknowledge(topic)
 
-    def _run(self, start, check):
-        # type: (Start, Optional[Future[Any]]) -> Iterator[Wait]
+    def _run(self, start, check, until):
+        # type: (Start, Optional[Future[Any]], Optional[Until]) -> Iterator[Wait]
         requested, source, fetcher, delivery = self._requested, self._source, self._fetcher, self.delivery
         is_first = requested not in self._assignment.begun
         awaited = Awaited(self._readers, lambda: source.has_assignment) if is_first else None
@@ -78,6 +79,10 @@ class ConsumeCall(object):
                 yield wait.deadline - clock.now()
                 return
             check.result()
+        # This precedes the first fetch, because a lookup would wait behind that request's long poll.
+        for lookup in () if until is None else until.prepare():
+            yield lookup
+        fetcher.read_until(requested, until)
         preparing = source.prepare(requested, start, wait.deadline)
         if preparing is not None:
             yield preparing
@@ -100,10 +105,14 @@ class ConsumeCall(object):
                 break
             if delivery.error is not None:
                 raise delivery.error
+            if until is not None and until.ends_call(delivery):
+                break
             remaining = wait.remaining()
             if has_records:
                 yield NEXT_ITERATION
             elif remaining <= 0:
+                if until is not None:
+                    until.timed_out()
                 break
             else:
                 yield remaining

@@ -72,6 +72,7 @@ class Fetcher(object):
         self._absences = DeletionTracker()  # of topics
         self.end_offsets = EndOffsets(client, tasks, self)
         self._topic_ids = {}
+        self._untils = {}  # {topic: the Until of its last call, if that had one}
 
     def start(self):
         self._client.cluster.on_change.append(self._metadata_changed)
@@ -101,6 +102,8 @@ class Fetcher(object):
                 reader.seek_by(reset)
             else:
                 reader.seek(offset)
+            if topic in self._untils:
+                reader.set_limit(self._untils[topic].limit(partition))
             reader.watcher = self.changed
         if not is_in_order:
             self.readers[topic] = collections.OrderedDict(sorted(held.items()))
@@ -118,6 +121,21 @@ class Fetcher(object):
             self._ready.look_at(reader)
             self._give_to(None, reader)
             self._leaderless.discard(reader)
+
+    def read_until(self, topic, until):
+        """Bound the topic's readers by an Until, or remove their limits if that is None."""
+        if self._untils.get(topic) is not until:
+            self._untils[topic] = until
+            if until is None:
+                del self._untils[topic]
+            self.apply_limits(topic)
+
+    def apply_limits(self, topic):
+        until = self._untils.get(topic)
+        for partition, reader in self.readers.get(topic, {}).items():
+            reader.set_limit(None if until is None else until.limit(partition))
+        self.wake()
+        self.bells.ring(topic)
 
     def set_read_committed(self, forced):
         """Force read_committed, or return to the configured level. A change discards buffered and in-flight fetches."""

@@ -18,6 +18,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     from kiel.consuming.delivery import Delivery  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
+    from kiel.consuming.until import UntilOffsets  # noqa: F401
 
 # More would outlive the garbage collector's youngest generation, and cost more than they save.
 MAX_READ_AHEAD = 64
@@ -70,14 +71,14 @@ class Cursor(object):
 
 
 class RecordIterator(object):
-    """An asynchronous iterator over Records, which ends when the consumer is closed.
+    """An asynchronous iterator over Records, which ends at `until`, or without that when the consumer is closed.
 
-    :param start_call: starts a RecordCall for this iterator and a Future
+    :param start_call: starts a RecordCall for this iterator, a Future and `until`
     """
 
-    def __init__(self, start_call):
-        # type: (Callable[[RecordIterator, Handover], object]) -> None
-        self._start_call = start_call
+    def __init__(self, start_call, until=None):
+        # type: (Callable[[RecordIterator, Handover, Optional[UntilOffsets]], object], Optional[UntilOffsets]) -> None
+        self._start_call, self.until = start_call, until
         self._cursor = None  # type: Optional[Cursor]
         self.slice_end = float("-inf")
         self._count = self._previous_count = 0  # records delivered in this time slice, and in the one before
@@ -105,9 +106,15 @@ class RecordIterator(object):
         self._cursor = None
         try:
             if not future.done():
-                self._start_call(self, future)
+                self._start_call(self, future, self.until)
         except Exception as error:  # an override of check_topic may raise anything
-            _fail(future, error)
+            self.fail(future, error)
+
+    def fail(self, future, error):
+        # type: (Future[Any], Exception) -> None
+        """Raise `error` from `future`. A bounded loop raises ClosedError too, or it would appear to be complete."""
+        is_end = isinstance(error, ClosedError) and self.until is None
+        future.set_exception(StopAsyncIteration() if is_end else error)  # noqa: F821
 
     @property
     def read_ahead(self):
@@ -142,15 +149,12 @@ class RecordCall(ConsumeCall):
     def _resolve(self, future, error):
         # type: (Future[Any], Optional[Exception]) -> None
         if error is not None:
-            _fail(future, error)
+            self._iterator.fail(future, error)
         elif self.delivery.values:
             record = self.delivery.values[0]
             future.set_result(record)
             self._iterator.continue_at(self._assignment, self._assignment.reader((record.topic, record.partition)))
+        elif self._iterator.until is not None and self._iterator.until.is_reached:
+            future.set_exception(StopAsyncIteration())  # noqa: F821
         else:
             self._consumer.loop.add_callback(self._iterator.request, future)
-
-
-def _fail(future, error):
-    # type: (Future[Any], Exception) -> None
-    future.set_exception(StopAsyncIteration() if isinstance(error, ClosedError) else error)  # noqa: F821

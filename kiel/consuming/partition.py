@@ -25,8 +25,8 @@ TIMESTAMP_TYPES = ("create", "append")
 # What PartitionReader.peek gives while there is work before the next records: look at the clock, then go on.
 WORKING = object()
 
-# Why a partition is paused: by pause(), or because the buffer of process() is full
-APPLICATION, BACKPRESSURE = "application", "backpressure"
+# Why a partition is paused: by pause(), because the buffer of process() is full, or because it is at its limit
+APPLICATION, BACKPRESSURE, LIMIT = "application", "backpressure", "limit"
 
 # What a batch that can't be read here ends in
 UNREADABLE = (MissingDependencyError, ProtocolError, UnsupportedCodecError, UnsupportedVersionError)
@@ -75,13 +75,14 @@ class Chunk(object):
 class Piece(object):
     """Some consecutive records of one batch or run as columns; those before ``start`` are taken already.
 
-    ``ahead`` has the Records from ``start`` on that ``deserializer`` has already decoded, last first.
+    ``ahead`` has the Records from ``start`` on that ``deserializer`` has already decoded, last first. The
+    records from ``stop`` on are beyond the reader's limit.
     """
 
-    __slots__ = ("batch", "columns", "start", "ahead", "deserializer")
+    __slots__ = ("batch", "columns", "start", "stop", "ahead", "deserializer")
 
-    def __init__(self, batch, columns, start):
-        self.batch, self.columns, self.start = batch, columns, start
+    def __init__(self, batch, columns, start, stop):
+        self.batch, self.columns, self.start, self.stop = batch, columns, start, stop
         self.ahead, self.deserializer = [], None
 
     def offsets(self, start, count):
@@ -93,7 +94,7 @@ class Piece(object):
         return self.columns.offsets[start : start + count]
 
     def __len__(self):
-        return self.columns.count - self.start
+        return self.stop - self.start
 
     @property
     def timestamp_type(self):
@@ -145,6 +146,7 @@ class PartitionReader(object):
     decompressed size of the batch being read, which `open_batches` accounts for, and ``piece`` its current Piece.
     Nothing is fetched while it ``is_starting``: the application may still choose its position. ``origin`` is the
     position after the last seek, and ``reset_from`` the out-of-range offset that a pending ``reset`` replaces.
+    ``limit`` is the offset before which delivery stops, or None.
     """
 
     buffered, error, not_before = _watched("_buffered"), _watched("_error"), _watched("_not_before")
@@ -160,7 +162,7 @@ class PartitionReader(object):
         self.replica, self.replica_until = None, 0
         self.leader_epoch = self.fetched_epoch = UNKNOWN
         self.in_doubt, self.behind_since = False, None
-        self.position = self.origin = None
+        self.position = self.origin = self.limit = None
         self.is_starting = False
         self.fetch_offset = None
         self.reset = self.reset_from = None
@@ -191,6 +193,21 @@ class PartitionReader(object):
         self.paused_by = self.paused_by | {reason} if paused else self.paused_by - {reason}
         self.paused = bool(self.paused_by)
 
+    def set_limit(self, limit):
+        """Deliver only the records before this offset. None removes the limit."""
+        if limit != self.limit:
+            self.limit = limit
+            self.release_batch()
+            self._pause_at_limit()
+
+    def _pause_at_limit(self):
+        """Return whether it is at its limit. It then frees its buffer for the partitions that are not."""
+        is_at_limit = self.limit is not None and self.position is not None and self.position >= self.limit
+        if is_at_limit != (LIMIT in self.paused_by):
+            self.set_paused(LIMIT, is_at_limit)
+            self._drop()
+        return is_at_limit
+
     def seek(self, offset, epoch=None):
         """Go on at `offset`; what was fetched is dropped, and the error that was there.
 
@@ -210,6 +227,7 @@ class PartitionReader(object):
         self._error, self._not_before = None, 0
         self.failures, self.failing_since = 0, None
         self._drop()
+        self._pause_at_limit()
 
     def _drop(self):
         self.drop_buffer()
@@ -309,6 +327,8 @@ class PartitionReader(object):
                 if len(self.piece):
                     return self.piece
                 self.piece = None
+            if self.limit is not None and self._pause_at_limit():
+                return None
             if self._steps is None:
                 if not self._chunks:
                     return None
@@ -363,8 +383,13 @@ class PartitionReader(object):
                     yield WORKING
                     continue
                 start = columns.find(self.position)
-                if start < columns.count:
-                    yield Piece(batch, columns, start)
+                stop = columns.count if self.limit is None else columns.find(self.limit)
+                if start < stop:
+                    yield Piece(batch, columns, start, stop)
+                if stop < columns.count:
+                    # No record remains before the limit. The next peek() discards this generator.
+                    self._pass(self.limit, batch.leader_epoch)
+                    yield WORKING
             if batch.next_offset > self.position:
                 self._pass(batch.next_offset, batch.leader_epoch)
             if self.open_bytes:

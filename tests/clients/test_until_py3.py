@@ -1,0 +1,163 @@
+"""end_offsets() and records(until=)."""
+import asyncio
+
+import pytest
+
+import kiel
+from tests.clients.test_consumer_py3 import run
+from tests.support.batches import batch, empty
+from tests.support.transactional import scripted
+
+BEGINNING, END = kiel.SingleConsumer.BEGINNING, kiel.SingleConsumer.END
+
+# A loop that ends only when a call times out would exceed the limit of run().
+PATIENT = {"max_wait_time": 200000}
+
+
+async def read(consumer, topic="events", until=END):
+    return [each.value async for each in consumer.records(topic, BEGINNING, until)]
+
+
+def test_empty_partitions_end_immediately(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers, **PATIENT) as consumer:
+            cluster.produce_many("parts", [1, 2], partition=1)
+            assert await consumer.end_offsets("parts") == {0: 0, 1: 2}
+            assert await read(consumer) == []
+            assert await read(consumer, "parts") == [1, 2]
+
+    run(main())
+
+
+def test_later_records_are_left_for_the_next_call(cluster):
+    async def main():
+        cluster.produce_many("events", range(300))
+        async with kiel.SingleConsumer(cluster.brokers) as consumer, kiel.Producer(cluster.brokers) as producer:
+            seen = []
+            async for record in consumer.records("events", BEGINNING, END):
+                seen.append(record.value)
+                if record.value % 100 == 0:
+                    await producer.produce("events", "later")
+            assert seen == list(range(300))
+            assert consumer.acknowledged == consumer.offsets == {"events": {0: 300}}
+            assert consumer.paused("events") == []
+            assert await consumer.consume("events") == ["later"] * 3
+
+    run(main())
+
+
+@pytest.mark.parametrize("end", [0, 1, 70, 199, 200])
+def test_end_inside_a_batch_bounds_read_ahead(cluster, end):
+    decoded = []
+
+    def deserializer(data):
+        decoded.append(int(data))
+        return int(data)
+
+    async def main():
+        cluster.produce_many("parts", range(200), partition=0)
+        cluster.produce("parts", 200, partition=1)
+        async with kiel.SingleConsumer(cluster.brokers, deserializer=deserializer) as consumer:
+            assert await read(consumer, "parts", {0: end}) == decoded == list(range(end))
+            assert consumer.acknowledged.get("parts", {}).get(0, 0) == end
+            assert sorted(await read(consumer, "parts")) == list(range(end, 201))
+
+    run(main())
+
+
+def test_bound_applies_to_records_that_an_earlier_loop_read_ahead(cluster):
+    async def main():
+        cluster.produce_many("events", range(200))
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            async for record in consumer.records("events", BEGINNING, END):
+                if record.value == 100:
+                    break
+            assert await read(consumer, until={0: 103}) == [101, 102]
+            consumer.seek("events", 0, 99)
+            assert await read(consumer, until={0: 103}) == [99, 100, 101, 102]
+            assert await consumer.consume("events") == list(range(103, 200))
+
+    run(main())
+
+
+@pytest.mark.parametrize("until, rest", [({0: 3}, [2]), (END, [])])
+def test_compaction_gap_at_the_end(until, rest):
+    async def main():
+        with scripted() as cluster:
+            for data in batch([b"1"]), empty(4), batch([b"2"]), empty(2):
+                cluster.append("t", 0, data)
+            async with kiel.SingleConsumer(cluster.addresses, **PATIENT) as consumer:
+                assert await read(consumer, "t", until) + rest == [1, 2]
+                assert consumer.position("t", 0) >= (9 if until == END else 3)
+
+    run(main())
+
+
+def test_trailing_marker_aborted_and_open_transactions(cluster):
+    async def main():
+        consumer = kiel.SingleConsumer(cluster.brokers, isolation_level="read_committed", **PATIENT)
+        async with consumer, kiel.Producer(cluster.brokers, transactional_id="id") as producer:
+            for value, outcome in ("committed", "commit"), ("aborted", "abort"), ("open", None):
+                transaction = await producer.transaction().begin()
+                await transaction.produce("events", value)
+                if outcome:
+                    await getattr(transaction, outcome)()
+            assert await consumer.end_offsets("events") == {0: 4}
+            assert await read(consumer) == ["committed"]
+
+    run(main())
+
+
+def test_retention_passes_the_end(cluster, logbook):
+    async def main():
+        cluster.produce_many("events", range(5))
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            records = consumer.records("events", BEGINNING, END)
+            assert (await records.__anext__()).value == 0
+            cluster.produce_many("events", range(5, 10))
+            cluster.delete_records("events", 0, 8)
+            consumer.seek("events", 0, 1)  # discards the prefetched records
+            assert [each async for each in records] == []
+            assert await consumer.consume("events") == [8, 9]
+
+    run(main())
+    logbook.expect("out of range")
+
+
+def test_recreated_topic_lowers_the_end(cluster, logbook):
+    async def main():
+        cluster.produce_many("events", range(5))
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            records = consumer.records("events", BEGINNING, END)
+            await records.__anext__()
+            cluster.delete_topic("events")
+            cluster.create_topic("events")
+            cluster.produce("events", "new")
+            await consumer.end_offsets("events")
+            assert [each.value async for each in records] == ["new"]
+
+    run(main())
+
+
+def test_close_does_not_look_like_the_end(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            reading = asyncio.ensure_future(read(consumer, until={0: 1}))
+            await asyncio.sleep(0)
+        with pytest.raises(kiel.ClosedError):
+            await reading
+
+    run(main())
+
+
+def test_invalid_arguments(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            for until in BEGINNING, 5, "end", {0: -1}, {"0": 1}:
+                with pytest.raises(kiel.ConfigurationError, match="until"):
+                    consumer.records("events", until=until)
+            for call in consumer.end_offsets("missing"), read(consumer, "missing"):
+                with pytest.raises(kiel.UnknownTopicError):
+                    await call
+
+    run(main())
