@@ -106,9 +106,7 @@ async def dead_letters(brokers, topic):
     """{why they were given up: the numbers of these orders}"""
     name, found = "dlq.%s.%s" % (GROUP, topic), collections.defaultdict(list)
     async with kiel.SingleConsumer(brokers) as consumer:
-        records = await consumer.consume_records(name, start=consumer.BEGINNING)
-        while any(consumer.lag(name).values()):
-            records += await consumer.consume_records(name)
+        records = [each async for each in consumer.records(name, start=consumer.BEGINNING, until=consumer.END)]
     for record in records:
         headers = {key: value.decode() for key, value in record.headers}
         why = "attempt %(__dlq.errors.delivery.count)s, %(__dlq.errors.message)s" % headers

@@ -14,12 +14,13 @@ def rates(brokers, topic, is_over):
         consumer = kiel.SingleConsumer(brokers, deserializer=deserializer)
         yield consumer.connect()
         try:
+            ends = yield consumer.end_offsets(topic)
             count, began = 0, time.time()
             while not is_over():
                 count += len((yield consumer.consume(topic, start=consumer.BEGINNING)))
                 seconds = time.time() - began
-                # A partition's lag is None until its first fetch returns.
-                if set(consumer.lag(topic).values()) == {0}:
+                positions = consumer.offsets[topic]
+                if all(positions.get(partition, -1) >= end for partition, end in ends.items()):
                     measured.append((name, count, seconds, count / seconds))
                     break
         finally:

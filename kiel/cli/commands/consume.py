@@ -6,7 +6,7 @@ import argparse
 import contextlib
 import logging
 import sys
-from typing import Any, Dict, List, Optional
+from typing import Any, Dict, List
 
 from kiel import Admin, ManagedConsumer, SingleConsumer, settings
 from kiel.cli import options
@@ -153,9 +153,7 @@ class ConsumeCommand:
 
     async def _print(self, reader: RangeReader, printer: Printer) -> None:
         while not (reader.is_over or self._has_nothing_to_read or self._left == 0):
-            data = await self._values(reader) if self._takes_values else None
-            if data is None:
-                data = await self._records(reader)
+            data = await (self._values(reader) if self._takes_values else self._records(reader))
             try:
                 if data:
                     await printer.write(data)
@@ -166,10 +164,8 @@ class ConsumeCommand:
                 if printer.is_done:
                     reader.handled(self._unhandled)
 
-    async def _values(self, reader: RangeReader) -> Optional[bytes]:
+    async def _values(self, reader: RangeReader) -> bytes:
         values = await reader.values(self._left)
-        if values is None:
-            return None
         if self._left is not None:
             self._left -= len(values)
         return formats.lines(values, self._show)

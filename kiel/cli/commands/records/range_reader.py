@@ -11,13 +11,12 @@ from kiel.cli.commands.records import offset_bounds
 from kiel.cli.commands.records.offset_bounds import BEGINNING, END, OffsetBound
 from kiel.clients.lookup import OffsetLookup
 from kiel.clients.times import milliseconds
+from kiel.consuming.delivery import as_values
+from kiel.consuming.until import UntilOffsets
 from kiel.exc import UsageError
 
-# How often a bounded read checks its position, because the last offset may never be delivered as a record.
+# The max_wait_time of a bounded read, which keeps its last fetch and its shutdown short.
 LOOK_MS = 100
-
-# Within this distance of an end offset, each record's offset is checked.
-NEAR = 1000
 
 
 class OffsetRange(NamedTuple):
@@ -158,69 +157,34 @@ class RangeReader:
 
     def __init__(self, consumer: Any, topic: str, ends: Optional[Mapping[int, int]] = None) -> None:
         self._consumer, self._topic, self._ends = consumer, topic, ends
-        self._beyond: List[Record] = []
+        self._until = None if ends is None else UntilOffsets(consumer, topic, dict(ends))
 
     @property
     def is_over(self) -> bool:
-        """Whether all partitions have reached their end. This uses positions, as not every offset holds a record."""
-        if self._ends is None:
-            return False
-        numbers, positions = self._consumer.allocation.get(self._topic, ()), self._positions()
-        return bool(numbers) and all(positions.get(number, -1) >= self._end(number) for number in numbers)
+        """Whether all partitions have reached their end. A group member first waits for its assignment."""
+        return self._until is not None and self._until.is_reached and bool(self._assigned())
 
     @property
     def unassigned(self) -> List[int]:
         """The partitions of a bounded range that this consumer does not own."""
-        return sorted(set(self._ends or ()).difference(self._consumer.allocation.get(self._topic, ())))
+        return sorted(set(self._ends or ()).difference(self._assigned()))
 
-    def _positions(self) -> Dict[int, int]:
-        positions: Dict[int, int] = self._consumer.offsets.get(self._topic, {})
-        return positions
+    def _assigned(self) -> Sequence[int]:
+        return self._consumer.allocation.get(self._topic, ())
 
-    def _end(self, number: int) -> int:
-        """Return the end offset. A partition that was added later has no records in the range."""
-        return 0 if self._ends is None else self._ends.get(number, 0)
-
-    async def values(self, most: Optional[int] = None) -> Optional[List[Optional[bytes]]]:
-        """Return only the next values, in half the time, or None if ``records`` is needed to check the offsets."""
-        if self._ends is not None:
-            left = [self._end(number) - offset for number, offset in self._positions().items()]
-            # A partition never has more records than offsets. Overshooting because of offset gaps is detected below.
-            remaining = min((each for each in left if each > 0), default=0)
-            if remaining < NEAR:
-                return None
-            most = remaining if most is None else min(most, remaining)
-        values: List[Optional[bytes]] = await self._consumer.consume(self._topic, max_records=most)
-        if self._is_past_end():
-            self._consumer.give_back(self._topic)
-            return None
-        return values
+    async def values(self, most: Optional[int] = None) -> List[Optional[bytes]]:
+        """Like ``records``, but return only the values, in half the time."""
+        return await self._consumer._consume_until(self._topic, self._until, most, as_values)
 
     async def records(self, most: Optional[int] = None) -> List[Record]:
         """Return up to `most` records, or an empty list if none arrive in time."""
-        records: List[Record] = await self._consumer.consume_records(self._topic, max_records=most)
-        if self._is_past_end():
-            self._beyond = [each for each in records if each.offset >= self._end(each.partition)]
-            records = [each for each in records if each.offset < self._end(each.partition)]
-        return records
-
-    def _is_past_end(self) -> bool:
-        """Whether any partition's position is past its end offset."""
-        if self._ends is None:
-            return False
-        return any(offset > self._end(number) for number, offset in self._positions().items())
+        return await self._consumer._consume_until(self._topic, self._until, most)
 
     def handled(self, unhandled: Sequence[Record] = ()) -> None:
-        """Acknowledge the last batch, rewinding to any records that are `unhandled` or past the end."""
+        """Acknowledge the last batch, rewinding to any records that are `unhandled`."""
         again: Dict[int, int] = {}
-        for record in [*self._beyond, *unhandled]:
+        for record in unhandled:
             again[record.partition] = min(again.get(record.partition, record.offset), record.offset)
-        self._beyond = []
-        held = self._consumer.allocation.get(self._topic, ())
-        for number in set(again).intersection(held):
+        for number in set(again).intersection(self._assigned() if again else ()):
             self._consumer.seek(self._topic, number, again[number])
         self._consumer.acknowledge(self._topic)
-        if self._ends is not None:
-            done = [number for number, offset in self._positions().items() if offset >= self._end(number)]
-            if done:
-                self._consumer.pause(self._topic, done)
