@@ -40,7 +40,7 @@ def extensions():
 
 # What Python 2.7 can't read
 PYTHON3 = ["kiel.clients.admin", "kiel.clients.processing", "kiel.cli.commands", "kiel.cli.commands.*"]
-PYTHON3 += ["kiel.clients.share", "kiel.share"]
+PYTHON3 += ["kiel.clients.blocking", "kiel.clients.share", "kiel.clients.table", "kiel.share"]
 PYTHON3 += ["kiel.processing", "kiel.schemas", "kiel.schemas.*", "kiel.web", "kiel.web.*"]
 
 PROMETHEUS = ["prometheus-client>=0.17; python_version >= '3'"]

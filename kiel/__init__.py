@@ -20,10 +20,12 @@ if six.PY2:
         Acl,
         Admin,
         Attempt,
+        BlockingProducer,
         Message,
         ProcessingEvent,
         ShareConsumer,
         ShareRecord,
+        Table,
         current_attempt,
         run_until_stopped,
     )
@@ -31,7 +33,7 @@ if six.PY2:
 
 __all__ = ["Acl", "Admin", "GroupedConsumer", "ManagedConsumer", "Message", "PartitionAllocator", "ProcessingEvent"]
 __all__ += ["Producer", "Record", "RecordMetadata", "SingleConsumer", "Transaction", "naive_allocator"]
-__all__ += ["ShareConsumer", "ShareRecord"]
+__all__ += ["BlockingProducer", "ShareConsumer", "ShareRecord", "Table"]
 __all__ += ["Attempt", "current_attempt", "run_until_stopped", "steady_allocator"] + _protocols + _errors
 
 
@@ -47,6 +49,10 @@ def __getattr__(name):
         import kiel.processing.current_attempt as module
     elif name in ("ShareConsumer", "ShareRecord"):
         import kiel.clients.share as module
+    elif name == "Table":
+        import kiel.clients.table as module
+    elif name == "BlockingProducer":
+        import kiel.clients.blocking as module
     elif name == "Message":
         import kiel.processing.output_records as module
     elif name == "ProcessingEvent":

@@ -1,9 +1,10 @@
 """The types of what kiel shows its users. (A null value is None, whatever the deserializer gives.)"""
+import concurrent.futures
 import datetime
 import re
 import ssl
 from asyncio import Future
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from types import TracebackType
 from typing import Any, ClassVar, Generic, Literal, NamedTuple, TypedDict, overload
@@ -75,6 +76,7 @@ __version__: str
 
 _V = TypeVar("_V", default=Any)
 _K = TypeVar("_K", default=bytes)
+_TableKey = TypeVar("_TableKey", default=str)
 
 _Brokers = str | Sequence[str]
 _Data = str | bytes | bytearray | memoryview
@@ -207,6 +209,7 @@ class _BaseConsumer(_Client, Generic[_V, _K]):
     def resume(self, topic: str, partitions: Iterable[int] | None = None) -> None: ...
     def paused(self, topic: str) -> list[int]: ...
     def lag(self, topic: str) -> dict[int, int | None]: ...
+    def end_offsets(self, topic: str) -> Future[dict[int, int]]: ...
     def offsets_for_times(
         self, times: Mapping[str, Mapping[int, _Time]]
     ) -> Future[dict[str, dict[int, _OffsetAndTimestamp | None]]]: ...
@@ -223,6 +226,9 @@ class SingleConsumer(_BaseConsumer[_V, _K]):
         partitions: Mapping[str, Collection[int]] | None = None,
         **options: Unpack[_ConsumerSettings[_V, _K]],
     ) -> None: ...
+    def records(
+        self, topic: str, start: _Start | None = None, until: int | dict[int, int] | None = None
+    ) -> AsyncIterator[Record[_V, _K]]: ...
 
 class _GroupConsumer(_BaseConsumer[_V, _K]):
     group_name: str
@@ -467,6 +473,78 @@ class Transaction:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...
+
+class _TableSettings(_ClientSettings, total=False):
+    max_wait_time: float
+    min_bytes: int
+    max_bytes: int
+    prefetch_bytes: int
+    max_decompressed_bytes: int
+    rack: str | None
+
+class Table(Mapping[_TableKey, _V], Generic[_TableKey, _V]):
+    topic: str
+    load_timeout_ms: float
+    on_change: Callable[[_TableKey, _V | None, _V | None], object] | None
+    client: SingleConsumer[_V, Any]
+    def __init__(
+        self,
+        brokers: _Brokers,
+        topic: str,
+        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None = None,
+        key_deserializer: Callable[[bytes], Awaitable[_TableKey]] | Callable[[bytes], _TableKey] | None = None,
+        on_change: Callable[[_TableKey, _V | None, _V | None], object] | None = None,
+        load_timeout_ms: float = 300000,
+        isolation_level: Literal["read_uncommitted", "read_committed"] = "read_committed",
+        **options: Unpack[_TableSettings],
+    ) -> None: ...
+    def __getitem__(self, key: _TableKey) -> _V: ...
+    def __iter__(self) -> Iterator[_TableKey]: ...
+    def __len__(self) -> int: ...
+    async def connect(self) -> None: ...
+    async def wait_for(self, sent: RecordMetadata, timeout_ms: float = 30000) -> None: ...
+    async def catch_up(self, timeout_ms: float = 30000) -> None: ...
+    def close(self, timeout_ms: float = 30000) -> Future[None]: ...
+    def health(self) -> dict[str, Any]: ...
+    def metrics(self) -> dict[str, Any]: ...
+    async def __aenter__(self) -> Self: ...
+    async def __aexit__(self, *exc_info: object) -> None: ...
+
+class _BlockingSettings(_ClientSettings, total=False):
+    serializer: _Serializer | None
+    key_serializer: _Serializer | None
+    key_maker: Callable[[Any], Any] | None
+    partitioner: Callable[[Any, list[int]], int] | Literal["murmur2_random", "consistent_random"] | None
+    batch_size: int | None
+    batch_bytes: int
+    linger_ms: float
+    compression: Literal["gzip", "snappy", "lz4", "zstd"] | int | None
+    compression_level: int | None
+    required_acks: Literal["all", -1, 0, 1]
+    ack_timeout: int
+    delivery_timeout_ms: float
+    buffer_bytes: int
+    max_request_bytes: int
+    enable_idempotence: bool | None
+    metadata_max_idle_ms: float
+    partitioner_availability_timeout_ms: float
+    max_in_flight_requests: int
+
+class BlockingProducer:
+    def __init__(self, brokers: _Brokers, **options: Unpack[_BlockingSettings]) -> None: ...
+    def produce(
+        self,
+        topic: str,
+        message: Any,
+        key: Any = None,
+        partition: int | None = None,
+        timestamp: _Time | None = None,
+        headers: Mapping[str, _Data | None] | Iterable[tuple[str, _Data | None]] | None = None,
+    ) -> concurrent.futures.Future[RecordMetadata]: ...
+    def flush(self, timeout_ms: float | None = None) -> None: ...
+    def close(self, timeout_ms: float = 30000) -> None: ...
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *exc_info: object) -> None: ...
 
 class ShareConsumer(_Client):
     group_name: str

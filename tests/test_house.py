@@ -31,6 +31,7 @@ GROUND |= {"__version__", "tracing", "callbacks", "serde", "config_files", "sign
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", "web")
+PYTHON3 += (os.path.join("clients", "blocking"), os.path.join("clients", "table"))
 IMPURE = {"tornado", "asyncio", "socket", "select", "threading", "time", "random"}
 
 

@@ -16,6 +16,7 @@ CLIENTS = [
 ]
 if six.PY3:
     CLIENTS += [kiel.Admin("localhost"), kiel.ShareConsumer("localhost", "g", ["t"])]
+    CLIENTS += [kiel.BlockingProducer("localhost")]
 
 
 def documented():

@@ -41,3 +41,11 @@ class ShareConsumer(_Python3):
 
 class ShareRecord(_Python3):
     """See kiel.share.record_decoder."""
+
+
+class Table(_Python3):
+    """See kiel.clients.table."""
+
+
+class BlockingProducer(_Python3):
+    """See kiel.clients.blocking."""

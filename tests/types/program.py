@@ -63,3 +63,23 @@ async def typed_values(registry: Registry) -> None:
     validated = kiel.SingleConsumer("localhost", deserializer=JsonSchema(registry, "{}", Order))
     assert_type(await validated.consume("orders"), list[Order])
     assert_type(await kiel.SingleConsumer("localhost", deserializer=Avro(registry)).consume("orders"), list[Any])
+
+
+async def tables(sent: kiel.RecordMetadata) -> None:
+    async with kiel.Table("localhost", "orders", Json(Order)) as orders:
+        assert_type(orders["first"], Order)
+        assert_type(orders.get("first"), Order | None)
+        await orders.wait_for(sent)
+        orders["first"] = Order(1)  # type: ignore[index]
+    assert_type(dict(kiel.Table("localhost", "names", bytes.decode, key_deserializer=int)), dict[int, str])
+    assert_type(kiel.Table("localhost", "prices")["tea"], Any)
+    kiel.Table("localhost", "prices", on_error="raise")  # type: ignore[call-arg]
+    consumer = kiel.SingleConsumer("localhost", deserializer=int)
+    async for record in consumer.records("numbers", until=await consumer.end_offsets("numbers")):
+        assert_type(record.value, int)
+
+
+def blocking() -> None:
+    with kiel.BlockingProducer("localhost", linger_ms=5) as producer:
+        assert_type(producer.produce("events", 1).result(), kiel.RecordMetadata)
+    kiel.BlockingProducer("localhost", transactional_id="one")  # type: ignore[call-arg]

@@ -1,0 +1,250 @@
+"""Runs one process's Producer on a private event loop, and passes records to it from other threads."""
+from __future__ import annotations
+
+import asyncio
+import collections
+import concurrent.futures
+import contextvars
+import functools
+import logging
+import os
+import random
+import threading
+from typing import Any, Callable, Deque, Dict, NamedTuple, Optional, Tuple
+
+from tornado.ioloop import IOLoop
+
+from kiel import backoff, clock, futures
+from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.exc import BufferFullError, ClosedError, DeadlineError, NoBrokersError, ProduceError, UsageError
+
+log = logging.getLogger(__package__)
+
+# How long the thread may take to release its sockets after the timeout of close()
+OVERRUN_SECONDS = 2.0
+
+# Records passed to the Producer per event-loop iteration
+RECORDS_AT_A_TIME = 200
+
+
+class _RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # generic at run time from Python 3.9
+    """Cannot be cancelled, and raises in a forked child, where nothing would resolve it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._pid = os.getpid()
+        self.set_running_or_notify_cancel()
+
+    def result(self, timeout: Optional[float] = None) -> Any:
+        self._check_process()
+        return super().result(timeout)
+
+    def exception(self, timeout: Optional[float] = None) -> Optional[BaseException]:
+        self._check_process()
+        return super().exception(timeout)
+
+    def _check_process(self) -> None:
+        if self._pid != os.getpid() and not self.done():
+            raise UsageError("this record was produced before a fork; only the parent process gets its result")
+
+
+class _Queued(NamedTuple):
+    arguments: Tuple[Any, ...]
+    future: _RecordFuture
+    deadline: float
+    context: contextvars.Context  # the caller's, for tracing
+
+
+class _Executor(concurrent.futures.ThreadPoolExecutor):
+    """Python stops executors before ``atexit``, when the last flush may still need DNS or SCRAM."""
+
+    def submit(self, function: Callable[..., Any], *arguments: Any) -> Any:  # type: ignore[override]
+        try:
+            return super().submit(function, *arguments)
+        except RuntimeError:
+            future: concurrent.futures.Future[Any] = concurrent.futures.Future()
+            try:
+                future.set_result(function(*arguments))
+            except Exception as error:  # the caller raises it
+                future.set_exception(error)
+            return future
+
+
+class ProducerThread:
+    """Owns `producer`, which is not connected yet. The thread starts with the first record."""
+
+    def __init__(self, producer: Any) -> None:
+        self.pid, self._producer = os.getpid(), producer
+        self._thread = threading.Thread(target=self._run, name="kiel-producer", daemon=True)
+        # Guards the attributes below, and is notified when a record completes.
+        self._lock = threading.Condition()
+        self._queue: Deque[_Queued] = collections.deque()
+        self._pending: Dict[_RecordFuture, int] = {}  # {Future: bytes}, queued or in the Producer
+        self._pending_bytes = self._lost = 0
+        self._close_by: Optional[float] = None
+        self._must_flush = False
+        self._loop: Any = None
+        # The thread alone uses these.
+        self._wakeup, self._warnings = futures.Bell(), TopicWarnings(log)
+
+    # -- in the application's threads
+
+    def submit(self, arguments: Tuple[Any, ...], size: int) -> _RecordFuture:
+        """Queue a call of ``Producer.produce``, after waiting for buffer space."""
+        limit, seconds = self._producer.buffer_bytes, self._producer.delivery_timeout_ms / 1000
+        # A done-callback cannot wait, because its own thread frees the space.
+        patience = 0 if threading.current_thread() is self._thread else seconds
+        with self._lock:
+            if not self._lock.wait_for(lambda: self._pending_bytes < limit or self._close_by is not None, patience):
+                raise BufferFullError(limit, len(self._pending))
+            if self._close_by is not None:
+                raise ClosedError("this BlockingProducer is closed")
+            if self._loop is None:
+                self._start()
+            future = _RecordFuture()
+            self._pending[future] = size
+            self._pending_bytes += size
+            self._queue.append(_Queued(arguments, future, clock.now() + seconds, contextvars.copy_context()))
+            if len(self._queue) == 1:
+                self._wake()
+        return future
+
+    def _start(self) -> None:
+        self._loop = asyncio.new_event_loop()
+        try:
+            self._thread.start()
+        except RuntimeError:
+            self._loop.close()
+            self._loop = None
+            raise
+
+    def _wake(self) -> None:
+        if self._loop is not None:
+            self._loop.call_soon_threadsafe(self._wakeup.ring)
+
+    def refuse_own_thread(self, call: str) -> None:
+        if threading.current_thread() is self._thread:
+            raise UsageError("%s() would deadlock in a done-callback or partitioner; call it elsewhere" % call)
+
+    def flush(self, timeout_ms: Optional[float]) -> None:
+        self.refuse_own_thread("flush")
+        with self._lock:
+            pending = list(self._pending)
+            if self._close_by is None:
+                self._must_flush = True
+                self._wake()
+        _, left = concurrent.futures.wait(pending, None if timeout_ms is None else timeout_ms / 1000)
+        if left:
+            raise DeadlineError("%d records were not acknowledged within %s ms" % (len(left), timeout_ms))
+
+    def begin_closing(self, timeout_ms: float) -> None:
+        with self._lock:
+            if self._close_by is None:
+                self._close_by = clock.now() + timeout_ms / 1000
+                self._lock.notify_all()
+                self._wake()
+
+    def close(self, timeout_ms: float) -> None:
+        self.begin_closing(timeout_ms)
+        if self._loop is not None:
+            self._thread.join(timeout_ms / 1000 + OVERRUN_SECONDS)
+        with self._lock:
+            lost, self._lost = self._lost + len(self._pending), 0
+        if lost:
+            raise DeadlineError("%d records were not acknowledged within %d ms and may be lost" % (lost, timeout_ms))
+
+    # -- in the producer's thread
+
+    def _run(self) -> None:
+        asyncio.set_event_loop(self._loop)
+        executor, io_loop = _Executor(thread_name_prefix="kiel-producer"), IOLoop.current()
+        self._loop.set_default_executor(executor)
+        io_loop.set_default_executor(executor)
+        try:
+            self._loop.run_until_complete(self._serve())
+        finally:
+            io_loop.close()
+
+    async def _serve(self) -> None:
+        is_connected = False
+        while self._queue or self._close_by is None:
+            if self._queue and not is_connected:
+                is_connected = await self._connect()
+            elif self._queue:
+                self._pass_on()
+                await asyncio.sleep(0)
+            elif not self._must_flush:
+                await self._wakeup.wait(3600)
+            with self._lock:
+                must_flush = self._must_flush and not self._queue
+                self._must_flush = self._must_flush and not must_flush
+            if must_flush and is_connected:
+                futures.keep_quiet(self._producer.flush())
+        try:
+            await self._producer.close(max(0, self._close_by - clock.now()) * 1000)
+        except DeadlineError as error:
+            log.debug("closing timed out, which close() reports: %s", error)
+        # The callbacks of the last records are scheduled.
+        await asyncio.sleep(0)
+
+    def _pass_on(self) -> None:
+        with self._lock:
+            records = [self._queue.popleft() for _ in range(min(len(self._queue), RECORDS_AT_A_TIME))]
+        for record in records:
+            try:
+                sending = record.context.run(self._producer.produce, *record.arguments)
+            except Exception as error:  # the caller gets it; ending the thread would leave every Future unresolved
+                self._complete(record.future, None, error)
+            else:
+                sending.add_done_callback(functools.partial(self._sent, record.future))
+
+    def _sent(self, future: _RecordFuture, sending: asyncio.Future[Any]) -> None:
+        error = sending.exception()
+        self._complete(future, sending.result() if error is None else None, error)
+
+    def _complete(self, future: _RecordFuture, result: Any, error: Optional[BaseException]) -> None:
+        with self._lock:
+            self._pending_bytes -= self._pending[future]
+            self._lock.notify_all()
+        if error is None:
+            future.set_result(result)
+        else:
+            future.set_exception(error)
+        with self._lock:
+            del self._pending[future]
+            if self._close_by is not None and isinstance(getattr(error, "cause", None), DeadlineError):
+                self._lost += 1
+
+    async def _connect(self) -> bool:
+        """Retry while records are queued, and fail each at its deadline. Return whether it is connected."""
+        producer, failures, retry_at = self._producer, 0, 0.0
+        attempt: Any = None
+        cause: Optional[BaseException] = None
+        while self._queue:
+            if attempt is None and clock.now() >= retry_at:
+                attempt = futures.keep_quiet(producer.connect())
+                attempt.add_done_callback(lambda _: self._wakeup.ring())
+            deadline = min(self._queue[0].deadline, self._close_by or float("inf"))
+            await self._wakeup.wait((deadline if attempt is not None else min(deadline, retry_at)) - clock.now())
+            if attempt is not None and attempt.done():
+                cause, attempt = attempt.exception(), None
+                if cause is None:
+                    return True
+                if not isinstance(cause, NoBrokersError):
+                    self._fail_queued(float("inf"), cause)
+                longest = producer.reconnect_backoff_max_ms
+                pause_ms = backoff.delay(failures, producer.reconnect_backoff_ms, longest, random.random())
+                failures, retry_at = failures + 1, clock.now() + pause_ms / 1000
+            is_closed = self._close_by is not None and clock.now() >= self._close_by
+            limit = "before close() timed out" if is_closed else "within delivery_timeout_ms"
+            error = DeadlineError("could not connect %s: %s" % (limit, cause or "no broker has answered"), cause)
+            self._fail_queued(float("inf") if is_closed else clock.now(), error)
+        return False
+
+    def _fail_queued(self, deadline: float, cause: BaseException) -> None:
+        while self._queue and self._queue[0].deadline <= deadline:
+            with self._lock:
+                record = self._queue.popleft()
+            error = ProduceError(record.arguments[0], None, cause, was_sent=False)
+            self._warnings.warn("", "%s", error)
+            self._complete(record.future, None, error)
