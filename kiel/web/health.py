@@ -12,6 +12,7 @@ from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
+from kiel.clients.table import Table
 from kiel.exc import ConfigurationError
 from kiel.metrics.latency_histograms import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
@@ -83,8 +84,13 @@ _broker_checks: MutableMapping[Any, BrokerCheck] = weakref.WeakKeyDictionary()
 _stall_trackers: MutableMapping[Any, StallTracker] = weakref.WeakKeyDictionary()
 
 
-def problems(client: Union[Client, TopicStream], stuck_ms: float = STUCK_MS) -> List[Problem]:
-    """Return the current problems of a client or TopicStream."""
+def problems(client: Union[Client, Table[Any, Any], TopicStream], stuck_ms: float = STUCK_MS) -> List[Problem]:
+    """Return the current problems of a client, Table or TopicStream."""
+    if isinstance(client, Table):
+        if not (client.health()["loaded"] or client.client.closing):
+            return [Problem("topic %s is not loaded yet" % client.topic)]
+        # During an outage it serves its last state, so the process stays ready.
+        return [each for each in problems(client.client, stuck_ms) if each.is_fatal or client.client.closing]
     if isinstance(client, TopicStream):
         if client.failure is not None:
             return [Problem(client.failure + "; see the log", is_fatal=True)]
@@ -213,7 +219,7 @@ class HealthHandler(web.RequestHandler):
     fails while a client is disconnected, a consumer is not a member of its group, a producer's buffer is full, or
     the process is shutting down. A rebalance fails neither.
 
-    `details` adds each group consumer's ``health()``, whose error messages may quote record contents.
+    `details` adds the ``health()`` of group consumers and Tables, whose error messages may quote record contents.
     """
 
     def initialize(self, clients: Iterable[Any], stuck_ms: Optional[float] = STUCK_MS, details: bool = False) -> None:
@@ -234,6 +240,9 @@ class HealthHandler(web.RequestHandler):
         if self._details:
             consumers = [each for each in self._clients if isinstance(each, MEMBERS) and each._is_connected]
             report["consumers"] = [each.health() for each in consumers if not each.closing]
+            tables = [each.health() for each in self._clients if isinstance(each, Table)]
+            if tables:
+                report["tables"] = tables
         self.write(report)
 
     def head(self, question: str = READY) -> None:
