@@ -52,12 +52,15 @@ ACKNOWLEDGED = Instrument("kiel.consumer.acknowledged", COUNTER, "{message}", "S
 HANDLERS = Instrument("kiel.process.handlers", GAUGE, "{handler}", "Running process() handlers")
 OUTCOMES = Instrument("kiel.process.records", COUNTER, "{message}", "Records in process(), by outcome")
 BROWSERS = Instrument("kiel.stream.browsers", GAUGE, "{browser}", "Browsers connected to a TopicStream")
+TABLE_KEYS = Instrument("kiel.table.keys", GAUGE, "{key}", "Keys in a Table")
+TABLE_STALENESS = Instrument("kiel.table.staleness", GAUGE, "s", "Time since a Table was last known to be up to date")
+TABLE_SKIPPED = Instrument("kiel.table.skipped", COUNTER, "{message}", "Records that a Table skipped as invalid")
 LOOP_DELAY = Instrument("kiel.loop.delay", HISTOGRAM, "s", "Event-loop lag")
 
 INSTRUMENTS = (
     SENT, CONSUMED, OPERATIONS, PROCESSED, REFUSED, SENT_BYTES, SENT_BATCHES, RETRIES, QUEUED, UNSENT, BUFFERED,
     FETCHED_BYTES, FETCHES, LAG, MEMBER, REBALANCES, COMMITS, HANDLERS, OUTCOMES, BROWSERS, LOOP_DELAY, ERRORS,
-    ACKNOWLEDGED,
+    ACKNOWLEDGED, TABLE_KEYS, TABLE_STALENESS, TABLE_SKIPPED,
 )  # fmt: skip
 
 # {Instrument: its key in the per-partition dicts of metrics()}
@@ -125,7 +128,7 @@ def add_names(named: Dict[str, Any], clients: Iterable[Any]) -> None:
 
 
 def own_client(client: Any) -> Any:
-    """Return a TopicStream's consumer, or the client itself."""
+    """Return a Table's or TopicStream's consumer, or the client itself."""
     return getattr(client, "client", client)
 
 
@@ -191,6 +194,13 @@ def _of_client(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrum
         yield from _of_producer(own, snapshot)
     if "browsers" in snapshot:
         yield BROWSERS, dict(own, **{TOPIC: snapshot["topic"]}), snapshot["browsers"]
+    if "table" in snapshot:
+        table = snapshot["table"]
+        labels = dict(own, **{TOPIC: table["topic"]})
+        yield TABLE_SKIPPED, labels, table["skipped"]
+        if table["loaded"]:
+            yield TABLE_KEYS, labels, table["keys"]
+            yield TABLE_STALENESS, labels, table["stale_ms"] / 1000
 
 
 def _of_producer(own: Attributes, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:

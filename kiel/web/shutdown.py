@@ -16,6 +16,7 @@ from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
+from kiel.clients.table import Table
 from kiel.exc import ClosedError, ConfigurationError, KielError
 from kiel.process import original_parent_id
 from kiel.web.active_requests import ActiveRequests
@@ -74,8 +75,8 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
     Cancelling the wait closes nothing. A shutdown that has begun continues after cancellation.
 
     :param server: a Tornado HTTPServer; pass None or omit it if there is none
-    :param parts: connected clients, TopicStreams, Futures and coroutines. A Future or coroutine that finishes starts
-        the shutdown, and its error is raised afterwards
+    :param parts: connected clients, Tables, TopicStreams, Futures and coroutines. A Future or coroutine that finishes
+        starts the shutdown, and its error is raised afterwards
     :param timeout_ms: the time limit for the whole shutdown, including `delay_ms`
     :param delay_ms: how long to keep serving while readiness fails, so that load balancers can remove this process
     :raises kiel.web.RecordsLostError: a producer's records failed during the shutdown. Uncaught, it ends the process
@@ -86,7 +87,7 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
     settings.number("timeout_ms", timeout_ms, 1)
     if settings.number("delay_ms", delay_ms) >= timeout_ms:
         raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
-    clients: List[Any] = [each for each in parts if isinstance(each, Client)]
+    clients: List[Any] = [each for each in parts if isinstance(each, (Client, Table))]
     streams = [each for each in parts if isinstance(each, TopicStream)]
     awaited: List[asyncio.Future[Any]] = [
         asyncio.ensure_future(each) for each in parts if asyncio.isfuture(each) or asyncio.iscoroutine(each)
@@ -99,7 +100,7 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
         await _wait_and_shut_down(shutdown, awaited)
     except asyncio.CancelledError:
         # The caller has no reference to the tasks that were created here.
-        for task in set(awaited).difference(parts):
+        for task in set(awaited).difference(filter(asyncio.isfuture, parts)):
             task.cancel()
         raise
 
