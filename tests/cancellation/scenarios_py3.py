@@ -15,6 +15,7 @@ from kiel.clients.admin import QuotaEntity
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.list_offsets import OffsetRequest
 from tests.cancellation.trial_py3 import INTERRUPTED, VALUES, until_empty
+from tests.support.batches import batch_of
 from tests.support.logs import values_in
 
 # `covers` names public methods of `kind`; `servers` names the real servers that it needs.
@@ -27,7 +28,7 @@ MEMBERS = ["ManagedConsumer", "GroupedConsumer"]
 CONSUMERS = ["SingleConsumer"] + MEMBERS
 SHARE = ["ShareConsumer"]
 CLIENTS = ["Producer", "Admin"] + CONSUMERS + SHARE
-CLOSABLE = CLIENTS + ["TransactionalProducer", "TopicStream"]
+CLOSABLE = CLIENTS + ["TransactionalProducer", "TopicStream", "Table"]
 
 
 def scenario(kinds, covers=None, name=None, servers=(), stride=4):
@@ -88,6 +89,9 @@ async def check_usable(trial, client):
             await client.produce("out", 0)
     elif trial.kind == "Admin":
         await client.list_topics()
+    elif trial.kind == "Table":
+        await client.catch_up()
+        assert client == {"key": 0}
     else:
         client.client.check_usable()
 
@@ -95,7 +99,7 @@ async def check_usable(trial, client):
 # -- every client
 
 
-@scenario(["TopicStream"])
+@scenario(["TopicStream", "Table"])
 @scenario(CLIENTS + ["TransactionalProducer"], stride=1)
 async def connect(trial):
     client = trial.new()
@@ -154,6 +158,7 @@ def send(client):
 @scenarios(["Producer"], cluster_topic=lambda client: client.cluster.topic("out", 60000))
 @scenarios(["TopicStream"], catch_up=lambda stream: stream.catch_up(""))
 @scenarios(CONSUMERS + ["Admin"], stride=7, offsets_for_times=lambda client: client.offsets_for_times({"in": {0: 0}}))
+@scenarios(CONSUMERS, stride=7, end_offsets=lambda client: client.end_offsets("in"))
 @scenarios(CONSUMERS, stride=13, determine_offsets=lambda client: client.determine_offsets("in", start_of(client)))
 @scenarios(MEMBERS, stride=13, determine_coordinator=lambda client: client.determine_coordinator())
 @scenarios(MEMBERS, stride=13, committed=lambda client: client.committed("in"))
@@ -186,6 +191,37 @@ async def consume(trial, call):
         assert await next_batch(consumer) == VALUES[count:]
     await consumer.close()
     assert trial.committed <= count
+
+
+@scenario(["SingleConsumer"], ["records"])
+async def records_until(trial):
+    """An interrupted step loses no record, and the same iterator still stops at the end."""
+    consumer = await trial.connected()
+    records = consumer.records("in", consumer.BEGINNING, until=consumer.END)
+    result = await trial.interrupt(consumer, records.__anext__)
+    if not trial.has_closed:
+        assert [each.value async for each in records] == VALUES[result is not INTERRUPTED :]
+
+
+@scenarios(
+    ["Table"],
+    wait_for=lambda table: table.wait_for(kiel.RecordMetadata("table", 0, 1, 1000)),
+    catch_up=lambda table: table.catch_up(),
+)
+async def table_wait(trial, call):
+    """The table keeps following its topic, and reports each update once."""
+    changes = []
+
+    async def on_change(*change):
+        changes.append(change)
+        await asyncio.sleep(0)
+
+    table = await trial.connected(on_change=on_change)
+    trial.cluster.append("table", 0, batch_of([(1000, b"key", b"1", None)]))
+    await trial.interrupt(table, lambda: call(table))
+    if not trial.has_closed:
+        await call(table)
+        assert (table["key"], changes) == (1, [("key", 0, 1)])
 
 
 @scenario(MEMBERS)

@@ -183,4 +183,6 @@ def test_every_public_awaitable_has_a_scenario():
     assert {("Producer", "produce"), ("Admin", "lag"), ("Transaction", "__aenter__")} <= awaitables
     # finish() returns Tornado's own Future. abandon() is internal and synchronous.
     awaitables -= {("ProducingMixin", "finish"), ("PartitionAllocator", "abandon")}
+    # Its concurrent.futures.Future refuses cancellation, which tests/blocking checks.
+    awaitables.remove(("BlockingProducer", "produce"))
     assert awaitables - {(each.kind, name) for each in SCENARIOS for name in each.covers} == set()

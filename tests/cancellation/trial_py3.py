@@ -11,7 +11,7 @@ import kiel
 import kiel.web
 from kiel.testing import apis
 from tests.cancellation.interruptions_py3 import CANCELLATIONS
-from tests.support.batches import batch
+from tests.support.batches import batch, batch_of
 from tests.support.transactional import scripted
 
 CLOSE = "close"
@@ -60,6 +60,9 @@ class Trial:
         self.chroot = "/cancellation/" + self.group
         self.cluster.topics = {name: {0: 1} for name in ("in", "out", "dlq.%s.in" % self.group)}
         self.cluster.append("in", 0, batch([b"%d" % value for value in VALUES]))
+        if kind == "Table":
+            self.cluster.topics["table"] = {0: 1}
+            self.cluster.append("table", 0, batch_of([(1000, b"key", b"0", None)]))
         if kind == "ShareConsumer":
             self.cluster.features["share.version"] = 1
             self.cluster.group_configs[self.group] = {"share.auto.offset.reset": "earliest"}
@@ -79,6 +82,7 @@ class Trial:
             "ShareConsumer": (kiel.ShareConsumer, [brokers, self.group, ["in"]], dict(CLIENT, max_wait_time=20)),
             "PartitionAllocator": (kiel.PartitionAllocator, [zk_hosts, self.group, "member"], {}),
             "Admin": (kiel.Admin, [brokers, zk_hosts], {}),
+            "Table": (kiel.Table, [brokers, "table"], dict(CLIENT, max_wait_time=20)),
             "TopicStream": (kiel.web.TopicStream, [brokers, "in"], CLIENT),
         }[kind or self.kind]
         self.clients.append(factory(*arguments, **dict(defaults, **options)))

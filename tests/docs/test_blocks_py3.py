@@ -35,6 +35,7 @@ PLAYED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_
 PLAYED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
 PLAYED.add(("README.md", "run_until_stopped"))  # by test_readme_service_py3.py
 PLAYED.add(("docs/share_groups.rst", ""))  # by test_share_groups_py3.py
+PLAYED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_workers_py3.py
 PLAYED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 PLAYED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 
@@ -251,11 +252,20 @@ def test_fastapi_produces_and_processes(application, kiel_cluster, code):
     asyncio.run(scene())
 
 
-@plays("docs/integration.rst", "run_coroutine_threadsafe")
-def test_producing_from_another_thread(application, code):
+@plays("docs/tables.rst", "kiel.Table(", "until=consumer.END")
+def test_table_and_read_to_end(application, kiel_cluster, code):
+    kiel_cluster.create_topic("prices")
+    for block, printed in zip(code, ["4 None 1\n", "b'tea' 4\n"]):
+        program = block.replace("localhost:9092", application.brokers[0])
+        done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+        assert (done.stdout, done.stderr) == (printed, "")
+
+
+@plays("docs/blocking.rst", ".result()")
+def test_blocking_producer(application, code):
     program = code[0].replace("localhost:9092", application.brokers[0])
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-    assert (done.stdout, done.stderr) == ("0\n", "")
+    assert (done.stdout, done.stderr) == ("0 0\n", "")
 
 
 @plays("docs/quickstart.rst", "gen.coroutine")

@@ -1,0 +1,119 @@
+"""BlockingProducer in real Celery and Gunicorn workers, forked from a parent that has a pending record."""
+import concurrent.futures
+import contextlib
+import os
+import pathlib
+import re
+import signal
+import sys
+import time
+import urllib.request
+
+import pytest
+
+from tests.docs import blocks
+from tests.support import process
+from tests.support.embedded import ROOT
+
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
+
+COUNT = 40
+
+# Only a flush at shutdown sends the records of such a producer.
+LINGERING = "%r, linger_ms=100000"
+
+CELERY = """
+import os, pathlib
+
+os.makedirs("queue", exist_ok=True)
+app.conf.update(
+    broker_url="filesystem://",
+    broker_transport_options={"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05},
+    worker_enable_remote_control=False,
+    worker_prefetch_multiplier=100,
+)
+
+
+@signals.task_postrun.connect
+def note(args, **_):
+    pathlib.Path("done-%s-%d" % (args[0], os.getpid())).touch()
+
+
+@signals.worker_init.connect
+def fill(**_):
+    producer.produce("orders", "parent")
+    for number in range(COUNT):
+        publish.delay(number)
+"""
+
+WSGI = """
+import os, kiel
+
+producer = kiel.BlockingProducer(%s)
+producer.produce("orders", "parent")
+
+
+def app(environ, start_response):
+    producer.produce("orders", int(environ["QUERY_STRING"]))
+    start_response("200 OK", [])
+    return [b"%%d" %% os.getpid()]
+"""
+
+
+@contextlib.contextmanager
+def running(source, *arguments):
+    """Run a module of the interpreter in a directory that has `source` as shop.py, then stop it gracefully."""
+    server = process.Server("kiel-workers-")
+    try:
+        pathlib.Path(server.directory, "shop.py").write_text(source)
+        server.start(["env", "PYTHONPATH=" + ROOT, "C_FORCE_ROOT=1", sys.executable, "-m", *arguments])
+        group = server.pid
+        try:
+            yield server
+            assert server.stop() == 0, server.log()
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(group, signal.SIGKILL)
+    finally:
+        server.close()
+
+
+def wait_for(server, find):
+    deadline = time.monotonic() + 60
+    while not find():
+        assert server.running and time.monotonic() < deadline, server.log()
+        time.sleep(0.05)
+    return find()
+
+
+def assert_stored_once(cluster):
+    assert sorted(cluster.values("orders"), key=str) == sorted(["parent", *range(COUNT)], key=str)
+
+
+def test_celery_prefork_with_the_manuals_hook(cluster):
+    pytest.importorskip("celery")
+    (example,) = [each for each in blocks.python("docs/blocking.rst") if "Celery(" in each]
+    source = example.replace('["localhost:9092"]', LINGERING % cluster.brokers) + "COUNT = %d" % COUNT + CELERY
+    options = "--pool=prefork", "--concurrency=2", "--max-tasks-per-child=15"
+    with running(source, "celery", "-A", "shop", "worker", *options) as server:
+        directory = pathlib.Path(server.directory)
+        wait_for(server, lambda: len(list(directory.glob("done-*"))) == COUNT)
+        assert len({each.name.split("-")[2] for each in directory.glob("done-*")}) >= 3
+    assert_stored_once(cluster)
+
+
+@pytest.mark.parametrize("threads", [1, 4])
+def test_gunicorn_preload(cluster, threads):
+    pytest.importorskip("gunicorn")
+    options = "--preload", "--workers=2", "--threads=%d" % threads, "--bind=127.0.0.1:0"
+    with running(WSGI % (LINGERING % cluster.brokers), "gunicorn", *options, "shop:app") as server:
+        url = wait_for(server, lambda: re.search(r"http://127\.0\.0\.1:\d+", server.log())).group()
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+        def request(number):
+            with opener.open("%s/?%d" % (url, number), timeout=60) as response:
+                return int(response.read())
+
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            assert server.pid not in set(pool.map(request, range(COUNT)))
+    assert_stored_once(cluster)
