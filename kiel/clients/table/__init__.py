@@ -19,8 +19,8 @@ log = logging.getLogger(__name__)
 K = TypeVar("K")
 V = TypeVar("V")
 
-# Applying this many records takes about half a millisecond.
-BATCH_RECORDS = 2000
+# A batch is deserialized and applied in one event-loop iteration, so larger ones raise event-loop lag.
+BATCH_RECORDS = 1000
 
 # Consumer settings that could make the contents incomplete
 _FIXED = "partitions", "auto_offset_reset", "on_error"
