@@ -171,7 +171,10 @@ def test_flush_at_exit_can_still_resolve_host_names(cluster):
     """The connection attempt starts only after Python has shut its executors down."""
     source = """
         import atexit, threading
-        threading.Thread(target=lambda: (threading.main_thread().join(), producer.produce("orders", 1))).start()
+        exiting, connect = threading.Event(), kiel.Producer.connect
+        kiel.Producer.connect = lambda self: exiting.wait() and connect(self)
+        atexit.register(exiting.set)
+        producer.produce("orders", 1)
     """
     assert run_script(cluster.bootstrap.replace("127.0.0.1", "localhost"), source) == ("", "")
     assert cluster.values("orders") == [1]
