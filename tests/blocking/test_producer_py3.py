@@ -167,6 +167,31 @@ def test_child_neither_sends_nor_loses_its_parents_records(cluster):
     assert cluster.values("orders") == ["connected", "child", "parent", "parent again"]
 
 
+def test_fork_waits_until_the_thread_holds_no_lock(cluster):
+    """The lock stands for any that the thread takes, such as that of a lazy import."""
+    source = """
+        import threading, time
+        lock, entered = threading.Lock(), threading.Event()
+
+        def partitioner(key, partitions):
+            with lock:
+                entered.set()
+                time.sleep(0.2)
+            return 0
+
+        producer = kiel.BlockingProducer(%r, partitioner=partitioner)
+        producer.produce("orders", "parent")
+        entered.wait()
+        if os.fork() == 0:
+            assert not lock.locked()
+            producer.produce("orders", "child")
+            sys.exit()
+        os.wait()
+    """
+    assert run_script(cluster.brokers, source % cluster.brokers) == ("", "")
+    assert sorted(cluster.values("orders")) == ["child", "parent"]
+
+
 def test_flush_at_exit_can_still_resolve_host_names(cluster):
     """The connection attempt starts only after Python has shut its executors down."""
     source = """

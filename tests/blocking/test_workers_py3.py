@@ -66,11 +66,14 @@ def running(source, *arguments):
     server = process.Server("kiel-workers-")
     try:
         pathlib.Path(server.directory, "shop.py").write_text(source)
-        server.start(["env", "PYTHONPATH=" + ROOT, "C_FORCE_ROOT=1", sys.executable, "-m", *arguments])
+        # Gunicorn creates its control socket in one of these directories.
+        homes = ["%s=%s" % (name, server.directory) for name in ("HOME", "XDG_RUNTIME_DIR")]
+        server.start(["env", "PYTHONPATH=" + ROOT, "C_FORCE_ROOT=1", *homes, sys.executable, "-m", *arguments])
         group = server.pid
         try:
             yield server
             assert server.stop() == 0, server.log()
+            assert "not acknowledged" not in server.log()
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(group, signal.SIGKILL)

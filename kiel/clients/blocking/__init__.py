@@ -6,8 +6,9 @@ import functools
 import logging
 import os
 import sys
+import threading
 from concurrent.futures import Future
-from typing import Any, Dict, Optional, Set
+from typing import Any, Dict, List, Optional, Set
 
 from kiel import callbacks, settings
 from kiel.clients.blocking.producer_thread import ProducerThread
@@ -24,8 +25,12 @@ EXIT_TIMEOUT_MS = 5000
 # The approximate memory of a pending record's Futures; it counts towards buffer_bytes.
 RECORD_BYTES = 2048
 
+# How long a fork waits for a producer's thread to become idle
+FORK_TIMEOUT_SECONDS = 5.0
+
 # A forked child keeps its parent's entries: finalizing their event loops would disturb the parent's sockets.
 _open_threads: Set[ProducerThread] = set()
+_forking = threading.local()
 
 
 class BlockingProducer:
@@ -152,9 +157,32 @@ def _refuse_gevent() -> None:
         )
 
 
+def _own_threads() -> List[ProducerThread]:
+    return [each for each in list(_open_threads) if each.pid == os.getpid()]
+
+
+def _before_fork() -> None:
+    """Pause the threads while they are idle. A lock that one holds, such as an import's, stays locked in the child."""
+    _forking.paused = []
+    for thread in sorted(_own_threads(), key=id):
+        if thread.busy.acquire(timeout=FORK_TIMEOUT_SECONDS):
+            _forking.paused.append(thread)
+        else:
+            log.warning("forking while a callback blocks the producer's thread; the child may be unable to produce")
+
+
+def _after_fork_in_parent() -> None:
+    for thread in _forking.paused:
+        thread.busy.release()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent)
+
+
 @atexit.register
 def _close_at_exit() -> None:
-    threads = [each for each in list(_open_threads) if each.pid == os.getpid()]
+    threads = _own_threads()
     for thread in threads:
         thread.begin_closing(EXIT_TIMEOUT_MS)
     for thread in threads:

@@ -5,10 +5,12 @@ import asyncio
 import collections
 import concurrent.futures
 import contextvars
+import encodings.idna  # noqa: F401  # a DNS thread would import it, and a fork meanwhile would keep its import lock
 import functools
 import logging
 import os
 import random
+import selectors
 import threading
 from typing import Any, Callable, Deque, Dict, NamedTuple, Optional, Tuple
 
@@ -70,11 +72,29 @@ class _Executor(concurrent.futures.ThreadPoolExecutor):
             return future
 
 
+class _Selector(selectors.DefaultSelector):
+    """Releases `busy` while the event loop waits."""
+
+    def __init__(self, busy: threading.RLock) -> None:
+        super().__init__()
+        self._busy = busy
+
+    def select(self, timeout: Optional[float] = None) -> Any:
+        self._busy.release()
+        try:
+            return super().select(timeout)
+        finally:
+            self._busy.acquire()
+
+
 class ProducerThread:
-    """Owns `producer`, which is not connected yet. The thread starts with the first record."""
+    """Owns `producer`, which is not connected yet. The thread starts with the first record.
+
+    The thread holds ``busy`` whenever it runs Python code that may hold other locks.
+    """
 
     def __init__(self, producer: Any) -> None:
-        self.pid, self._producer = os.getpid(), producer
+        self.pid, self.busy, self._producer = os.getpid(), threading.RLock(), producer
         self._thread = threading.Thread(target=self._run, name="kiel-producer", daemon=True)
         # Guards the attributes below, and is notified when a record completes.
         self._lock = threading.Condition()
@@ -110,7 +130,7 @@ class ProducerThread:
         return future
 
     def _start(self) -> None:
-        self._loop = asyncio.new_event_loop()
+        self._loop = asyncio.SelectorEventLoop(_Selector(self.busy))
         try:
             self._thread.start()
         except RuntimeError:
@@ -156,14 +176,15 @@ class ProducerThread:
     # -- in the producer's thread
 
     def _run(self) -> None:
-        asyncio.set_event_loop(self._loop)
-        executor, io_loop = _Executor(thread_name_prefix="kiel-producer"), IOLoop.current()
-        self._loop.set_default_executor(executor)
-        io_loop.set_default_executor(executor)
-        try:
-            self._loop.run_until_complete(self._serve())
-        finally:
-            io_loop.close()
+        with self.busy:
+            asyncio.set_event_loop(self._loop)
+            executor, io_loop = _Executor(thread_name_prefix="kiel-producer"), IOLoop.current()
+            self._loop.set_default_executor(executor)
+            io_loop.set_default_executor(executor)
+            try:
+                self._loop.run_until_complete(self._serve())
+            finally:
+                io_loop.close()
 
     async def _serve(self) -> None:
         is_connected = False
