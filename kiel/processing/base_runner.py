@@ -65,7 +65,8 @@ class BaseRunner:
         self._deserialization = Deserialization(deserialize, holds, tracker, self._start_soon)
         self._handlers = Handlers(
             handler, self._batches is not None, self._deserialization, options.timeout,
-            Spans(self._group_name, consumer.client_id, self._batches is not None), self._ended, send, options.executor,
+            Spans(self._group_name, consumer.client_id, self._batches is not None), self._succeeded, self._ended,
+            send, options.executor,
         )  # fmt: skip
         self._failure_policy = FailurePolicy(
             self._group_name, options.on_failure, dead_letters, retries, options.backoff, self._reporter,
@@ -112,22 +113,21 @@ class BaseRunner:
             self._start_runnable()
 
     def _start_runnable(self) -> None:
-        now = clock.now()
+        now, calls = clock.now(), []
         for task in self._tracker.take(now):
             if task.state != RUNNING:
                 self._bypass_handler(task)
             elif self._batches is not None:
                 self._batches.add(task, now)
             else:
-                self._handlers.start([task])
+                calls.append([task])
         due = self._tracker.next_due()
         if self._batches is not None:
             slots = self._options.concurrency - len(self._handlers)
-            for tasks in self._batches.take(now, slots):
-                self._handlers.start(tasks)
-                slots -= 1
-            full_at = self._batches.next_due() if slots else None
+            calls = self._batches.take(now, slots)
+            full_at = self._batches.next_due() if slots > len(calls) else None
             due = min((each for each in (due, full_at) if each is not None), default=None)
+        self._handlers.start(calls)
         self._start_when(due, now)
 
     def _start_when(self, due: Optional[float], now: float) -> None:
@@ -146,16 +146,19 @@ class BaseRunner:
             error = KielError("retries exhausted: the record failed %d times before this assignment" % task.attempts)
             in_trace_of(task.record, self._handle_failure, task, error)
 
-    def _ended(self, tasks: List[Task], error: Optional[BaseException], seconds: float) -> None:
-        is_attempt = error is None or not isinstance(error, (*FATAL_ERRORS, asyncio.CancelledError))
-        if is_attempt and not (tasks[0].partition.is_over and all(task.partition.is_over for task in tasks)):
+    def _succeeded(self, tasks: List[Task], seconds: float) -> None:
+        self._reporter.time(tasks, seconds, None)
+        for task in tasks:
+            if not task.partition.is_over:
+                self._reporter.emit(events.DONE, task, None, seconds)
+            self._tracker.done(task)
+        if not self._is_start_scheduled:
+            self._start_soon()
+
+    def _ended(self, tasks: List[Task], error: BaseException, seconds: float) -> None:
+        if not isinstance(error, (*FATAL_ERRORS, asyncio.CancelledError)):
             self._reporter.time(tasks, seconds, error)
-        if error is None:
-            for task in tasks:
-                if not task.partition.is_over:
-                    self._reporter.emit(events.DONE, task, None, seconds)
-                self._tracker.done(task)
-        elif isinstance(error, FATAL_ERRORS):
+        if isinstance(error, FATAL_ERRORS):
             self._tracker.cancelled(tasks)
             self._stop(error)
         elif isinstance(error, asyncio.CancelledError):

@@ -32,33 +32,44 @@ class Deserialization:
         self, deserializer: RecordDeserializer, holds: Holds, tracker: OffsetTracker, changed: Callable[[], None]
     ) -> None:
         self._deserializer, self._holds, self._tracker, self._changed = deserializer, holds, tracker, changed
+        self._function = deserializer.deserializer if deserializer.is_plain else deserializer.record
 
-    async def records(self, tasks: List[Task], reject: Callable[[Task, DeserializationError], None]) -> List[Any]:
-        """Return the Records for one handler call, in order.
+    def decode(self, tasks: List[Task], records: List[Any]) -> Any:
+        """Append the Records of the remaining `tasks` to `records`, and remove the tasks of held partitions.
 
-        Tasks of held partitions are removed from `tasks`. So are undecodable ones, which are passed to `reject`.
+        Returns None at the end, or else the next record's exception or awaitable, which the caller passes to `settle`.
         """
-        records: List[Any] = []
-        is_plain = self._deserializer.is_plain
-        function = self._deserializer.deserializer if is_plain else self._deserializer.record
-        while len(records) < len(tasks):
-            task = tasks[len(records)]
+        index, is_plain = len(records), self._deserializer.is_plain
+        while index < len(tasks):
+            task = tasks[index]
             raw, hold = task.record, task.partition.hold
             if hold is not None and hold.is_blocking and hold.task not in tasks:
-                self._tracker.cancelled(self._remove_rest(tasks, len(records)))
+                self._tracker.cancelled(self._remove_rest(tasks, index))
                 continue
-            values, obstacle = deserialize(function, [raw.value if is_plain else raw], float, 0.0)  # needs no clock
-            if obstacle is None:
-                value = values[0]
-            else:
-                value, cause = await self._outcome(obstacle)
-                if cause is not None:
-                    self._failed(tasks, len(records), cause, reject)
-                    continue
+            values, obstacle = deserialize(self._function, [raw.value if is_plain else raw], float, 0.0)  # no clock
+            if obstacle is not None:
+                return obstacle
             if hold is not None:
                 self._release(task)
-            records.append(with_content(raw, raw.key, value) if is_plain else value)
-        return records
+            records.append(with_content(raw, raw.key, values[0]) if is_plain else values[0])
+            index += 1
+        return None
+
+    async def settle(
+        self, tasks: List[Task], records: List[Any], obstacle: Any, reject: Callable[[Task, DeserializationError], None]
+    ) -> None:
+        """Finish what `decode` began. Undecodable records are removed from `tasks` and passed to `reject`."""
+        while obstacle is not None:
+            task = tasks[len(records)]
+            raw, hold = task.record, task.partition.hold
+            value, cause = await self._outcome(obstacle)
+            if cause is not None:
+                self._failed(tasks, len(records), cause, reject)
+            else:
+                if hold is not None:
+                    self._release(task)
+                records.append(with_content(raw, raw.key, value) if self._deserializer.is_plain else value)
+            obstacle = self.decode(tasks, records)
 
     async def _outcome(self, obstacle: Any) -> Tuple[Any, Optional[Exception]]:
         """Return (value, None) or (None, error) for the deserializer's exception or awaitable."""

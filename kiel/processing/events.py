@@ -2,12 +2,11 @@
 from __future__ import annotations
 
 import asyncio
-import collections
 import logging
 import os
 import sysconfig
 from traceback import walk_tb
-from typing import Any, Callable, Counter, Dict, List, NamedTuple, Optional, Set
+from typing import Any, Callable, Dict, List, NamedTuple, Optional, Set
 
 from tornado import gen
 
@@ -70,11 +69,13 @@ class Reporter:
     ) -> None:
         self._on_event, self._durations, self._resume = on_event, durations, resume
         self._pending: Set[asyncio.Future[Any]] = set()
-        self._counts: Counter[str] = collections.Counter(dict.fromkeys(KINDS, 0))
+        self._counts = dict.fromkeys(KINDS, 0)
         self._has_failed = False
 
     def time(self, tasks: List[Task], seconds: float, error: Optional[BaseException]) -> None:
         """Record one handler call's duration. A batch from several topics counts under the topic ""."""
+        if tasks[0].partition.is_over and all(task.partition.is_over for task in tasks):
+            return
         topic = tasks[0].record.topic
         if len(tasks) > 1 and any(task.record.topic != topic for task in tasks):
             topic = ""

@@ -38,8 +38,8 @@ class Job:
         "submitted",
     )  # fmt: skip
 
-    def __init__(self, tasks: List[Task]) -> None:
-        self.tasks, self.since = tasks, clock.now()
+    def __init__(self, tasks: List[Task], now: float) -> None:
+        self.tasks, self.since = tasks, now
         self.has_begun = self.is_called = self.has_returned = self.is_overdue = self.is_cancelled = False
         self.handling: asyncio.Future[None]
         self.span: Any = None
@@ -61,19 +61,21 @@ class Handlers:
     :param spans: traces the calls
     :param send: produces a handler's result; None without transactions
     :param executor: runs the handler; None for the event loop
-    :param ended: called with the Tasks, the error and the duration in seconds. The error is None on success, and
-        CancelledError if kiel cancelled the call
+    :param succeeded: called with the Tasks and the duration in seconds
+    :param ended: called instead with the Tasks, the error and the duration. The error is CancelledError if kiel
+        cancelled the call
     """
 
     def __init__(
         self, handler: Callable[..., Any], takes_batches: bool, deserialization: Deserialization, timeout: float,
-        spans: Spans, ended: Callable[[List[Task], Optional[BaseException], float], None],
+        spans: Spans, succeeded: Callable[[List[Task], float], None],
+        ended: Callable[[List[Task], BaseException, float], None],
         send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
         executor: Optional[concurrent.futures.Executor] = None,
     ) -> None:  # fmt: skip
         self._handler, self._takes_batches, self._deserialization = handler, takes_batches, deserialization
         self._timeout, self._spans, self._ended, self._send = timeout, spans, ended, send
-        self._loop = asyncio.get_running_loop()
+        self._succeeded, self._loop = succeeded, asyncio.get_running_loop()
         self._executor, self._slices = executor, TimeSlices()
         self._active: Dict[Job, None] = {}
         self.stuck: List[Job] = []
@@ -82,19 +84,27 @@ class Handlers:
         """The number of running calls for partitions that are still owned."""
         return sum(job.counts for job in self._active)
 
-    def start(self, tasks: List[Task]) -> None:
-        """Start one handler call for the tasks' records."""
-        job = Job(tasks)
-        self._active[job] = None
-        job.handling = self._loop.create_task(self._handle(job), name="handler")
+    def start(self, calls: Iterable[List[Task]]) -> None:
+        """Start one handler call for each list of Tasks.
 
-    async def _handle(self, job: Job) -> None:
-        job.has_begun, error = True, None
+        Each gets an asyncio task of its own, which separates its context variables and its cancellation from the rest.
+        """
+        now, is_traced, create_task = clock.now(), self._spans.are_wanted, self._loop.create_task
+        for tasks in calls:
+            job = Job(tasks, now)
+            self._active[job] = None
+            job.handling = create_task(self._handle(job, is_traced), name="handler")
+
+    async def _handle(self, job: Job, is_traced: bool) -> None:
+        job.has_begun, error, tasks = True, None, job.tasks
         try:
             if self._slices.is_congested or clock.now() - job.since > SLICE_SECONDS:
                 await self._slices.wait()
                 job.since = clock.now()
-            records = await self._deserialization.records(job.tasks, self._reject)
+            records: List[Any] = []
+            obstacle = self._deserialization.decode(tasks, records)
+            if obstacle is not None:
+                await self._deserialization.settle(tasks, records, obstacle, self._reject)
             if records:
                 now = clock.now()
                 if now - job.since > SLICE_SECONDS:
@@ -102,9 +112,9 @@ class Handlers:
                     await self._slices.wait()
                     now = clock.now()
                 job.is_called, job.since = self._executor is None, now
-                if self._spans.are_wanted:
-                    job.span = await self._spans.begin([task.record for task in job.tasks])
-                CURRENT_TASKS.set(job.tasks)
+                if is_traced:
+                    job.span = await self._spans.begin([task.record for task in tasks])
+                CURRENT_TASKS.set(tasks)
                 argument = records if self._takes_batches else records[0]
                 result = self._handler(argument) if self._executor is None else await self._submit(job, argument)
                 if type(result) is CoroutineType:
@@ -125,7 +135,7 @@ class Handlers:
             raise
         except BaseException as raised:  # the handler may raise anything
             error = raised
-        if isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or job.is_overdue):
+        if error is not None and isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or job.is_overdue):
             # The program may be exiting and cancelling all tasks. If so, `end` marks the job in this event-loop
             # iteration.
             self._loop.call_soon(self._handled, job, error)
@@ -191,11 +201,16 @@ class Handlers:
         del self._active[job]
         if job.is_overdue:
             error = HandlerTimeoutError("the handler took longer than %g s (timeout_ms)" % self._timeout)
-        elif isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or _are_revoked(job.tasks)):
-            error = KielError("a Future or task that the handler awaited was cancelled")
+        elif error is not None and isinstance(error, asyncio.CancelledError):
+            if not (job.is_cancelled or _are_revoked(job.tasks)):
+                error = KielError("a Future or task that the handler awaited was cancelled")
         if job.span is not None:
             self._spans.end(job.span, error)
-        if job.tasks:
+        if not job.tasks:
+            return
+        if error is None:
+            self._succeeded(job.tasks, clock.now() - job.since)
+        else:
             self._ended(job.tasks, error, clock.now() - job.since)
 
     def of(self, tasks: Iterable[Task]) -> List[Job]:

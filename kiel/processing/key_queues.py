@@ -71,7 +71,8 @@ class KeyQueues(Generic[T]):
             if not following.partition.is_over:
                 self._first[key] = following
                 return following
-        self._waiting.pop(key, None)
+        if queue is not None:
+            del self._waiting[key]
         del self._first[key]
         return None
 

@@ -24,6 +24,7 @@ from kiel.processing.partition import (
     TP,
     WAITING,
     Commit,
+    Entry,
     Partition,
     PartitionHold,
     Task,
@@ -108,41 +109,49 @@ class OffsetTracker(TrackedPartitions):
         self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: float = 1, now: float = 0.0,
         before: int = 0, error: Optional[str] = None,
     ) -> bool:  # fmt: skip
-        """Add a partition's next record, in offset order. Return False if it is finished or already buffered.
+        """Add a partition's next record, as for ``extend``. Return False if it is finished or already buffered."""
+        return bool(self.extend(tp, [(offset, key, record, weight)], now, before, error))
 
-        Records with the same `key` run sequentially, and those with None concurrently. `weight` counts towards
-        ``is_full``. `before` and `error` describe the attempts that failed before the record entered this topic.
+    def extend(
+        self, tp: TP, entries: Iterable[Entry], now: float, before: int = 0, error: Optional[str] = None
+    ) -> int:
+        """Add a partition's next records, in offset order. Return how many are new.
+
+        Records with the same key run sequentially, and those with None concurrently. The weight counts towards
+        ``is_full``. `before` and `error` describe the attempts that failed before the records entered this topic.
         """
-        partition, buffer = self._partitions[tp], self.buffer
-        is_reread = offset < partition.position
-        attempts = partition.received(offset)
-        if partition.delay != NONE:
-            partition.queues.received(key, partition.delay, offset)
-        if attempts is None:
-            self._dirty[partition] = None
-            return False
-        if (buffer.parked or partition.overflow is not None) and buffer.defer(partition, key, offset):
-            return True
-        task = partition.tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before, error)
-        if is_reread:
-            task.number, partition.is_unsorted = -1, True
-        if partition.not_before:
-            task.not_before = partition.not_before.pop(offset, 0.0)
-        partition.load += weight
-        buffer.load += weight
-        holder = partition.queues.enter(task)
-        if holder is task:
-            partition.ready.append(task)
-            if partition not in self._turns:
-                self._give_turn(partition)
-            return True
-        if holder.is_parked and holder.is_failing:
-            buffer.park(task)
-        # This record goes first if a newer one holds its key and has no metadata budget to start.
-        if partition.delay != NONE and holder.state == WAITING and holder.partition is not partition:
-            holder.partition.may_block_older = True
-            self._give_turn(holder.partition)
-        return True
+        partition, buffer, count = self._partitions[tp], self.buffer, 0
+        tasks, queues, is_retry = partition.tasks, partition.queues, partition.delay != NONE
+        for offset, key, record, weight in entries:
+            is_reread = offset < partition.position
+            attempts = partition.received(offset)
+            if is_retry:
+                queues.received(key, partition.delay, offset)
+            if attempts is None:
+                self._dirty[partition] = None
+                continue
+            count += 1
+            if (buffer.parked or partition.overflow is not None) and buffer.defer(partition, key, offset):
+                continue
+            task = tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before, error)
+            if is_reread:
+                task.number, partition.is_unsorted = -1, True
+            if partition.not_before:
+                task.not_before = partition.not_before.pop(offset, 0.0)
+            partition.load += weight
+            buffer.load += weight
+            holder = queues.enter(task)
+            if holder is task:
+                partition.ready.append(task)
+                continue
+            if holder.is_parked and holder.is_failing:
+                buffer.park(task)
+            # This record goes first if a newer one holds its key and has no metadata budget to start.
+            if is_retry and holder.state == WAITING and holder.partition is not partition:
+                holder.partition.may_block_older = True
+                self._give_turn(holder.partition)
+        self._give_turn(partition)
+        return count
 
     def _make_ready(self, task: Task) -> None:
         task.state = WAITING
@@ -188,13 +197,18 @@ class OffsetTracker(TrackedPartitions):
         for due in schedule.take(now, self._concurrency - self.running):
             self._make_ready_again(due)
         while self._turns and self.running < self._concurrency and now >= schedule.next_start:
+            # The partitions divide the free slots. Under a rate limit, they take turns for each record.
+            count = 1 if schedule.rate else max(1, (self._concurrency - self.running) // len(self._turns))
             partition, _ = self._turns.popitem(False)
-            task = self._next(partition, now)
-            if task is not None:
+            for _ in range(min(count, len(partition.ready))):
+                task = self._next(partition, now)
+                if task is None:
+                    break
                 started.append(task)
-                self._give_turn(partition)
                 if schedule.rate is not None and task.state == RUNNING:
                     schedule.started(1, now)
+            else:
+                self._give_turn(partition)
         return started
 
     def _next(self, partition: Partition, now: float) -> Optional[Task]:
@@ -203,10 +217,11 @@ class OffsetTracker(TrackedPartitions):
             return None
         if partition.isolating and partition.running:
             return None
-        if partition.ready[0].offset >= partition.limit:
+        task = partition.ready[0]
+        if task.offset >= partition.limit:
             if not partition.choose_fitting(self._metadata_bytes, self._yield_to_older):
                 return None
-        task = partition.ready[0]
+            task = partition.ready[0]
         if len(partition.queues.partitions) > 1 and task.key is not None:
             older = partition.queues.older(task)
             if older is not None:
@@ -289,7 +304,7 @@ class OffsetTracker(TrackedPartitions):
         following = partition.queues.leave(task)
         if following is not None:
             self._make_ready(following)
-        if partition not in self._turns:
+        if partition.ready and partition not in self._turns:
             self._give_turn(partition)
 
     def failed(self, task: Task, now: float, after: float = 0.0, is_final: bool = False) -> bool:

@@ -12,6 +12,9 @@ from kiel.processing.key_queues import KeyQueues
 
 TP = Tuple[str, int]
 
+# A received record: its offset, its ordering key, the raw Record and its weight in the RecordBuffer
+Entry = Tuple[int, Optional[Hashable], Any, float]
+
 # After this many starts without progress, the records that may have been running each time run one by one, to isolate a
 # poison pill.
 MAX_STARTS = 3
@@ -163,7 +166,7 @@ class Partition:
         self.received_count += 1
         while self._done and self._done[0][1] <= offset:
             self._done.popleft()
-        attempts = self._attempts.pop(offset, 0)
+        attempts = self._attempts.pop(offset, 0) if self._attempts else 0
         if self._done and self._done[0][0] <= offset:
             self.reach = offset + 1
             return None

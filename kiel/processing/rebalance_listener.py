@@ -40,6 +40,7 @@ class Rebalancer:
         self._offset_loads: Set[asyncio.Future[None]] = set()
         self._generation = 0  # counts assignments. Each one takes over the unfinished offset loads of the last
         self._is_over = False
+        self._dropped = asyncio.Event()
 
     def close(self) -> List[asyncio.Future[None]]:
         """Start no more partitions. Return the background jobs, which the caller must cancel."""
@@ -161,3 +162,10 @@ class Rebalancer:
         self._tracker.drop([tp for tp in tps if self._tracker.has(tp)])
         self._retry_consumer.drop(tps)
         self._feeder.drop(tps)
+        self._dropped.set()
+
+    async def until_all_dropped(self) -> None:
+        """Wait until no partition is tracked."""
+        while self._tracker.sources():
+            self._dropped.clear()
+            await self._dropped.wait()

@@ -2,10 +2,9 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import logging
 import operator
-from typing import Any, Callable, Collection, Dict, List, Optional, Set
+from typing import Any, Callable, Collection, Dict, Iterable, Iterator, List, Optional, Set, Tuple
 
 from kiel import clock
 from kiel.consuming.partition import BACKPRESSURE
@@ -19,7 +18,7 @@ from kiel.exc import (
     UsageError,
 )
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import NO_LIMIT, TP
+from kiel.processing.partition import TP, Entry
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +28,7 @@ FINAL = (AuthenticationError, AuthorizationError, ConfigurationError, InvalidTop
 # The backoff after a retriable consumer error
 RETRY_SECONDS = 1.0
 
-_TP_OF = operator.attrgetter("topic", "partition")
+_OFFSET_OF = operator.attrgetter("offset")
 
 
 async def next_records(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
@@ -56,6 +55,18 @@ def size_of(record: Any) -> int:
     for name, value in record.headers:
         size += len(name) + len(value or b"")
     return size
+
+
+def _runs(records: List[Any]) -> Iterator[Tuple[TP, List[Any]]]:
+    """Split one topic's records into runs of one partition with ascending offsets."""
+    starts, partition, offset = [], None, 0
+    for index, record in enumerate(records):
+        if record.partition != partition or record.offset <= offset:
+            starts.append(index)
+            partition = record.partition
+        offset = record.offset
+    for start, end in zip(starts, [*starts[1:], len(records)]):
+        yield (records[start].topic, records[start].partition), records[start:end]
 
 
 class RecordFeeder:
@@ -105,20 +116,21 @@ class RecordFeeder:
 
     def _put(self, records: List[Any]) -> None:
         skipped, now = set(), clock.now()
-        add, key_of, weight = self._tracker.add, self._key_of, self.weight
-        for tp, run in itertools.groupby(records, _TP_OF):
-            forwarded, expected = self._forwarded(tp), NO_LIMIT
-            for record in run:
-                offset = record.offset
-                # Only the first record of a run and one that goes backwards need checking.
-                if offset < expected and (tp in skipped or not self._accept(tp, offset)):
-                    skipped.add(tp)
-                    break
-                expected = offset + 1
-                if forwarded and forwarded.pop(offset, None) == record.timestamp:
-                    self._tracker.passed(tp, expected, is_done=True)
-                else:
-                    add(tp, offset, key_of(record), record, weight(record), now)
+        for tp, run in _runs(records):
+            if tp in skipped or not self._accept(tp, run[0].offset):
+                skipped.add(tp)
+                continue
+            entries: Iterable[Entry] = zip(map(_OFFSET_OF, run), map(self._key_of, run), run, self.weights(run))
+            forwarded = self._forwarded(tp)
+            self._tracker.extend(tp, self._skip_forwarded(tp, entries, forwarded) if forwarded else entries, now)
+
+    def _skip_forwarded(self, tp: TP, entries: Iterable[Entry], forwarded: Dict[int, Any]) -> Iterator[Entry]:
+        for entry in entries:
+            offset, _, record, _ = entry
+            if forwarded.pop(offset, None) == record.timestamp:
+                self._tracker.passed(tp, offset + 1, is_done=True)
+            else:
+                yield entry
 
     def _accept(self, tp: TP, offset: int) -> bool:
         """Prepare the tracker for the partition's records from `offset` on. Return False if it must not get them."""
@@ -148,9 +160,10 @@ class RecordFeeder:
         ownership = self._group.ownership
         return tp in ownership.tps and tp not in ownership.withheld
 
-    def weight(self, record: Any) -> float:
-        """Return the buffer space that a record takes: 1, plus its share of `prefetch_bytes`."""
-        return 1.0 + size_of(record) * self._capacity / int(self._consumer.prefetch_bytes)
+    def weights(self, records: List[Any]) -> List[float]:
+        """Return the buffer space that each record takes: 1, plus its share of `prefetch_bytes`."""
+        per_byte = self._capacity / int(self._consumer.prefetch_bytes)
+        return [1.0 + size * per_byte for size in map(size_of, records)]
 
     def started(self, tp: TP, offset: int, _: Optional[int]) -> None:
         """Commit the offset that `auto_offset_reset` chose, because "latest" would later resolve differently."""

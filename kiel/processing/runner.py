@@ -34,10 +34,23 @@ MIN_BUFFERED_RECORDS = 1000
 # Parked records are limited by `prefetch_bytes` instead. Each takes about this much memory besides its contents.
 PARKED_RECORD_BYTES = 512
 
+# Timers need a finite delay.
+_FOREVER_SECONDS = 1e9
+
 # A record's ordering key, by `ordering`
 _KEY_FUNCTIONS: Dict[str, Callable[[Any], Any]] = {
     "key": operator.attrgetter("key"), "partition": lambda _: True, "unordered": lambda _: None,
 }  # fmt: skip
+
+
+async def until_done_or_closed(consumer: Any, task: asyncio.Future[None]) -> None:
+    """Wait for `task`. Cancel it if the consumer's close() ends first, or the caller is cancelled."""
+    closed = consumer._tasks.sleep_unless_closed(_FOREVER_SECONDS)
+    try:
+        await asyncio.wait([task, closed], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        task.cancel()
+        closed.cancel()
 
 
 class Runner(BaseRunner):
@@ -105,8 +118,7 @@ class Runner(BaseRunner):
             jobs += [asyncio.ensure_future(each()) for each in work]
             await self._until_stopped(jobs)
             # The consumer is closing. It revokes its partitions, which waits for the handlers.
-            while self._tracker.sources() and not self._consumer.cluster.stopped:
-                await asyncio.sleep(0.02)
+            await until_done_or_closed(self._consumer, asyncio.ensure_future(self.rebalancer.until_all_dropped()))
         finally:
             jobs += self.rebalancer.close()
             self._halt(jobs)
@@ -169,9 +181,6 @@ class Runner(BaseRunner):
 
     def _add_original(self, tp: TP, offset: int, found: Original) -> None:
         """Add a record from a retry topic. `tp` and `offset` refer to that topic."""
-        record = found.record
-        self._tracker.add(
-            tp, offset, self._key_of(record), record, self.feeder.weight(record), clock.now(), found.attempts,
-            found.error,
-        )  # fmt: skip
+        record, (weight,) = found.record, self.feeder.weights([found.record])
+        self._tracker.add(tp, offset, self._key_of(record), record, weight, clock.now(), found.attempts, found.error)
         self._start_soon()

@@ -23,15 +23,12 @@ from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.runner import Runner
+from kiel.processing.runner import Runner, until_done_or_closed
 from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 from kiel.serde import without_id_header
 
 log = logging.getLogger(__name__)
-
-# During start-up, process() checks this often whether the consumer was closed.
-CLOSE_POLL_SECONDS = 0.02
 
 
 class OutputProducer(Producer):
@@ -62,11 +59,7 @@ def failure_topics(client_settings: Any, transactional_id: Optional[str] = None)
 async def unless_closed(consumer: Any, work: Awaitable[None]) -> None:
     """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
     task = futures.keep_quiet(asyncio.ensure_future(work))
-    try:
-        while not (task.done() or consumer.closing):
-            await asyncio.wait([task], timeout=CLOSE_POLL_SECONDS)
-    finally:
-        task.cancel()
+    await until_done_or_closed(consumer, task)
     if not consumer.closing:
         task.result()
 
