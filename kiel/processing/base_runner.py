@@ -5,6 +5,7 @@ import asyncio
 import contextvars
 import logging
 import time
+from functools import partial
 from typing import Any, Callable, Dict, List, Optional
 
 from kiel import clock, futures
@@ -23,7 +24,7 @@ from kiel.processing.handlers import Handlers
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.output_records import NotSentError
-from kiel.processing.partition import RUNNING, TO_FOLLOW, Task
+from kiel.processing.partition import RUNNING, TO_FOLLOW, UNDECIDED, Task
 from kiel.processing.record_scheduler import Schedule
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
@@ -66,7 +67,7 @@ class BaseRunner:
         self._handlers = Handlers(
             handler, self._batches is not None, self._deserialization, options.timeout,
             Spans(self._group_name, consumer.client_id, self._batches is not None), self._succeeded, self._ended,
-            send, options.executor,
+            tracker.breaker, send, options.executor, options.rate,
         )  # fmt: skip
         self._failure_policy = FailurePolicy(
             self._group_name, options.on_failure, dead_letters, retries, options.backoff, self._reporter,
@@ -142,6 +143,9 @@ class BaseRunner:
         if task.state == TO_FOLLOW:
             delay = task.partition.queues.delay_to_follow(task)
             in_trace_of(task.record, self._failure_policy.begin, task, None, delay)
+        elif task.on_exhausted is not None:
+            on_exhausted, task.on_exhausted = task.on_exhausted, None
+            on_exhausted()
         else:
             error = KielError("retries exhausted: the record failed %d times before this assignment" % task.attempts)
             in_trace_of(task.record, self._handle_failure, task, error)
@@ -185,6 +189,9 @@ class BaseRunner:
         )
         if is_exhausted:
             self._handle_failure(task, error, is_final)
+        elif task.state == UNDECIDED:
+            # The handler's context has its trace.
+            task.on_exhausted = partial(contextvars.copy_context().run, self._handle_failure, task, error)
         elif not self._tracker.breaker.is_open:
             text = "group %s: the handler failed for %s[%d] at offset %d; retrying: %s"
             log.warning(text, self._group_name, record.topic, record.partition, record.offset, describe(error))

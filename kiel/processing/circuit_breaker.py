@@ -4,7 +4,11 @@ Only a success tells them apart, so the breaker never delays a record's first at
 While it is open, failures use no attempts, and failed records are suspended instead of retried. One of them at a time
 probes too, because there may be no new records.
 
-Any success closes the breaker. Which record succeeded decides what the suspended records' next failures mean:
+A success proves something only about the failures before its call began. Until then a failure is unproven: if the
+breaker opens, it gets its attempt back.
+
+A call that began after the breaker opened closes it by succeeding. Its record decides what the next failures of the
+suspended records mean:
 
 - A new record: the others may be bad. Their failures count, and cannot open the breaker again.
 - A suspended record: it was an outage. If the others fail again, the outage is back and they reopen the breaker.
@@ -13,9 +17,9 @@ from __future__ import annotations
 
 import collections
 import math
-from typing import Callable, Deque, List, Optional, Set, Tuple
+from typing import Callable, Deque, List, NamedTuple, Optional, Set, Tuple
 
-from kiel.processing.partition import NONE, RUNNING, TP, Task
+from kiel.processing.partition import DONE, EXHAUSTED, RUNNING, TP, Task
 
 # The longest pause between two probes with suspended records
 MAX_PROBE_SECONDS = 1.0
@@ -24,8 +28,19 @@ MAX_PROBE_SECONDS = 1.0
 _GOLDEN_RATIO = 0.6180339887
 
 
+class _Unproven(NamedTuple):
+    """A record's unproven failures: the ``sequence`` of the last one, and how many attempts they used."""
+
+    task: Task
+    sequence: int
+    attempts: int
+
+
 class CircuitBreaker:
     """Callers pass `now` in seconds.
+
+    ``sequence`` grows with each failure and closing. A Task's ``began`` is its value when the handler was called, which
+    orders calls and failures exactly. ``successes`` counts the successful records.
 
     :param backoff: number of failed attempts (from 1) -> seconds until the next one
     :param threshold: it opens after this many distinct records fail in a row; None disables it
@@ -40,7 +55,12 @@ class CircuitBreaker:
         self.is_open = self.is_expired = False
         self.opened_at = 0.0
         self.suspended: Deque[Task] = collections.deque()
-        self._failed: Set[Tuple[TP, int]] = set()
+        self.sequence = self.successes = self._opened = self._closed = 0
+        self._proven = 0  # the latest beginning of a successful call
+        # Records are identified by source partition and offset. `_unproven` is in the order of their last failures.
+        self._unproven: collections.OrderedDict[Tuple[TP, int], _Unproven] = collections.OrderedDict()
+        self._suspected: Set[Tuple[TP, int]] = set()  # those of them that indicate an outage
+        self._in_a_row: Set[Tuple[TP, int]] = set()  # those of these that failed since the last success
         # Open periods are numbered from 1: the current one, and the last one that proved to be an outage.
         self._period = self._last_outage = 0
         self._probe: Optional[Task] = None
@@ -48,25 +68,74 @@ class CircuitBreaker:
 
     def failed(self, task: Task, now: float) -> bool:
         """Record a retriable failure, and return whether it counts as an attempt."""
-        # Repeated failures do not indicate an outage. Nor do records from retry topics, most of which fail permanently.
-        is_new = task.partition.delay == NONE and (not task.has_failed or 0 < task.open_period <= self._last_outage)
-        if is_new and not (self.is_open or self.is_expired or self._threshold == math.inf):
-            self._failed.add((task.tp, task.offset))
-            if len(self._failed) >= self._threshold:
-                self.is_open, self.opened_at, self._probes = True, now, 0
-                self._period += 1
-                self._back_off(now)
+        self.sequence += 1
+        # A call that began before the breaker closed may have hit the outage.
+        is_outage = self.is_open or task.began < self._closed
+        is_new = self._is_new(task)
+        if is_new:
+            task.failed_at = self.sequence
+        if not (is_outage or self.is_expired or self._threshold == math.inf):
+            record = task.partition.source, task.origin
+            earlier = self._unproven.pop(record, None)
+            attempts = earlier.attempts if earlier is not None and earlier.task is task else 0
+            self._unproven[record] = _Unproven(task, self.sequence, attempts + 1)
+            if is_new or record in self._suspected:
+                self._suspected.add(record)
+                self._in_a_row.add(record)
         self.end_probe(task, now)
-        task.has_failed, task.open_period = True, self._period if self.is_open else 0
-        return not self.is_open
+        task.has_failed, task.open_period = True, self._period if is_outage else 0
+        return not is_outage
+
+    def _is_new(self, task: Task) -> bool:
+        """Whether a failure indicates an outage. It does not if a call has begun and succeeded since an earlier one."""
+        if task.has_failed:
+            return task.failed_at > self._proven or 0 < task.open_period <= self._last_outage
+        return not task.before or task.partition.earlier_successes == self.successes
+
+    def open_if_due(self, now: float, is_idle: bool) -> List[Task]:
+        """Open if enough records have failed, and return those that get attempts back.
+
+        While calls that began earlier are succeeding, it waits for a newer call's outcome, unless it `is_idle`.
+        """
+        if len(self._suspected if is_idle else self._in_a_row) < self._threshold:
+            return []
+        self.is_open, self.opened_at, self._opened, self._probes = True, now, self.sequence, 0
+        self._period += 1
+        self._back_off(now)
+        refunded = [each for each in self._unproven.values() if each.task.state not in (DONE, EXHAUSTED)]
+        for task, _, attempts in refunded:
+            task.attempts, task.open_period = task.attempts - attempts, self._period
+        self._unproven.clear()
+        self._suspected.clear()
+        self._in_a_row.clear()
+        return [each.task for each in refunded]
+
+    def is_unproven(self, task: Task) -> bool:
+        """Whether the record's last failure may still turn out to belong to an outage."""
+        return (task.partition.source, task.origin) in self._unproven
+
+    def could_open(self, more: int) -> bool:
+        """Whether it would open if the suspended records and this many `more` failed."""
+        return len(self._suspected) + len(self.suspended) + more >= self._threshold
 
     def succeeded(self, task: Task) -> None:
-        """Close the breaker."""
+        """Record a success."""
+        self.successes += 1
+        if self.is_open or self.is_expired:
+            if task.began < self._opened:
+                return
+            self.sequence += 1
+            if self.is_open:
+                self._closed = self.sequence
+            self.is_open = self.is_expired = False
         if task.open_period > self._last_outage:
             self._last_outage = task.open_period
-        if self._failed:
-            self._failed.clear()
-            self.is_open = self.is_expired = False
+        if task.began > self._proven:
+            self._proven = task.began
+        if self._unproven:
+            self._in_a_row.clear()
+            while self._unproven and next(iter(self._unproven.values())).sequence <= task.began:
+                self._suspected.discard(self._unproven.popitem(False)[0])
 
     def suspend(self, task: Task) -> bool:
         """Keep a record whose backoff has ended if the breaker is open. Return whether it was kept."""

@@ -10,6 +10,8 @@ varints, deflated and base64-encoded:
 - optionally the number of records in backoff, the earliest of their retry times in tenths of a second since the epoch,
   then for each its distance from the previous one and its retry time relative to the earliest. Older members stop
   reading before this section
+- optionally, for each of those records, the length of its backoff in tenths of a second, or 0 if that is unknown. It
+  limits the wait if the next owner's clock is behind
 
 The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered.
 """
@@ -49,7 +51,7 @@ class CommitMetadata(NamedTuple):
 
     ``done`` lists the finished offsets as ascending half-open ranges. ``attempts`` is {offset: failed attempts}.
     ``begun`` counts how often processing has started at ``offset``. ``not_before`` is {offset: earliest retry, in
-    seconds since the epoch}.
+    seconds since the epoch}, and ``backoffs`` is {offset: length of that backoff in seconds}.
     """
 
     offset: int
@@ -57,6 +59,7 @@ class CommitMetadata(NamedTuple):
     done: List[Tuple[int, int]]
     attempts: Dict[int, int]
     not_before: Mapping[int, float] = {}
+    backoffs: Mapping[int, float] = {}
 
 
 def write(
@@ -99,13 +102,19 @@ def _write(metadata: CommitMetadata) -> str:
     numbers = [metadata.offset, metadata.begun, len(runs), *runs]
     numbers += [len(metadata.attempts), *_pairs(metadata.attempts, metadata.offset)]
     if metadata.not_before:
-        # round() keeps an inherited time from growing by a tick with each owner.
-        ticks = {offset: math.ceil(round(min(due, 2**40) * _TICKS, 1)) for offset, due in metadata.not_before.items()}
+        ticks = {offset: _ticks(due) for offset, due in metadata.not_before.items()}
         earliest = min(ticks.values())
         numbers += [len(ticks), earliest, *_pairs(ticks, metadata.offset, earliest)]
+        if metadata.backoffs:
+            numbers += [_ticks(metadata.backoffs.get(offset, 0)) for offset in sorted(ticks)]
     octets = [_SMALL[number] if number < len(_SMALL) else uvarint(number) for number in numbers]
     packed = zlib.compress(b"".join(octets))
     return MARK + base64.b64encode(packed).decode("ascii")
+
+
+def _ticks(seconds: float) -> int:
+    # round() keeps an inherited time from growing by a tick with each owner.
+    return math.ceil(round(min(seconds, 2**40) * _TICKS, 1))
 
 
 def _pairs(values: Dict[int, int], at: int, base: int = 0) -> Iterator[int]:
@@ -177,7 +186,8 @@ def _read(numbers: Iterator[int], offset: int) -> CommitMetadata:
     attempts = _read_pairs(numbers, next(numbers), at)
     count, earliest = next(numbers, 0), next(numbers, 0)
     not_before = {offset: (earliest + ticks) / _TICKS for offset, ticks in _read_pairs(numbers, count, at).items()}
-    return CommitMetadata(at, begun, done, attempts, not_before)
+    backoffs = {offset: ticks / _TICKS for offset, ticks in zip(not_before, numbers) if ticks}
+    return CommitMetadata(at, begun, done, attempts, not_before, backoffs)
 
 
 def _read_pairs(numbers: Iterator[int], count: int, at: int) -> Dict[int, int]:

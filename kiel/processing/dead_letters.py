@@ -21,8 +21,7 @@ SHORT_ERROR_CHARACTERS = 200
 
 # Header prefixes: Kafka's standard dead-letter headers (KIP-1191), and kiel's own
 KAFKA, KIEL = "__dlq.errors.", "kiel."
-# The headers that identify the original record and its error
-ORIGIN_FIELDS = "topic", "partition", "offset"
+# The headers that describe the error
 ERROR_TYPE, ERROR_MESSAGE = KIEL + "error.type", KAFKA + "message"
 # The headers from which `kiel replay` derives the retry topic. The template is present if the group has its own.
 GROUP, RETRY_TEMPLATE = KAFKA + "group", KIEL + "retry.topic"
@@ -58,18 +57,26 @@ def for_replay(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
     """
     fields = {name: value for name, value in dead.headers if name.startswith((KAFKA, KIEL))}
     try:
-        topic, partition, offset = [(fields[KAFKA + name] or b"").decode("ascii") for name in ORIGIN_FIELDS]
-        timestamp = int(fields.get(KIEL + "record.timestamp") or dead.timestamp)
+        topic = (fields[KAFKA + "topic"] or b"").decode("ascii")
+        partition, offset = _number(fields[KAFKA + "partition"], 2**31), _number(fields[KAFKA + "offset"], 2**63)
         group = (fields.get(GROUP) or b"").decode("utf-8") or None
-        own = [(name, value) for name, value in dead.headers if name not in fields]
-        record = dead._replace(
-            topic=topic, partition=int(partition), offset=int(offset), timestamp=timestamp, headers=own
-        )  # fmt: skip
     except (KeyError, ValueError):
         text = "%s[%d] at offset %d is not a dead letter: its __dlq.errors headers are missing or invalid"
         raise ValueError(text % (dead.topic, dead.partition, dead.offset)) from None
+    timestamp = retry_topics.header_number(fields.get(retry_topics.TIMESTAMP))
+    record = dead._replace(
+        topic=topic, partition=partition, offset=offset, timestamp=dead.timestamp if timestamp is None else timestamp,
+        headers=[(name, value) for name, value in dead.headers if name not in fields],
+    )  # fmt: skip
     sent_from = b"%d:%d:%d" % (dead.partition, dead.offset, dead.timestamp)
     return record, retry_topics.headers_of(record, 0, group) + [(retry_topics.SENT_FROM, sent_from)]
+
+
+def _number(value: Optional[bytes], limit: int) -> int:
+    number = retry_topics.header_number(value)
+    if number is None or not 0 <= number < limit:
+        raise ValueError(value)
+    return number
 
 
 class DeadLetters:

@@ -2,13 +2,16 @@
 
 kiel keeps only the offsets of these records and reads on, so that other keys flow. When a key's buffered records are
 finished, the consumer seeks back to its first deferred record and rereads the partition from there.
+
+A reread skips the stretches in which no record can be taken. Otherwise each failure would cost a pass over the whole
+backlog.
 """
 from __future__ import annotations
 
 import array
 import bisect
 import itertools
-from typing import Dict, Hashable, Iterator, Tuple
+from typing import Dict, Hashable, Iterable, Iterator, Tuple
 
 
 class DeferredRecords:
@@ -21,6 +24,9 @@ class DeferredRecords:
     def __init__(self, cursor: int) -> None:
         self.keys: Dict[Hashable, int] = {}
         self.cursor, self.weight = cursor, 0.0
+        self._last: Dict[Hashable, int] = {}  # each key's last deferred offset
+        # {key: offset from which its records are deferred} for the keys that the current reread takes back
+        self._resumed: Dict[Hashable, int] = {}
         # The bounds of half-open ranges: those before the cursor ascending, and those after it descending
         self._before, self._after = array.array("q"), array.array("q")
 
@@ -35,6 +41,8 @@ class DeferredRecords:
     def defer(self, key: Hashable, offset: int) -> None:
         """Add the record that was just read."""
         self.keys.setdefault(key, offset)
+        self._last[key] = max(offset, self._last.get(key, 0))
+        self._resumed.pop(key, None)
         if self._before and self._before[-1] == offset:
             self._before[-1] += 1
         else:
@@ -55,15 +63,31 @@ class DeferredRecords:
         if after and after[-1] < cursor:
             after[-1] = cursor
 
-    def rewind(self, offset: int) -> None:
-        """Move back to a deferred offset. Keys that were deferred before it stay deferred, which keeps their order."""
-        before = self._before
-        index = bisect.bisect_right(before, offset)
-        self._after.extend(reversed(before[index:]))
-        self._after.append(offset)
-        del before[index:]
-        if before[-1] == offset:
-            before.pop()
-        else:
-            before.append(offset)
-        self.cursor, self.keys = offset, {key: first for key, first in self.keys.items() if first < offset}
+    def resume(self, keys: Iterable[Hashable]) -> None:
+        """Let the reread take these keys' records back."""
+        self._resumed.update((key, self.keys.pop(key)) for key in keys)
+
+    def next_wanted(self, position: int) -> int:
+        """Return the first offset that a resumed key may need, or else `position`, where a reread ends."""
+        return min(self._resumed.values(), default=position)
+
+    def note_progress(self) -> None:
+        """Record that the resumed keys have their records up to the cursor."""
+        for key, first in list(self._resumed.items()):
+            if self._last[key] < self.cursor:
+                del self._resumed[key], self._last[key]
+            elif first < self.cursor:
+                self._resumed[key] = self.cursor
+
+    def seek(self, offset: int) -> None:
+        """Move back, or forward to at most ``next_wanted``. The records on the way stay deferred."""
+        bounds = self._before + self._after[::-1]
+        index = bisect.bisect_right(bounds, offset)
+        self._before, self._after, self.cursor = bounds[:index], bounds[index:][::-1], offset
+        if index % 2:
+            # It is inside a range.
+            self._after.append(offset)
+            if self._before[-1] == offset:
+                self._before.pop()
+            else:
+                self._before.append(offset)

@@ -201,6 +201,7 @@ def partitions(tracker: OffsetTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
                 "seconds": round(clock.now() - oldest.since, 3),
                 "attempts": oldest.attempts,
                 "error": oldest.error,
+                "waits_for_key": partition.queues.head(oldest.key) not in (None, oldest),
             }
         found.setdefault(partition.tp[0], {})[partition.tp[1]] = status
     return found

@@ -31,9 +31,11 @@ class FailureTopics:
     def __init__(self, producer: Any, admin: Any) -> None:
         self.producer, self._admin, self.admin = producer, admin, FailureTopicAdmin(admin)
         self.send: Callable[[Message, Any, Callable[[Any], None]], Awaitable[None]] = self._send
+        self.has_connected = False  # whether any broker has responded
 
     async def connect(self) -> None:
         await self._admin.connect()
+        self.has_connected = True
         await self.producer.connect()
 
     async def check_other_groups(

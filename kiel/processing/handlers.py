@@ -10,7 +10,9 @@ from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
 
 from kiel import clock, futures
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
+from kiel.processing.call_pacer import CallPacer
 from kiel.processing.callback_results import RefusedResultError, is_work, resolve
+from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.current_attempt import CURRENT_TASKS
 from kiel.processing.deserialization import Deserialization
 from kiel.processing.output_records import NotSentError, are_any
@@ -61,6 +63,8 @@ class Handlers:
     :param spans: traces the calls
     :param send: produces a handler's result; None without transactions
     :param executor: runs the handler; None for the event loop
+    :param rate: maximum number of records per second, or None
+    :param breaker: needs to know when each call began
     :param succeeded: called with the Tasks and the duration in seconds
     :param ended: called instead with the Tasks, the error and the duration. The error is CancelledError if kiel
         cancelled the call
@@ -69,14 +73,15 @@ class Handlers:
     def __init__(
         self, handler: Callable[..., Any], takes_batches: bool, deserialization: Deserialization, timeout: float,
         spans: Spans, succeeded: Callable[[List[Task], float], None],
-        ended: Callable[[List[Task], BaseException, float], None],
+        ended: Callable[[List[Task], BaseException, float], None], breaker: CircuitBreaker,
         send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
-        executor: Optional[concurrent.futures.Executor] = None,
+        executor: Optional[concurrent.futures.Executor] = None, rate: Optional[float] = None,
     ) -> None:  # fmt: skip
         self._handler, self._takes_batches, self._deserialization = handler, takes_batches, deserialization
         self._timeout, self._spans, self._ended, self._send = timeout, spans, ended, send
         self._succeeded, self._loop = succeeded, asyncio.get_running_loop()
         self._executor, self._slices = executor, TimeSlices()
+        self._breaker, self._pacer = breaker, None if rate is None else CallPacer(rate)
         self._active: Dict[Job, None] = {}
         self.stuck: List[Job] = []
 
@@ -111,7 +116,13 @@ class Handlers:
                     # An asynchronous deserializer may release many calls at once.
                     await self._slices.wait()
                     now = clock.now()
-                job.is_called, job.since = self._executor is None, now
+                if self._executor is None:
+                    if self._pacer is not None:
+                        await self._pacer.wait(len(tasks))
+                        now = clock.now()
+                    job.is_called, job.since = True, now
+                    if tasks[0].began != self._breaker.sequence:
+                        self._note_beginning(tasks)
                 if is_traced:
                     job.span = await self._spans.begin([task.record for task in tasks])
                 CURRENT_TASKS.set(tasks)
@@ -143,6 +154,10 @@ class Handlers:
             # A done callback would delay the key's next record by one event-loop iteration.
             self._handled(job, error)
 
+    def _note_beginning(self, tasks: List[Task]) -> None:
+        for task in tasks:
+            task.began = self._breaker.sequence
+
     async def _submit(self, job: Job, argument: Any) -> Any:
         """Return the handler's result from the executor."""
         assert self._executor is not None
@@ -166,6 +181,9 @@ class Handlers:
             raise
 
     def _call_in_thread(self, job: Job, argument: Any) -> Any:
+        if self._pacer is not None and not self._pacer.wait_in_thread(len(job.tasks), lambda: job.is_cancelled):
+            return None
+        self._note_beginning(job.tasks)
         # The wait for a free thread does not count towards the timeout.
         job.since = clock.now()
         job.is_called = True

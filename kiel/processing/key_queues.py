@@ -3,12 +3,15 @@
 When a record goes to a retry topic, later records of its key follow it there. A record from a topic with a longer delay
 is therefore always older, and runs first. While a retry topic has unread records of a key, records of that key from
 topics with a shorter delay must follow them.
+
+A busy key would follow for ever. So once one of its records from a retry topic has succeeded, the key is recovering:
+its newer records stay in memory, blocked until the rest has been read back.
 """
 from __future__ import annotations
 
 import collections
 import itertools
-from typing import Deque, Dict, Generic, Hashable, Iterator, List, Optional, Protocol, TypeVar
+from typing import Deque, Dict, Generic, Hashable, Iterator, List, Optional, Protocol, Set, TypeVar
 
 
 class Origin(Protocol):
@@ -42,6 +45,8 @@ class KeyQueues(Generic[T]):
         self._waiting: Dict[Hashable, Deque[T]] = {}
         # {delay: {key: offset of the key's last record in that retry topic}}
         self._retry_offsets: Dict[int, Dict[Hashable, int]] = {}
+        self._recovering: Set[Hashable] = set()
+        self._blocked: Dict[Hashable, T] = {}
 
     def enter(self, task: T) -> T:
         """Add a record and return the head of its key's queue. The record may start if it is the head."""
@@ -100,7 +105,7 @@ class KeyQueues(Generic[T]):
         del self.partitions[partition.delay]
         self._retry_offsets.pop(partition.delay, None)
         found = [self.leave(task) for task in list(self._first.values()) if task.partition is partition]
-        return [task for task in found if task is not None]
+        return [task for task in found if task is not None] + self.unblock_all()
 
     # -- batches of one key
 
@@ -108,7 +113,7 @@ class KeyQueues(Generic[T]):
         """Remove and return up to `most` records behind the head, to join its batch."""
         queue = self._waiting.get(task.key)
         taken: List[T] = []
-        while queue and len(taken) < most and not queue[0].is_alone:
+        while queue and len(taken) < most and not queue[0].is_alone and queue[0].partition is task.partition:
             taken.append(queue.popleft())
             taken[-1].is_following = True
         return taken
@@ -127,6 +132,7 @@ class KeyQueues(Generic[T]):
     def note_retry(self, key: Optional[Hashable], delay: int, offset: int) -> None:
         """Record that the retry topic for `delay` has a record of this key at `offset`."""
         partition = self.partitions.get(delay)
+        self._recovering.discard(key)
         # No record may follow it to a topic that is not being read because it was deleted.
         if key is not None and partition is not None and offset >= partition.position:
             offsets = self._retry_offsets.setdefault(delay, {})
@@ -143,6 +149,30 @@ class KeyQueues(Generic[T]):
         offsets = self._retry_offsets.get(delay)
         if offsets is not None and offsets.get(key, offset + 1) <= offset:
             del offsets[key]
+
+    def succeeded(self, task: T) -> None:
+        """Record the success of a record from a retry topic."""
+        if any(task.key in offsets for offsets in self._retry_offsets.values()):
+            self._recovering.add(task.key)
+        else:
+            self._recovering.discard(task.key)
+
+    def block(self, task: T) -> bool:
+        """Block a record that would have to follow, if its key is recovering. Return whether it is blocked."""
+        if task.key in self._recovering:
+            self._blocked[task.key] = task
+        return task.key in self._recovering
+
+    def unblock(self, key: Optional[Hashable]) -> Optional[T]:
+        """Return the key's blocked record, if any, because an older one has arrived."""
+        return self._blocked.pop(key, None)
+
+    def unblock_all(self) -> List[T]:
+        """Return the blocked records that have nothing to wait for, after a retry partition skipped or was dropped."""
+        found = [task for task in self._blocked.values() if task.partition.is_over or not self.delay_to_follow(task)]
+        for task in found:
+            del self._blocked[task.key]
+        return [task for task in found if not task.partition.is_over]
 
     def delay_to_follow(self, task: T) -> Optional[int]:
         """Return the shortest delay whose retry topic has older, unread records of the task's key, or None."""

@@ -11,27 +11,24 @@ This is a deterministic state machine without I/O or a clock: callers pass `now`
 from __future__ import annotations
 
 import collections
-from typing import Any, Callable, Dict, Hashable, Iterable, List, Optional
+from typing import Callable, Dict, List, Optional
 
 from kiel.processing import commit_metadata
-from kiel.processing.key_queues import KeyQueues
 from kiel.processing.partition import (
+    BLOCKED,
     DONE,
     EXHAUSTED,
-    NONE,
     RUNNING,
     TO_FOLLOW,
-    TP,
+    UNDECIDED,
     WAITING,
-    Commit,
-    Entry,
     Partition,
     PartitionHold,
     Task,
 )
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_scheduler import Schedule
-from kiel.processing.tracked_partitions import TrackedPartitions
+from kiel.processing.tracked_partitions import TrackedPartitions, refund_attempts
 
 
 class OffsetTracker(TrackedPartitions):
@@ -51,147 +48,14 @@ class OffsetTracker(TrackedPartitions):
         max_characters: int = commit_metadata.MAX_CHARACTERS, is_exact: bool = False,
         buffer: Optional[RecordBuffer] = None,
     ) -> None:  # fmt: skip
-        super().__init__(max_characters, is_exact)
-        self._concurrency, self._max_attempts = concurrency, max_attempts
-        self._schedule, self.breaker, self.buffer = schedule, schedule.breaker, buffer or RecordBuffer()
-        self.running = 0
-        # Partitions with ready records, in round-robin order
-        self._turns: collections.OrderedDict[Partition, None] = collections.OrderedDict()
-
-    # -- partitions
-
-    def begin(self, tp: TP, offset: int, text: str, end: int, source: Optional[TP] = None, delay: int = NONE) -> None:
-        """Start tracking a partition at `offset`, with the commit metadata `text` and the end offset `end`.
-
-        No record starts until the partition's first commit is confirmed. A retry partition has a `delay` and belongs to
-        its `source` partition, which need not be tracked yet.
-        """
-        earlier = commit_metadata.read(text, offset, end)
-        if end <= offset:
-            # There was no record that could have crashed a process.
-            earlier = earlier._replace(begun=0)
-        queues = self._queues.setdefault(source or tp, KeyQueues())
-        partition = Partition(tp, earlier, self._concurrency, queues, source or tp, delay)
-        if self._is_exact:
-            partition.reset_budget()
-        queues.partitions[delay] = self._partitions[tp] = partition
-        self._dirty[partition] = None
-
-    def close(self, tps: Iterable[TP]) -> List[Task]:
-        """Start no more records of these partitions, which are being revoked. Return their running Tasks."""
-        closing = [self._partitions[tp] for tp in tps]
-        for partition in closing:
-            partition.is_closing = True
-            self._turns.pop(partition, None)
-            self._dirty[partition] = None
-        return [task for partition in closing for task in partition.tasks.values() if task.state == RUNNING]
-
-    def drop(self, tps: Iterable[TP]) -> None:
-        """Stop tracking these partitions, free their concurrency slots, and ignore their handlers' outcomes."""
-        dropped = [self._partitions.pop(tp) for tp in tps]
-        for partition in dropped:
-            partition.is_over = True
-            self.running -= partition.running
-            self.buffer.load -= partition.load
-            self.buffer.parked -= partition.parked
-            self._turns.pop(partition, None)
-            self._dirty.pop(partition, None)
-        for partition in dropped:
-            for task in partition.queues.drop(partition):
-                self._make_ready(task)
-            if not partition.queues.partitions:
-                del self._queues[partition.source]
-        self._schedule.prune()
-
-    # -- records
-
-    def add(
-        self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: float = 1, now: float = 0.0,
-        before: int = 0, error: Optional[str] = None,
-    ) -> bool:  # fmt: skip
-        """Add a partition's next record, as for ``extend``. Return False if it is finished or already buffered."""
-        return bool(self.extend(tp, [(offset, key, record, weight)], now, before, error))
-
-    def extend(
-        self, tp: TP, entries: Iterable[Entry], now: float, before: int = 0, error: Optional[str] = None
-    ) -> int:
-        """Add a partition's next records, in offset order. Return how many are new.
-
-        Records with the same key run sequentially, and those with None concurrently. The weight counts towards
-        ``is_full``. `before` and `error` describe the attempts that failed before the records entered this topic.
-        """
-        partition, buffer, count = self._partitions[tp], self.buffer, 0
-        tasks, queues, is_retry = partition.tasks, partition.queues, partition.delay != NONE
-        for offset, key, record, weight in entries:
-            is_reread = offset < partition.position
-            attempts = partition.received(offset)
-            if is_retry:
-                queues.received(key, partition.delay, offset)
-            if attempts is None:
-                self._dirty[partition] = None
-                continue
-            count += 1
-            if (buffer.parked or partition.overflow is not None) and buffer.defer(partition, key, offset):
-                continue
-            task = tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before, error)
-            if is_reread:
-                task.number, partition.is_unsorted = -1, True
-            if partition.not_before:
-                task.not_before = partition.not_before.pop(offset, 0.0)
-            partition.load += weight
-            buffer.load += weight
-            holder = queues.enter(task)
-            if holder is task:
-                partition.ready.append(task)
-                continue
-            if holder.is_parked and holder.is_failing:
-                buffer.park(task)
-            # This record goes first if a newer one holds its key and has no metadata budget to start.
-            if is_retry and holder.state == WAITING and holder.partition is not partition:
-                holder.partition.may_block_older = True
-                self._give_turn(holder.partition)
-        self._give_turn(partition)
-        return count
-
-    def _make_ready(self, task: Task) -> None:
-        task.state = WAITING
-        hold = task.partition.hold
-        if hold is not None and hold.task is task:
-            task.partition.ready.appendleft(task)
-        else:
-            task.partition.ready.append(task)
-        self._give_turn(task.partition)
-
-    def _make_ready_again(self, task: Task) -> None:
-        # Older records of its key may have arrived meanwhile.
-        task.partition.may_block_older = True
-        self._make_ready(task)
-
-    def _give_turn(self, partition: Partition) -> None:
-        if partition.ready and not (partition.is_closing or partition.is_held):
-            self._turns[partition] = None
-
-    def is_full(self, tp: TP, most: int) -> bool:
-        """Whether the partition has used its part of a buffer with a total weight of `most`."""
-        return self.buffer.is_full(self._partitions[tp], most, len(self._partitions))
-
-    def blocked(self) -> List[TP]:
-        """Return the partitions in which failing records have filled the commit metadata or their buffer."""
-        found = []
-        for tp, each in self._partitions.items():
-            lacks_budget = each.ready and not (each in self._turns or each.is_held or each.is_closing or each.hold)
-            is_full = lacks_budget or self.buffer.is_parked_full(each, len(self._partitions))
-            if is_full and each.tasks and next(iter(each.tasks.values())).has_failed:
-                found.append(tp)
-        return found
-
-    # -- handlers
+        super().__init__(concurrency, schedule, max_characters, is_exact, buffer or RecordBuffer())
+        self._max_attempts = max_attempts
 
     def take(self, now: float) -> List[Task]:
         """Return the Tasks to start now.
 
-        Two states bypass the handler: EXHAUSTED, whose retries a previous owner exhausted, and TO_FOLLOW, which follows
-        older records to a retry topic.
+        Two states bypass the handler: EXHAUSTED, which was UNDECIDED or whose retries a previous owner exhausted, and
+        TO_FOLLOW, which follows older records to a retry topic.
         """
         schedule, started = self._schedule, []
         for due in schedule.take(now, self._concurrency - self.running):
@@ -209,7 +73,40 @@ class OffsetTracker(TrackedPartitions):
                     schedule.started(1, now)
             else:
                 self._give_turn(partition)
-        return started
+        return started + self._decide(now) if schedule.undecided else started
+
+    def _decide(self, now: float) -> List[Task]:
+        """Settle the UNDECIDED records that need not wait any longer. Return those whose retries are exhausted."""
+        undecided, exhausted, can_open = self._schedule.undecided, [], self._can_breaker_open(now)
+        for task, after in list(undecided.items()):
+            if task.attempts < self._max_attempts:
+                task.on_exhausted = None
+                self._schedule.back_off(task, now, after)
+                self._give_turn(task.partition)
+            elif can_open and self.breaker.is_unproven(task):
+                continue
+            else:
+                task.state = EXHAUSTED
+                exhausted.append(task)
+            self._dirty[task.partition] = None
+            del undecided[task]
+        return exhausted
+
+    def _can_breaker_open(self, now: float) -> bool:
+        """Open the breaker if that is due. Else return whether the records that run or can start could open it."""
+        upcoming = self.running
+        for each in self._partitions.values():
+            if upcoming and self.breaker.could_open(upcoming):
+                break
+            if not each.is_closing and (each in self._turns or each.is_held or each.running):
+                upcoming += len(each.ready)
+        self._open_breaker_if_due(now, not upcoming)
+        return bool(upcoming) and self.breaker.could_open(upcoming)
+
+    def _open_breaker_if_due(self, now: float, is_idle: bool) -> None:
+        for task in self.breaker.open_if_due(now, is_idle):
+            if not task.partition.is_over:
+                self._dirty[task.partition] = None
 
     def _next(self, partition: Partition, now: float) -> Optional[Task]:
         """Return the next Task of a partition with ready records, or None if it must wait."""
@@ -231,8 +128,13 @@ class OffsetTracker(TrackedPartitions):
                 return None
             if partition.queues.delay_to_follow(task) is not None:
                 partition.ready.popleft()
-                task.state = TO_FOLLOW
-                return task
+                if not partition.queues.block(task):
+                    task.state = TO_FOLLOW
+                    return task
+                task.state = BLOCKED
+                self.buffer.park_key(task)
+                self._give_turn(partition)
+                return None
         if task.not_before and self._schedule.inherit(task, now):
             self.buffer.park_key(partition.ready.popleft())
             self._give_turn(partition)
@@ -270,7 +172,7 @@ class OffsetTracker(TrackedPartitions):
                 self._make_ready(older)
 
     def _run(self, task: Task) -> None:
-        task.state = RUNNING
+        task.state, task.began = RUNNING, self.breaker.sequence
         task.partition.running += 1
         self.running += 1
 
@@ -289,6 +191,8 @@ class OffsetTracker(TrackedPartitions):
             return
         if task.state == RUNNING:
             self.breaker.succeeded(task)
+            if partition.delay > 0:
+                partition.queues.succeeded(task)
         if partition.hold is not None:
             self.release(task)
         self._free(task)
@@ -311,7 +215,7 @@ class OffsetTracker(TrackedPartitions):
         """Record a handler failure and return whether the record's retries are exhausted.
 
         If not, it is retried after at least `after` seconds. An exhausted record keeps its key until ``done`` is
-        called.
+        called. While other records could show that this was an outage, it is UNDECIDED, and ``take`` settles it later.
         """
         partition = task.partition
         if partition.is_over:
@@ -322,29 +226,34 @@ class OffsetTracker(TrackedPartitions):
         else:
             task.attempts -= task.is_counted
         task.is_counted = False
-        if is_final or task.attempts >= self._max_attempts:
+        self._give_turn(partition)
+        self._open_breaker_if_due(now, is_idle=False)
+        is_last = not is_final and task.attempts >= self._max_attempts
+        if is_last and self.breaker.is_unproven(task) and self._can_breaker_open(now):
+            task.state, self._schedule.undecided[task] = UNDECIDED, after
+            self.buffer.park_key(task)
+        elif is_final or task.attempts >= self._max_attempts:
             task.state = EXHAUSTED
         else:
             self._schedule.back_off(task, now, after)
             self.buffer.park_key(task)
-        self._give_turn(partition)
         return task.state == EXHAUSTED
 
     def split(self, tasks: List[Task], now: float, after: float = 0.0) -> None:
         """Split a failed batch. After `after` seconds, its records are retried one by one to isolate the failure."""
         for task in tasks:
             task.is_alone = True
-        self._put_back(tasks, lambda task: self._schedule.add(task, now + after, is_committed=bool(after)))
+        self._put_back(tasks, lambda task: self._schedule.add(task, now + after, after))
 
     def cancelled(self, tasks: List[Task]) -> None:
         """Requeue records whose handler a rebalance or shutdown cancelled, without using an attempt."""
-        _refund_attempts(tasks)
+        refund_attempts(tasks)
         self._put_back(tasks, self._make_ready_again)
 
     def hold(self, hold: PartitionHold, tasks: List[Task], due: float) -> None:
         """Put `tasks` back without using an attempt, and hold their partition. The hold's task is retried at `due`."""
         hold.task.partition.hold = hold
-        _refund_attempts(tasks)
+        refund_attempts(tasks)
         self._put_back(
             tasks, lambda task: self._schedule.add(task, due) if task is hold.task else self._make_ready_again(task)
         )
@@ -387,22 +296,3 @@ class OffsetTracker(TrackedPartitions):
         retrying = len(self._schedule)
         unfinished = sum(len(partition.tasks) for partition in self._partitions.values())
         return {"running": self.running, "waiting": unfinished - self.running - retrying, "retrying": retrying}
-
-    # -- commits
-
-    def confirm(self, tp: TP, commit: Commit) -> None:
-        """Record a successful commit. Records that finished after ``commits`` returned it go into the next one."""
-        partition = self._partitions.get(tp)
-        if partition is None:
-            return
-        partition.committed = commit
-        if partition.is_held and commit == partition.offered:
-            partition.is_held = False
-            self._give_turn(partition)
-
-
-def _refund_attempts(tasks: List[Task]) -> None:
-    """Undo attempts that were counted in advance."""
-    for task in tasks:
-        task.attempts -= task.is_counted
-        task.is_counted = False

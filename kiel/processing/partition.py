@@ -4,6 +4,7 @@ from __future__ import annotations
 import collections
 import heapq
 import itertools
+import math
 from typing import Any, Callable, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
 
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
@@ -19,9 +20,11 @@ Entry = Tuple[int, Optional[Hashable], Any, float]
 # poison pill.
 MAX_STARTS = 3
 
-# Task states: WAITING for a slot or its key, RUNNING, in retry BACKOFF, EXHAUSTED when no attempt is left,
-# TO_FOLLOW older records of its key to a retry topic, and DONE
+# Task states: WAITING for a slot or its key, RUNNING, in retry BACKOFF, UNDECIDED while its last attempt may turn out
+# to belong to an outage, EXHAUSTED when no attempt is left, TO_FOLLOW older records of its key to a retry topic,
+# BLOCKED until those have been read back, and DONE
 WAITING, RUNNING, BACKOFF, EXHAUSTED, TO_FOLLOW, DONE = "waiting", "running", "resting", "given up", "to follow", "done"
+UNDECIDED, BLOCKED = "undecided", "blocked"
 
 # With deferred records, a commit lists at most this many finished ranges. More would rarely fit.
 MAX_RANGES = 2000
@@ -36,7 +39,10 @@ NONE = -1
 class Task:
     """An unfinished record.
 
+    - ``origin``: its offset in the source partition
     - ``since``: when it was received
+    - ``began``: the circuit breaker's ``sequence`` when its handler was last called
+    - ``failed_at``: that ``sequence`` at its last failure that indicated an outage
     - ``number``: its sequence number among the partition's received records, or -1 if it was reread
     - ``attempts`` and ``before``: its failed attempts in this topic and in earlier topics
     - ``error``: a summary of the last failure
@@ -47,11 +53,14 @@ class Task:
     - ``has_failed``: it has failed since this member received it
     - ``open_period``: the circuit breaker's open period in which it last failed or was suspended, or 0
     - ``not_before``: the retry time to commit, in seconds since the epoch, or 0
+    - ``backoff``: the length of that backoff in seconds, or infinity if it is unknown
+    - ``on_exhausted``: continues the handling of an UNDECIDED failure, or None
     """
 
     __slots__ = (
         "partition", "offset", "number", "key", "record", "weight", "since", "attempts", "before", "error", "state",
-        "is_counted", "is_alone", "is_following", "is_parked", "has_failed", "open_period", "not_before",
+        "is_counted", "is_alone", "is_following", "is_parked", "has_failed", "open_period", "not_before", "backoff",
+        "origin", "began", "failed_at", "on_exhausted",
     )  # fmt: skip
 
     def __init__(
@@ -61,7 +70,10 @@ class Task:
         self.partition, self.offset, self.key, self.record, self.weight = partition, offset, key, record, weight
         self.number = partition.received_count
         self.since, self.attempts, self.before, self.state = since, attempts, before, WAITING
-        self.error, self.open_period, self.not_before = error, 0, 0.0
+        self.error, self.origin = error, offset
+        self.open_period = self.began = self.failed_at = 0
+        self.not_before = self.backoff = 0.0
+        self.on_exhausted: Optional[Callable[[], None]] = None
         self.is_counted = self.is_alone = self.is_following = self.is_parked = self.has_failed = False
 
     @property
@@ -71,8 +83,8 @@ class Task:
 
     @property
     def is_failing(self) -> bool:
-        """Whether it has failed on this member, or is in a backoff that another member began."""
-        return self.has_failed or bool(self.not_before)
+        """Whether it has failed on this member, is in a backoff that another member began, or is BLOCKED."""
+        return self.has_failed or bool(self.not_before) or self.state == BLOCKED
 
     @property
     def tp(self) -> TP:
@@ -137,7 +149,8 @@ class Partition:
         self.isolating = concurrency if self._begun > MAX_STARTS else 0
         # The previous owner's metadata for records that have not been received yet
         self._done, self._attempts = collections.deque(earlier.done), dict(earlier.attempts)
-        self.not_before = dict(earlier.not_before)
+        self.not_before, self.backoffs = dict(earlier.not_before), dict(earlier.backoffs)
+        self.earlier_successes = 0  # the circuit breaker's count when the ownership began
 
     @property
     def confirmed_offset(self) -> int:
@@ -189,13 +202,17 @@ class Partition:
         done, attempts, at, number = [], {}, self.offset, self.received_count
         unread = max(at, self.position)
         not_before = {offset: due for offset, due in self.not_before.items() if offset >= unread}
+        backoffs = {offset: seconds for offset, seconds in self.backoffs.items() if offset >= unread}
         for offset, task in self.tasks.items():
             if number != task.number and at < offset:
                 done.append((at, offset))
-            if task.attempts:
-                attempts[offset] = task.attempts
+            # The next owner repeats an undecided attempt.
+            if task.attempts and task.attempts > (task.state == UNDECIDED):
+                attempts[offset] = task.attempts - (task.state == UNDECIDED)
             if task.not_before:
                 not_before[offset] = task.not_before
+                if task.backoff != math.inf:
+                    backoffs[offset] = task.backoff
             at, number = offset + 1, task.number + 1
         if self.overflow:
             done = list(itertools.islice(self._gaps(self.overflow), MAX_RANGES))
@@ -204,7 +221,7 @@ class Partition:
         if self._done and not (self.overflow and len(done) == MAX_RANGES):
             done = _joined(done + [(max(first, unread), behind) for first, behind in self._done])
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
-        return CommitMetadata(self.offset, self.begun, done, attempts, not_before)
+        return CommitMetadata(self.offset, self.begun, done, attempts, not_before, backoffs)
 
     def _gaps(self, overflow: DeferredRecords) -> Iterator[Tuple[int, int]]:
         """Yield the ranges of received offsets that are neither buffered nor deferred."""
@@ -292,7 +309,7 @@ class Partition:
                 size = active = 0
             if not size:
                 first = task.offset
-            size, active, last = size + 1, active + (task.state not in (WAITING, BACKOFF)), task
+            size, active, last = size + 1, active + (task.state not in (WAITING, BACKOFF, BLOCKED)), task
         if last is not None:
             done = self.position - last.offset - 1 if last.number + 1 < following else 0
             yield first, last.offset + 1, size, active, done

@@ -10,6 +10,9 @@ from kiel.processing.partition import NONE, Partition, Task
 # A key with fewer waiting records is deferred only when memory is short, because rereading is expensive.
 HOT_KEY_RECORDS = 100
 
+# A seek discards prefetched records, so a reread skips only this many offsets or more.
+MIN_SKIP = 1000
+
 # This many deferred offset ranges take the memory of one parked record.
 RANGES_PER_RECORD = 32
 
@@ -78,7 +81,7 @@ class RecordBuffer:
             head = partition.queues.head(key)
             if head is None or not (head.is_failing and self._can_defer and partition.delay == NONE):
                 return False
-            if self.parked < self._max_parked / (16 if partition.queues.count(head) >= HOT_KEY_RECORDS else 2):
+            if self.parked < self._max_parked * (0.5 if partition.queues.count(head) >= HOT_KEY_RECORDS else 0.75):
                 return False
         if partition.overflow is None:
             partition.overflow = DeferredRecords(partition.position)
@@ -86,7 +89,7 @@ class RecordBuffer:
         return True
 
     def next_seek(self, partition: Partition) -> Optional[int]:
-        """Return the offset to which the consumer must seek, to begin or end a reread, or None."""
+        """Return the offset to which the consumer must seek, to begin, shorten or end a reread, or None."""
         overflow = partition.overflow
         if overflow is None:
             return None
@@ -96,8 +99,17 @@ class RecordBuffer:
         if not len(overflow):
             partition.overflow = None
             return partition.position if overflow.cursor < partition.position else None
-        drained = [first for key, first in overflow.keys.items() if partition.queues.head(key) is None]
-        if not drained:
+        overflow.note_progress()
+        if any(partition.queues.head(key) is None for key in overflow.keys):
+            # Keys that run low join in, so that one pass serves them all.
+            low = self._max_parked / 4 / len(overflow.keys) if self.parked < self._max_parked / 2 else 0
+            heads = {key: partition.queues.head(key) for key in overflow.keys}
+            overflow.resume(
+                key for key, head in heads.items()
+                if head is None or partition.queues.count(head) * self._parked_weight < low
+            )  # fmt: skip
+        wanted = overflow.next_wanted(partition.position)
+        if 0 <= wanted - overflow.cursor < MIN_SKIP:
             return None
-        overflow.rewind(min(drained))
-        return overflow.cursor
+        overflow.seek(wanted)
+        return wanted

@@ -8,13 +8,24 @@ import collections
 import heapq
 import itertools
 import math
-from typing import Callable, List, Optional, Tuple
+from typing import Callable, Dict, List, Optional, Tuple
 
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.partition import BACKOFF, Task
 
 # Timers fire late. The rate limit makes up for this much lost time.
 BURST_SECONDS = 0.02
+
+
+class RateLimit:
+    """Spaces records evenly at `rate` per second. None may start before ``next_start``."""
+
+    def __init__(self, rate: float) -> None:
+        self._rate, self.next_start = rate, -math.inf
+
+    def charge(self, count: int, now: float) -> None:
+        """Account for `count` records that start now."""
+        self.next_start = max(self.next_start, now - BURST_SECONDS) + count / self._rate
 
 
 class Schedule:
@@ -32,28 +43,30 @@ class Schedule:
         self._backoff, self._to_wall_time = backoff, to_wall_time
         self.breaker = breaker or CircuitBreaker(backoff)
         self.rate, self.next_start = rate, -math.inf
+        self._limit = None if rate is None else RateLimit(rate)
+        self.undecided: Dict[Task, float] = {}  # with the minimum delay of another attempt
         self._heap: List[Tuple[float, int, Task]] = []
         self._numbers = itertools.count()
 
     def __len__(self) -> int:
-        return len(self._heap) + len(self.breaker.suspended)
+        return len(self._heap) + len(self.breaker.suspended) + len(self.undecided)
 
-    def add(self, task: Task, due: float, is_committed: bool = False) -> None:
-        """Retry the record at `due`. With `is_committed`, the partition's next owner waits until then too."""
-        task.state = BACKOFF
-        task.not_before = self._to_wall_time(due) if is_committed else 0.0
+    def add(self, task: Task, due: float, backoff: float = 0.0) -> None:
+        """Retry the record at `due`. Given the `backoff` in seconds, the partition's next owner waits too."""
+        task.state, task.backoff = BACKOFF, backoff
+        task.not_before = self._to_wall_time(due) if backoff else 0.0
         heapq.heappush(self._heap, (due, next(self._numbers), task))
 
     def back_off(self, task: Task, now: float, after: float) -> None:
         """Retry a failed record after its backoff, and at least `after` seconds."""
-        due = now + max(after, self._backoff(max(1, task.attempts)))
-        self.add(task, due, is_committed=bool(after) or not self.breaker.is_open)
+        backoff = max(after, self._backoff(max(1, task.attempts)))
+        self.add(task, now + backoff, backoff if after or not self.breaker.is_open else 0.0)
 
     def inherit(self, task: Task, now: float) -> bool:
         """Continue the backoff that a previous owner began. Return False if it has ended."""
-        left, task.not_before = task.not_before - self._to_wall_time(now), 0.0
+        left, task.not_before = min(task.backoff, task.not_before - self._to_wall_time(now)), 0.0
         if left > 0:
-            self.add(task, now + left, is_committed=True)
+            self.add(task, now + left, left)
         return left > 0
 
     def take(self, now: float, slots: int) -> List[Task]:
@@ -71,8 +84,9 @@ class Schedule:
 
     def started(self, count: int, now: float = -math.inf) -> None:
         """Charge `count` records to the rate limit."""
-        if self.rate is not None:
-            self.next_start = max(self.next_start, now - BURST_SECONDS) + count / self.rate
+        if self._limit is not None:
+            self._limit.charge(count, now)
+            self.next_start = self._limit.next_start
 
     def next_due(self, has_slot: bool, has_ready: bool) -> Optional[float]:
         """Return when another record may start, or None if that does not depend on time."""
@@ -87,5 +101,6 @@ class Schedule:
         """Forget the records of dropped partitions."""
         self._heap = [entry for entry in self._heap if not entry[2].partition.is_over]
         heapq.heapify(self._heap)
+        self.undecided = {task: after for task, after in self.undecided.items() if not task.partition.is_over}
         breaker = self.breaker
         breaker.suspended = collections.deque(task for task in breaker.suspended if not task.partition.is_over)

@@ -2,23 +2,22 @@
 from __future__ import annotations
 
 import asyncio
-import collections
-import heapq
 import itertools
 import logging
 import operator
 import time
-from typing import Any, Callable, Collection, Deque, Dict, List, Mapping, NamedTuple, Optional, Set, Tuple
+from typing import Any, Callable, Collection, Dict, List, Mapping, NamedTuple, Optional, Set, Tuple
 
 from kiel import clock, futures
 from kiel.coordination import stranded_retries
 from kiel.exc import KielError
 from kiel.processing import commit_metadata
+from kiel.processing.delay_queue import DelayQueue, DueTimes
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP
 from kiel.processing.record_feeder import next_records, size_of
 from kiel.processing.retry_scan import RetryScan
-from kiel.processing.retry_topics import Original, RetryTopics, original
+from kiel.processing.retry_topics import Original, RetryTopics, is_follower, original
 from kiel.processing.topic_admin import needs_permission
 
 log = logging.getLogger(__name__)
@@ -46,65 +45,6 @@ class _Source(NamedTuple):
     delay: int
 
 
-class DelayQueue:
-    """Holds records until they are due and there is buffer space for them.
-
-    Each partition's records become due in order. ``size`` is their total size in bytes. Times are in seconds.
-    """
-
-    def __init__(self) -> None:
-        self._records: Dict[TP, Deque[Tuple[float, Any, int]]] = {}
-        self.size = 0
-        self._next: List[Tuple[float, TP]] = []
-        # Partitions whose first record is due but lacks buffer space
-        self._held: Set[TP] = set()
-
-    def add(self, tp: TP, due: float, record: Any, size: int) -> None:
-        records = self._records.setdefault(tp, collections.deque())
-        if not records:
-            heapq.heappush(self._next, (due, tp))
-        records.append((due, record, size))
-        self.size += size
-
-    def take(self, now: float, has_space: Callable[[TP], bool], put: Callable[[TP, Any], Any]) -> List[TP]:
-        """Call `put` for each due record that has buffer space. Return the partitions that became empty."""
-        ready, self._held, emptied = self._held, set(), []
-        while self._next and self._next[0][0] <= now:
-            ready.add(heapq.heappop(self._next)[1])
-        for tp in ready:
-            records = self._records.get(tp)
-            while records and records[0][0] <= now and has_space(tp):
-                _, record, size = records.popleft()
-                self.size -= size
-                put(tp, record)
-            if not records:
-                self._records.pop(tp, None)
-                emptied.append(tp)
-            elif records[0][0] <= now:
-                self._held.add(tp)
-            else:
-                heapq.heappush(self._next, (records[0][0], tp))
-        return emptied
-
-    def has(self, tp: TP) -> bool:
-        """Whether any record of the partition is queued."""
-        return tp in self._records
-
-    @property
-    def are_held(self) -> bool:
-        """Whether due records are waiting for buffer space."""
-        return bool(self._held)
-
-    def next_due(self) -> Optional[float]:
-        """Return the time at which the next record becomes due."""
-        return self._next[0][0] if self._next else None
-
-    def drop(self, tps: Collection[TP]) -> None:
-        for tp in tps:
-            self.size -= sum(size for _, _, size in self._records.pop(tp, ()))
-        self._held.difference_update(tps)
-
-
 class RetryConsumer:
     """Scans each new retry partition for pending keys, then reads it again to deliver its records.
 
@@ -114,20 +54,24 @@ class RetryConsumer:
     :param is_owned: returns whether a partition is owned and not being revoked
     :param put: called with a retry partition, the offset in it, and the Original
     :param gone: called with deleted or recreated retry partitions, whose state must be discarded
+    :param key_of: returns a record's ordering key, or None
+    :param start: called when more records may be able to start
     """
 
     def __init__(
         self, topics: RetryTopics, reader: Any, group: Any, tracker: OffsetTracker, capacity: int,
         is_owned: Callable[[TP], bool], put: Callable[[TP, int, Original], None],
-        gone: Callable[[Collection[TP]], Any],
+        gone: Callable[[Collection[TP]], Any], key_of: Callable[[Any], Any], start: Callable[[], None],
     ) -> None:  # fmt: skip
         self._topics, self._reader, self._group = topics, reader, group
         self._tracker, self._capacity = tracker, capacity
         self._is_owned, self._put, self._gone = is_owned, put, gone
+        self._key_of, self._start = key_of, start
         self._loop = asyncio.get_running_loop()
         self._sources: Dict[TP, _Source] = {}
         self._reading: Dict[str, asyncio.Future[None]] = {}
         self._due = DelayQueue()
+        self._due_times: Dict[TP, DueTimes] = {}
         self._timer: Optional[asyncio.TimerHandle] = None
         self._scans: Dict[TP, RetryScan] = {}
         self._scanned: asyncio.Future[None] = self._loop.create_future()
@@ -226,7 +170,9 @@ class RetryConsumer:
                 self._begin(tp, new[tp], offset, text, end)
                 if offset < end and (delay or redelivered[source]):
                     start = committed[source].offset if committed[source] else 0
-                    self._scans[tp] = RetryScan(source[0], self._group.name, end, start, redelivered[source])
+                    self._scans[tp] = RetryScan(
+                        source[0], self._group.name, end, start, redelivered[source], self._key_of
+                    )
         return {source.tp for tp, source in new.items() if tp not in extents or source.tp not in redelivered}
 
     async def _redelivered(self, committed: Mapping[TP, Any]) -> Dict[TP, range]:
@@ -254,7 +200,8 @@ class RetryConsumer:
         stranded_retries.warn(self._group.name, lags)
 
     def _begin(self, tp: TP, source: _Source, offset: int, text: str, end: int) -> None:
-        self._sources[tp] = source
+        self._sources[tp], self._due_times[tp] = source, DueTimes(source.delay / 1000.0)
+        self._due_times[tp].note_written(end, clock.now())
         self._group.offsets.commits.hold([tp])
         self._tracker.begin(tp, offset, text, end, source.tp, source.delay)
         self._reader.assign(tp, offset)
@@ -271,7 +218,7 @@ class RetryConsumer:
             self._reader.unassign(gone)
         self._due.drop(gone)
         for tp in gone:
-            del self._sources[tp]
+            del self._sources[tp], self._due_times[tp]
             self._scans.pop(tp, None)
         for tp in tps:
             # The feeder may be reading it.
@@ -285,6 +232,11 @@ class RetryConsumer:
     def forwarded(self, tp: TP) -> Optional[Dict[int, Optional[int]]]:
         """Return {offset: timestamp} of the partition's uncommitted records that are already in a retry topic."""
         return self._forwarded.get(tp)
+
+    def note_written(self, tp: TP, offset: int) -> None:
+        """Record that this member has just written to a retry partition."""
+        if tp in self._due_times:
+            self._due_times[tp].note_written(offset + 1, clock.now())
 
     async def _read(self, name: str) -> None:
         def read() -> Any:
@@ -323,8 +275,10 @@ class RetryConsumer:
             self._gone([tp])
             return
         most = len(records) if self._due.size < self._reader.prefetch_bytes else 1
+        now, wall_time = clock.now(), time.time()
         for record in records[:most]:
-            self._due.add(tp, (record.timestamp + self._sources[tp].delay) / 1000.0, record, size_of(record))
+            due = self._due_times[tp].due(record.offset, wall_time - record.timestamp / 1000.0, now)
+            self._due.add(tp, now if is_follower(record) else due, record, size_of(record))
         if len(records) > most:
             # The read was sized for another partition's scan.
             self._reader.seek(tp[0], tp[1], records[most].offset)
@@ -366,6 +320,7 @@ class RetryConsumer:
             self._reader.pause(tp[0], [tp[1]])
         elif position is not None:
             self._tracker.passed(tp, position)
+            self._start()
 
     def resume_ready(self) -> None:
         """Deliver due records that were waiting for buffer space."""
@@ -374,7 +329,7 @@ class RetryConsumer:
 
     def deliver_due(self) -> None:
         """Deliver the due records that have buffer space, and schedule the next delivery."""
-        now, unscanned = time.time(), self._unscanned()
+        now, unscanned = clock.now(), self._unscanned()
 
         def has_space(tp: TP) -> bool:
             # An unscanned retry partition may hold older records of the same key.
@@ -394,6 +349,7 @@ class RetryConsumer:
             self._tracker.passed(tp, record.offset + 1)
         else:
             self._put(tp, record.offset, found)
+        self._start()
 
     async def close(self) -> None:
         if self._timer is not None:

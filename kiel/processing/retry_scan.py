@@ -1,7 +1,7 @@
 """Scans a newly assigned retry partition to learn which keys and source records are waiting in it."""
 from __future__ import annotations
 
-from typing import Any, Dict, Hashable, Iterable, List, Optional, Tuple
+from typing import Any, Callable, Dict, Hashable, Iterable, List, Optional, Tuple
 
 from kiel.processing.retry_topics import OFFSET, TIMESTAMP, header_number, is_for
 
@@ -17,10 +17,13 @@ class RetryScan:
     :param topic: the source topic
     :param committed: the source partition's committed offset
     :param redelivered: the source offsets that are read again after an offset reset
+    :param key_of: returns a record's ordering key. The members that wrote the records may have used another ordering
     """
 
-    def __init__(self, topic: str, group: str, end: int, committed: int, redelivered: range) -> None:
-        self._topic, self._group = topic.encode(), group.encode()
+    def __init__(
+        self, topic: str, group: str, end: int, committed: int, redelivered: range, key_of: Callable[[Any], Hashable]
+    ) -> None:
+        self._topic, self._group, self._key_of = topic.encode(), group.encode(), key_of
         self.end, self._committed, self._redelivered = end, committed, redelivered
         self.keys: Dict[Hashable, int] = {}
         self.forwarded: Dict[int, Optional[int]] = {}
@@ -41,5 +44,5 @@ class RetryScan:
                     self._is_in_stale_range = True
                     continue
                 self.forwarded[offset] = header_number(headers.get(TIMESTAMP))
-            self.keys[record.key] = record.offset
+            self.keys[self._key_of(record)] = record.offset
             self._is_in_stale_range = False

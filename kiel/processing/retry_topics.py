@@ -1,7 +1,8 @@
 """Headers and creation of retry topics. There is one per delay, such as ``retry.GROUP.TOPIC.60s``.
 
 A record keeps its partition number, key, value and headers. Additional headers identify the original record, and are
-removed before a handler receives it. All records in a topic have the same delay, so they become due in order.
+removed before a handler receives it. All failed records in a topic have the same delay, so they become due in order.
+A record that only follows an older one of its key has no delay of its own.
 
 ``retry.GROUP.TOPIC.0s`` holds replayed records, such as those from ``kiel replay``.
 """
@@ -10,7 +11,7 @@ from __future__ import annotations
 from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
 from kiel.processing.failure_producer import FailureTopics
-from kiel.processing.partition import Task
+from kiel.processing.partition import TP, Task
 from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_distinct
 
@@ -77,21 +78,27 @@ def original(record: Any, topic: str, group: str) -> Optional[Original]:
     return Original(
         record._replace(
             topic=topic,
-            offset=record.offset if offset is None else offset,
+            offset=record.offset if offset is None or offset < 0 else offset,
             timestamp=record.timestamp if timestamp is None else timestamp,
             headers=_first_headers(record.headers),
         ),
-        attempts or 0,
+        max(0, attempts or 0),
         fields[ERROR].decode("utf-8", "replace") if fields.get(ERROR) else None,
     )
 
 
+def is_follower(record: Any) -> bool:
+    """Whether a retry record has never failed: it only follows an older record of its key."""
+    return dict(record.headers).get(ATTEMPTS) == b"0"
+
+
 def header_number(value: Optional[bytes]) -> Optional[int]:
-    """Return a header's integer, or None if it is missing or invalid."""
+    """Return a header's offset, timestamp or count, or None if it is missing or invalid. -1 means no timestamp."""
     try:
-        return int(value) if value is not None and len(value) <= 20 else None
+        number = int(value) if value is not None and len(value) <= 20 else None
     except ValueError:
         return None
+    return number if number is not None and -1 <= number < 2**63 else None
 
 
 class RetryTopics:
@@ -143,6 +150,11 @@ class RetryTopics:
     def next_delay(self, delay: int) -> Optional[int]:
         """Return the next longer delay, or None if `delay` was the last."""
         return next((each for each in self._delays if each > delay), None)
+
+    def partition_for(self, task: Task, delay: int) -> TP:
+        """Return the retry partition to which ``put`` sends the record."""
+        topic, number = task.partition.source
+        return self._names.retry(topic, delay), number
 
     async def put(self, task: Task, delay: int, stored: Callable[[Any], None]) -> None:
         """Produce a record to a retry topic and pass its RecordMetadata to `stored`. Raises KielError on failure."""

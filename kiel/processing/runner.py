@@ -90,7 +90,7 @@ class Runner(BaseRunner):
             self._committer = committer = TransactionalCommitter(consumer, group, tracker, self._outbox)
         self._retry_consumer = RetryConsumer(
             retries, reader, group, tracker, limit, lambda tp: self.rebalancer.is_owned(tp), self._add_original,
-            lambda tps: self.rebalancer.abandon(tps),
+            lambda tps: self.rebalancer.abandon(tps), self._key_of, self._start_soon,
         )  # fmt: skip
         self.feeder = RecordFeeder(
             consumer, group, take, tracker, limit, self._key_of, self._retry_consumer.forwarded,
@@ -179,8 +179,14 @@ class Runner(BaseRunner):
 
     # -- retry topics
 
+    def _note_retry(self, task: Task, delay: int, offset: int) -> None:
+        super()._note_retry(task, delay, offset)
+        if not task.partition.is_over:
+            self._retry_consumer.note_written(self._retries.partition_for(task, delay), offset)
+
     def _add_original(self, tp: TP, offset: int, found: Original) -> None:
         """Add a record from a retry topic. `tp` and `offset` refer to that topic."""
         record, (weight,) = found.record, self.feeder.weights([found.record])
-        self._tracker.add(tp, offset, self._key_of(record), record, weight, clock.now(), found.attempts, found.error)
-        self._start_soon()
+        self._tracker.add(
+            tp, offset, self._key_of(record), record, weight, clock.now(), found.attempts, found.error, record.offset
+        )

@@ -1,19 +1,28 @@
-"""The source and retry partitions that ``process()`` owns: their positions, and the offsets to commit for them."""
+"""The source and retry partitions that ``process()`` owns: their buffered records, and the offsets to commit."""
 from __future__ import annotations
 
 import collections
-from typing import Collection, Dict, Hashable, Iterable, List, Optional, Set
+import math
+from typing import Any, Collection, Dict, Hashable, Iterable, List, Optional, Set
 
 from kiel.processing import commit_metadata
 from kiel.processing.key_queues import KeyQueues
-from kiel.processing.partition import NONE, TP, Commit, Partition, Task
+from kiel.processing.partition import NONE, RUNNING, TP, WAITING, Commit, Entry, Partition, Task
+from kiel.processing.record_buffer import RecordBuffer
+from kiel.processing.record_scheduler import Schedule
 
 
 class TrackedPartitions:
     """The part of the OffsetTracker that starts no records. See there for the parameters."""
 
-    def __init__(self, max_characters: int, is_exact: bool) -> None:
-        self._is_exact = is_exact
+    def __init__(
+        self, concurrency: int, schedule: Schedule, max_characters: int, is_exact: bool, buffer: RecordBuffer
+    ) -> None:
+        self._concurrency, self._is_exact = concurrency, is_exact
+        self._schedule, self.breaker, self.buffer = schedule, schedule.breaker, buffer
+        self.running = 0
+        # Partitions with ready records, in round-robin order
+        self._turns: collections.OrderedDict[Partition, None] = collections.OrderedDict()
         self._partitions: Dict[TP, Partition] = {}
         self._queues: Dict[TP, KeyQueues[Task]] = {}
         # Partitions that may have changed since their last commit
@@ -26,6 +35,55 @@ class TrackedPartitions:
         if self._is_exact:
             for partition in self._partitions.values():
                 partition.reset_budget()
+
+    # -- partitions
+
+    def begin(self, tp: TP, offset: int, text: str, end: int, source: Optional[TP] = None, delay: int = NONE) -> None:
+        """Start tracking a partition at `offset`, with the commit metadata `text` and the end offset `end`.
+
+        No record starts until the partition's first commit is confirmed. A retry partition has a `delay` and belongs to
+        its `source` partition, which need not be tracked yet.
+        """
+        earlier = commit_metadata.read(text, offset, end)
+        if end <= offset:
+            # There was no record that could have crashed a process.
+            earlier = earlier._replace(begun=0)
+        queues = self._queues.setdefault(source or tp, KeyQueues())
+        partition = Partition(tp, earlier, self._concurrency, queues, source or tp, delay)
+        partition.earlier_successes = self.breaker.successes
+        if self._is_exact:
+            partition.reset_budget()
+        queues.partitions[delay] = self._partitions[tp] = partition
+        self._dirty[partition] = None
+
+    def close(self, tps: Iterable[TP]) -> List[Task]:
+        """Start no more records of these partitions, which are being revoked. Return their running Tasks."""
+        closing = [self._partitions[tp] for tp in tps]
+        for partition in closing:
+            partition.is_closing = True
+            if partition.announced is not None:
+                # Its attempt was counted in advance, and will not be made.
+                refund_attempts([partition.announced])
+            self._turns.pop(partition, None)
+            self._dirty[partition] = None
+        return [task for partition in closing for task in partition.tasks.values() if task.state == RUNNING]
+
+    def drop(self, tps: Iterable[TP]) -> None:
+        """Stop tracking these partitions, free their concurrency slots, and ignore their handlers' outcomes."""
+        dropped = [self._partitions.pop(tp) for tp in tps]
+        for partition in dropped:
+            partition.is_over = True
+            self.running -= partition.running
+            self.buffer.load -= partition.load
+            self.buffer.parked -= partition.parked
+            self._turns.pop(partition, None)
+            self._dirty.pop(partition, None)
+        for partition in dropped:
+            for task in partition.queues.drop(partition):
+                self._make_ready(task)
+            if not partition.queues.partitions:
+                del self._queues[partition.source]
+        self._schedule.prune()
 
     def has(self, tp: TP) -> bool:
         """Whether the partition is tracked."""
@@ -71,6 +129,8 @@ class TrackedPartitions:
                 partition.received_count += 1
                 partition.reach = position
             self._dirty[partition] = None
+            for task in partition.queues.unblock_all() if partition.delay != NONE else ():
+                self._make_ready_again(task)
 
     def note_retry(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
         """Record that a record of source partition `tp` is at `offset` in the retry topic for `delay`.
@@ -78,6 +138,98 @@ class TrackedPartitions:
         Later records of its key follow it there until it has been read back.
         """
         self._queues[tp].note_retry(key, delay, offset)
+
+    # -- records
+
+    def add(
+        self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: float = 1, now: float = 0.0,
+        before: int = 0, error: Optional[str] = None, origin: Optional[int] = None,
+    ) -> bool:  # fmt: skip
+        """Add a partition's next record, as for ``extend``. Return False if it is finished or already buffered.
+
+        A record from a retry topic has its source offset as `origin`.
+        """
+        is_new = bool(self.extend(tp, [(offset, key, record, weight)], now, before, error))
+        if is_new and origin is not None:
+            self._partitions[tp].tasks[offset].origin = origin
+        return is_new
+
+    def extend(
+        self, tp: TP, entries: Iterable[Entry], now: float, before: int = 0, error: Optional[str] = None
+    ) -> int:
+        """Add a partition's next records, in offset order. Return how many are new.
+
+        Records with the same key run sequentially, and those with None concurrently. The weight counts towards
+        ``is_full``. `before` and `error` describe the attempts that failed before the records entered this topic.
+        """
+        partition, buffer, count = self._partitions[tp], self.buffer, 0
+        tasks, queues, is_retry = partition.tasks, partition.queues, partition.delay != NONE
+        for offset, key, record, weight in entries:
+            is_reread = offset < partition.position
+            attempts = partition.received(offset)
+            if is_retry:
+                queues.received(key, partition.delay, offset)
+                blocked = queues.unblock(key)
+                if blocked is not None:
+                    self._make_ready_again(blocked)
+            if attempts is None:
+                self._dirty[partition] = None
+                continue
+            count += 1
+            if (buffer.parked or partition.overflow is not None) and buffer.defer(partition, key, offset):
+                continue
+            task = tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before, error)
+            if is_reread:
+                task.number, partition.is_unsorted = -1, True
+            if partition.not_before:
+                task.not_before = partition.not_before.pop(offset, 0.0)
+                task.backoff = partition.backoffs.pop(offset, math.inf)
+            partition.load += weight
+            buffer.load += weight
+            holder = queues.enter(task)
+            if holder is task:
+                partition.ready.append(task)
+                continue
+            if holder.is_parked and holder.is_failing:
+                buffer.park(task)
+            # This record goes first if a newer one holds its key and has no metadata budget to start.
+            if is_retry and holder.state == WAITING and holder.partition is not partition:
+                holder.partition.may_block_older = True
+                self._give_turn(holder.partition)
+        self._give_turn(partition)
+        return count
+
+    def _make_ready(self, task: Task) -> None:
+        task.state = WAITING
+        hold = task.partition.hold
+        if hold is not None and hold.task is task:
+            task.partition.ready.appendleft(task)
+        else:
+            task.partition.ready.append(task)
+        self._give_turn(task.partition)
+
+    def _make_ready_again(self, task: Task) -> None:
+        # Older records of its key may have arrived meanwhile.
+        task.partition.may_block_older = True
+        self._make_ready(task)
+
+    def _give_turn(self, partition: Partition) -> None:
+        if partition.ready and not (partition.is_closing or partition.is_held):
+            self._turns[partition] = None
+
+    def is_full(self, tp: TP, most: int) -> bool:
+        """Whether the partition has used its part of a buffer with a total weight of `most`."""
+        return self.buffer.is_full(self._partitions[tp], most, len(self._partitions))
+
+    def blocked(self) -> List[TP]:
+        """Return the partitions in which failing records have filled the commit metadata or their buffer."""
+        found = []
+        for tp, each in self._partitions.items():
+            lacks_budget = each.ready and not (each in self._turns or each.is_held or each.is_closing or each.hold)
+            is_full = lacks_budget or self.buffer.is_parked_full(each, len(self._partitions))
+            if is_full and each.tasks and next(iter(each.tasks.values())).has_failed:
+                found.append(tp)
+        return found
 
     # -- commits
 
@@ -109,8 +261,25 @@ class TrackedPartitions:
                 del self._dirty[partition]
         return found
 
+    def confirm(self, tp: TP, commit: Commit) -> None:
+        """Record a successful commit. Records that finished after ``commits`` returned it go into the next one."""
+        partition = self._partitions.get(tp)
+        if partition is None:
+            return
+        partition.committed = commit
+        if partition.is_held and commit == partition.offered:
+            partition.is_held = False
+            self._give_turn(partition)
+
     def commit_again(self, tps: Iterable[TP]) -> None:
         """Commit these partitions again so that their offsets do not expire."""
         for partition in [self._partitions[tp] for tp in tps]:
             partition.committed = None
             self._dirty[partition] = None
+
+
+def refund_attempts(tasks: List[Task]) -> None:
+    """Undo attempts that were counted in advance."""
+    for task in tasks:
+        task.attempts -= task.is_counted
+        task.is_counted = False

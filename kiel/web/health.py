@@ -189,14 +189,18 @@ def _deserializer_outages(health: Dict[str, Any]) -> Set[TP]:
 
 
 def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
-    """Return each partition's (offset, attempts), except during a retry backoff or with the circuit breaker open."""
+    """Return each partition's (offset, attempts), except during a retry backoff or with the circuit breaker open.
+
+    A partition's oldest record can wait for its key only behind a record from a retry topic, whose partition is
+    checked instead.
+    """
     if processing["is_outage"] or processing["held"]:
         return {}
     return {
         (topic, partition): (report["oldest"]["offset"], report["oldest"]["attempts"])
         for topic, held in processing["partitions"].items()
         for partition, report in held.items()
-        if report.get("oldest", {}).get("state") in (RUNNING, WAITING)
+        if report.get("oldest", {}).get("state") in (RUNNING, WAITING) and not report["oldest"]["waits_for_key"]
     }
 
 

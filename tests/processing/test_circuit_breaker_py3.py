@@ -13,7 +13,7 @@ import pytest
 from kiel import backoff
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import RUNNING
+from kiel.processing.partition import DONE, EXHAUSTED
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_scheduler import Schedule
 
@@ -46,10 +46,16 @@ class Simulation:
             tracker.buffer.next_seek(tracker.partition(TP))
             while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER):
                 tracker.add(TP, tracker.position(TP), self.keys[tracker.position(TP)], "record")
-            for task in tracker.take(self.now):
-                assert task.state == RUNNING
+            tasks = tracker.take(self.now)
+            for task in tasks:
+                if task.state == EXHAUSTED:
+                    self.exhausted.add(task.offset)
+                    self.done(task)
+                    continue
                 self.starts.append(self.now)
                 heapq.heappush(self.running, (self.now + 0.002, len(self.starts), task))
+            if any(task.state == DONE for task in tasks):
+                continue
             due, finish = tracker.next_due(), self.running[0][0] if self.running else math.inf
             self.now = max(self.now, min(end, finish, math.inf if due is None else due))
             if self.now >= finish:
@@ -63,6 +69,9 @@ class Simulation:
             self.exhausted.add(task.offset)
         else:
             return
+        self.done(task)
+
+    def done(self, task):
         assert self.last_finished[task.key] < task.offset
         self.last_finished[task.key] = task.offset
         self.tracker.done(task)
@@ -85,7 +94,7 @@ def test_one_good_record_is_found_among_poison_records(seed):
 @seeds
 def test_other_keys_flow_behind_a_failing_hot_key(seed):
     keys = ["hot"] * 1000 + list(range(100))
-    world = Simulation(seed, keys, lambda offset, _: offset < 1000).run(1)
+    world = Simulation(seed, keys, lambda offset, _: offset < 1000, parked_weight=0.5).run(1)
     assert len(world.succeeded) == 100
     assert world.run(400).breaker.is_open
     exhausted = len(world.exhausted)
@@ -140,7 +149,7 @@ def test_deferred_backlog_is_reread_in_order_and_never_committed_early(seed):
 
 
 def test_deferred_records_that_were_compacted_away_are_not_awaited():
-    tracker = Simulation(0, ["hot"] * 1000, lambda *_: True).run(0.1).tracker
+    tracker = Simulation(0, ["hot"] * 1000, lambda *_: True, parked_weight=0.5).run(0.1).tracker
     partition = tracker.partition(TP)
     while partition.tasks:
         tracker.done(*tracker.take(10))

@@ -88,8 +88,8 @@ class Member:
 
     def _end(self, task, delay):
         if delay is None and self.chance.random() < 0.3:
-            assert self.tracker.failed(task, self.cluster.now)
-            self.busy.append((task, self._delay(task)))
+            if self.tracker.failed(task, self.cluster.now):
+                self.busy.append((task, self._delay(task)))
             return
         if delay:
             log = self.cluster.logs[self.cluster.retry(delay)]

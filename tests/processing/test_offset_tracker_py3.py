@@ -171,19 +171,26 @@ def test_no_record_starts_before_first_commit():
     assert offsets(tracker.take(0)) == [0]
 
 
-def test_retry_topic_failures_do_not_open_breaker():
-    """Nothing else may come for hours, and all of these are to be given up."""
+@pytest.mark.parametrize("has_succeeded", [False, True])
+def test_retry_topic_failures_open_breaker_only_before_any_success(has_succeeded):
+    """After a success they are likely to be bad records. Without one, the member may have restarted in an outage."""
     tracker = begun(max_attempts=1)
     retry = ("retry.orders.60s", 0)
     tracker.begin(retry, 0, "", 100, TP, 60000)
     confirmed(tracker)
-    exhausted = 0
+    if has_succeeded:
+        tracker.add(TP, 0, None, b"")
+        tracker.done(*tracker.take(0))
     for offset in range(100):
-        tracker.add(retry, offset, None, b"")
-        (task,) = tracker.take(0)
-        exhausted += tracker.failed(task, now=0)
-        tracker.done(task)
-    assert exhausted == 100 and not tracker.breaker.is_open
+        tracker.add(retry, offset, None, b"", before=1)
+    exhausted, tasks = 0, tracker.take(0)
+    while tasks:
+        for task in tasks:
+            if task.state == EXHAUSTED or tracker.failed(task, now=0):
+                exhausted += 1
+                tracker.done(task)
+        tasks = tracker.take(0)
+    assert (exhausted, tracker.breaker.is_open) == ((100, False) if has_succeeded else (0, True))
 
 
 def test_poison_pill_is_isolated():

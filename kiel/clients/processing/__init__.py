@@ -14,7 +14,16 @@ from kiel.clients.serializing import serialized
 from kiel.consuming.deserializing import RecordDeserializer
 from kiel.consuming.processor_interface import Processor
 from kiel.coordination.transaction_input import TransactionInput
-from kiel.exc import ClosedError, KielError, UnsupportedVersionError
+from kiel.exc import (
+    BrokerConnectionError,
+    BrokerError,
+    ClosedError,
+    DeadlineError,
+    KielError,
+    NoBrokersError,
+    UncertainError,
+    UnsupportedVersionError,
+)
 from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.callback_results import resolve
 from kiel.processing.dead_letters import DeadLetters
@@ -22,6 +31,7 @@ from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit
+from kiel.processing.record_feeder import RETRY_SECONDS
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import Runner, until_done_or_closed
 from kiel.processing.transactional_output import TransactionalOutput
@@ -62,6 +72,29 @@ async def unless_closed(consumer: Any, work: Awaitable[None]) -> None:
     await until_done_or_closed(consumer, task)
     if not consumer.closing:
         task.result()
+
+
+async def with_retries(consumer: Any, topics: FailureTopics, step: Callable[[], Awaitable[Any]]) -> None:
+    """Repeat a start-up step after retriable errors.
+
+    If no broker has ever been reachable, the address may be wrong, so that raises as ``connect()`` does.
+    """
+    while not consumer.closing:
+        try:
+            await step()
+            return
+        except KielError as error:
+            is_unreachable = isinstance(error, NoBrokersError) and (topics.has_connected or consumer._is_connected)
+            if not (is_unreachable or _is_retriable(error)):
+                raise
+            log.warning("group %s: process() cannot start yet; retrying: %s", consumer.group_name, error)
+        await consumer._tasks.sleep_unless_closing(RETRY_SECONDS)
+
+
+def _is_retriable(error: KielError) -> bool:
+    if isinstance(error, BrokerError):
+        return bool(error.retriable)
+    return isinstance(error, (BrokerConnectionError, DeadlineError, UncertainError)) and not error.permanent
 
 
 class Processing(Processor):
@@ -108,9 +141,9 @@ class Processing(Processor):
             retries.check_names()
             # Output derived from aborted input would break exactly-once processing.
             assignment.fetcher.set_read_committed(transactions is not None)
-            await unless_closed(consumer, self._prepare(topics, dead_letters))
+            await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(topics, dead_letters)))
             if not consumer.closing:
-                await runner.run(self._connect)
+                await runner.run(lambda: self._connect(topics))
         except ClosedError:
             # The consumer may be closed during start-up.
             if not consumer.closing:
@@ -145,12 +178,12 @@ class Processing(Processor):
             {tp: commit.text or offsets.default_metadata for tp, commit in pending.items()},
         )
 
-    async def _connect(self) -> None:
+    async def _connect(self, topics: FailureTopics) -> None:
         assert self._runner is not None
         self._is_ready = True
         if self._group.member is None:
             try:
-                await self._consumer.connect()
+                await with_retries(self._consumer, topics, self._consumer.connect)
             except KielError:
                 # close() interrupts the attempt, with whichever error that step raises.
                 if not self._consumer.closing:

@@ -1,0 +1,62 @@
+"""Applies ``max_records_per_second`` at the moment a handler is called.
+
+The Schedule already admits records at that rate. But admitted records can pile up behind a busy executor, a slow
+deserializer or a full set of batches, and would then start all at once.
+"""
+from __future__ import annotations
+
+import asyncio
+import collections
+import threading
+import time
+from typing import Callable, Deque, Optional, Tuple
+
+from kiel import clock
+from kiel.processing.record_scheduler import RateLimit
+
+# A waiting thread notices a cancellation within this time.
+THREAD_SLEEP_SECONDS = 0.1
+
+
+class CallPacer:
+    """Lets calls pass in order, at `rate` records per second. Use either ``wait`` or ``wait_in_thread``."""
+
+    def __init__(self, rate: float) -> None:
+        self._limit, self._loop = RateLimit(rate), asyncio.get_running_loop()
+        self._waiting: Deque[Tuple[asyncio.Future[None], int]] = collections.deque()
+        self._timer: Optional[asyncio.TimerHandle] = None
+        self._thread_turn = threading.Lock()
+
+    async def wait(self, count: int) -> None:
+        """Return when a call with `count` records may start."""
+        turn = self._loop.create_future()
+        self._waiting.append((turn, count))
+        self._release()
+        try:
+            await turn
+        except asyncio.CancelledError:
+            # The last waiter must not leave the timer behind.
+            self._release()
+            raise
+
+    def _release(self) -> None:
+        now, waiting = clock.now(), self._waiting
+        while waiting and (waiting[0][0].cancelled() or now >= self._limit.next_start):
+            turn, count = waiting.popleft()
+            if not turn.cancelled():
+                self._limit.charge(count, now)
+                turn.set_result(None)
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_later(self._limit.next_start - now, self._release) if waiting else None
+
+    def wait_in_thread(self, count: int, is_cancelled: Callable[[], bool]) -> bool:
+        """Block until a call with `count` records may start. Return False if it was cancelled first."""
+        with self._thread_turn:
+            while not is_cancelled():
+                now = clock.now()
+                if now >= self._limit.next_start:
+                    self._limit.charge(count, now)
+                    return True
+                time.sleep(min(THREAD_SLEEP_SECONDS, self._limit.next_start - now))
+        return False
