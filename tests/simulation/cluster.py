@@ -124,12 +124,17 @@ class Cluster:
 
     # Records
 
-    def append(self, topic, partition, values, *producer):
+    def append(self, topic, partition, values, *producer, key=None):
         """Write a batch without a client, and return its offset. `producer` is an id, an epoch and a sequence."""
         builder = records.BatchBuilder()
         for value in values:
-            builder.append(self.state.timers.timestamp(), None, value, None)
+            builder.append(self.state.timers.timestamp(), key, value, None)
         return self.state.write(topic, partition, builder.build(*producer))
+
+    def read_topic(self, topic):
+        """Return the entries of all partitions of a topic that a client may have created."""
+        partitions = self.state.topics.get(topic, ())
+        return [entry for partition in partitions for entry in _read_entries(self.state.log(topic, partition))]
 
     def read_logs(self):
         """Return a Log of every incarnation of every partition."""

@@ -95,7 +95,7 @@ def deterministic(seed, loop, create_socket, reading_seconds):
         (clock, "now", read_clock),
         (BaseConsumer, "_slice_clock", staticmethod(read_clock)),
         (time, "monotonic", loop.time),
-        (time, "time", lambda: WALL_CLOCK_START + loop.selector.now),
+        (time, "time", lambda: WALL_CLOCK_START + loop.wall_clock_offset + loop.selector.now),
         (uuid, "uuid4", lambda: uuid.UUID(int=random.getrandbits(128), version=4)),
         (socket, "socket", create_socket),
         (threading.Thread, "start", _start_thread),

@@ -27,10 +27,16 @@ BATCH_LIMIT = "max.message.bytes"  # the limit
 REQUEST_LIMIT = "socket.request.max.bytes"  # the limit
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
+OUTAGE = "outage"  # the handlers' dependency
+
+# Outcomes of a handler call, besides FAILED. It stays PENDING if it is cancelled, or its process crashes.
+SUCCEEDED = "succeeded"
 
 Event = collections.namedtuple("Event", "time actor text is_routine")
 Entry = collections.namedtuple("Entry", "offset record_id state")
 Delivery = collections.namedtuple("Delivery", "process topic partition offset record_id")
+# A record was sent to a retry or dead-letter topic. `kind` is that of the ProcessingEvent.
+Routing = collections.namedtuple("Routing", "time process record_id kind")
 Violation = collections.namedtuple("Violation", "kind text")
 
 
@@ -71,6 +77,32 @@ class Transaction:
 
 
 @dataclasses.dataclass
+class Job:
+    """A record for process(). `kind` says how handlers react to it. An `is_prompt` job must not have to wait."""
+
+    id: int
+    partition: int
+    key: Optional[bytes]
+    kind: str
+    produced_at: float = 0.0
+    is_prompt: bool = False
+
+
+@dataclasses.dataclass
+class HandlerCall:
+    """`options` are the arguments of process(). `assignment` counts the process's rebalances."""
+
+    process: str
+    options: dict
+    assignment: int
+    record_ids: list
+    attempt: int
+    began_at: float
+    ended_at: float = math.inf
+    outcome: str = PENDING
+
+
+@dataclasses.dataclass
 class Log:
     """One incarnation of a partition. `is_deleted` means that its topic was deleted while its cluster lived on."""
 
@@ -104,6 +136,10 @@ class History:
         self.records = []
         self.transactions = []
         self.deliveries = []
+        self.jobs = {}
+        self.calls = []
+        self.routings = []
+        self.dead_letters = set()
         self.conditions = []
         self.logs = []
         self.violations = []

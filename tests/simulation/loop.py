@@ -54,6 +54,7 @@ class VirtualSelector(selectors.BaseSelector):
 class VirtualLoop(asyncio.SelectorEventLoop):
     def __init__(self):
         self.selector = VirtualSelector()
+        self.wall_clock_offset = 0.0
         super().__init__(self.selector)
 
     def time(self):

@@ -3,7 +3,7 @@
 import dataclasses
 from typing import Callable
 
-from tests.simulation.workloads import groups, producers, transactions
+from tests.simulation.workloads import groups, processing, producers, transactions
 
 
 @dataclasses.dataclass
@@ -26,4 +26,8 @@ WORKLOADS = {
     "group": Workload(groups.run_group, 2, producers.TOPICS, excluded_faults=_LOG_REPLACEMENTS),
     # Kafka cannot fence the group members of a transaction before 2.5.
     "transform": Workload(groups.run_transform, 3, (groups.INPUT, groups.OUTPUT), ("4", "3.9"), _LOG_REPLACEMENTS),
+    # process() ends with an error if a size limit refuses a dead letter.
+    "process": Workload(
+        processing.run, 2, (groups.INPUT,), excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit")
+    ),
 }

@@ -91,18 +91,11 @@ async def feed(world, topics):
 
 async def connect_consumer(process, topics, kind=kiel.ManagedConsumer, **settings):
     chosen = process.world.settings
-    settings.update(chosen.consumer, **_ASSIGNORS[chosen.assignor])
+    defaults = dict(deserializer=bytes, auto_offset_reset="earliest", isolation_level="read_committed")
+    settings = {**defaults, **chosen.consumer, **_ASSIGNORS[chosen.assignor], **settings}
     for name in _CLASSIC_SETTINGS if chosen.assignor == "KIP-848" else ():
         del settings[name]
-    return await process.connect(
-        kind,
-        GROUP,
-        list(topics),
-        deserializer=bytes,
-        auto_offset_reset="earliest",
-        isolation_level="read_committed",
-        **settings,
-    )
+    return await process.connect(kind, GROUP, list(topics), **settings)
 
 
 async def _work(process):

@@ -1,0 +1,128 @@
+"""process() keeps key order and its limits, and does not punish records for an outage: docs/processing.rst."""
+
+import collections
+import math
+
+from tests.simulation.history import FAILED, OUTAGE, SUCCEEDED, Violation
+
+# The rate limit makes up for this much lost time, and a call follows its admission within a few iterations.
+BURST_SECONDS = 0.02 + 0.03
+# A fetch, a commit interval and a few round trips. It is less than the retry delay of a key that has not recovered.
+PROMPT_SECONDS = 0.65
+
+
+def _calls_by_process(history):
+    found = collections.defaultdict(list)
+    for call in history.calls:
+        found[call.process].append(call)
+    return found
+
+
+def every_job_is_finished(history):
+    handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
+    for job_id in sorted(history.jobs.keys() - handled - history.dead_letters):
+        yield Violation("record not handled", f"r{job_id} neither succeeded nor is in the dead-letter topic")
+
+
+def keys_keep_their_order(history):
+    """A record may be repeated, but never starts before the older records of its key have finished once."""
+    if any(call.options["ordering"] == "unordered" for call in history.calls):
+        return
+    finished = collections.defaultdict(lambda: math.inf)
+    ends = [(each, call.ended_at) for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids]
+    ends += [(each.record_id, each.time) for each in history.routings if each.kind == "dead_lettered"]
+    for job_id, time in ends:
+        finished[job_id] = min(time, finished[job_id])
+    previous, last = {}, {}
+    for job in history.jobs.values():
+        if job.key is not None:
+            previous[job.id], last[job.key] = last.get(job.key), job.id
+    for call in history.calls:
+        for index, job_id in enumerate(call.record_ids):
+            older = previous.get(job_id)
+            if older is not None and older not in call.record_ids[:index] and finished[older] > call.began_at:
+                yield Violation("key order broken", f"{call.process} started r{job_id} before r{older} had finished")
+
+
+def _outage_calls(history):
+    """Yield each outage with one assignment's calls in it, and those of them that are a record's first call alone."""
+    first = {}
+    for call in history.calls:
+        if len(call.record_ids) == 1:
+            first.setdefault(call.record_ids[0], call)
+    for outage in (each for each in history.conditions if each.kind == OUTAGE):
+        groups = collections.defaultdict(list)
+        for call in history.calls:
+            if outage.start < call.began_at < outage.end and len(call.record_ids) == 1 and call.outcome == FAILED:
+                groups[call.process, call.assignment].append(call)
+        for calls in groups.values():
+            yield outage, calls, [call for call in calls if first[call.record_ids[0]] is call and call.attempt == 1]
+
+
+def outage_exhausts_no_record(history):
+    """Once as many new records as the breaker's threshold have been tried in it, no failure is a record's last."""
+    for outage, calls, firsts in _outage_calls(history):
+        threshold = calls[0].options["circuit_breaker_threshold"]
+        for routing in history.routings if len(firsts) >= threshold else ():
+            own = [
+                call for call in history.calls
+                if (call.process, call.record_ids) == (routing.process, [routing.record_id])
+                and call.began_at < routing.time
+            ]  # fmt: skip
+            is_in_outage = own and own[-1] in calls and routing.time < outage.end
+            if is_in_outage and firsts[threshold - 1].began_at < own[-1].ended_at < routing.time:
+                yield Violation("outage exhausted a record", f"r{routing.record_id} was {routing.kind}")
+
+
+def outage_uses_no_attempts(history):
+    """After the threshold is reached in a row, the records that reached it are at their first attempt again."""
+    by_process = _calls_by_process(history)
+    routed = {each.record_id for each in history.routings}
+    for _, calls, firsts in _outage_calls(history):
+        threshold = calls[0].options["circuit_breaker_threshold"]
+        streak = sorted(firsts, key=lambda call: call.ended_at)[:threshold]
+        start, end = (streak[0].ended_at, streak[-1].ended_at) if len(streak) == threshold else (0, math.inf)
+        if any(call.outcome == SUCCEEDED and start <= call.ended_at <= end for call in by_process[calls[0].process]):
+            continue
+        ids = {call.record_ids[0] for call in streak} - routed
+        for call in calls:
+            if call.began_at > end and call.record_ids[0] in ids and call.attempt > 1:
+                yield Violation("outage used an attempt", f"r{call.record_ids[0]} is at attempt {call.attempt}")
+
+
+def dead_letters_have_failed(history):
+    """Only a crash or a lost partition can use attempts without a failed call."""
+    if history.settings.faults or any(job.kind == "crashing" for job in history.jobs.values()):
+        return
+    failed = {each for call in history.calls if call.outcome == FAILED for each in call.record_ids}
+    for job_id in sorted(history.dead_letters - failed):
+        yield Violation("healthy record dead-lettered", f"r{job_id} never failed")
+
+
+def busy_key_recovers(history):
+    for call in history.calls:
+        for job in (history.jobs[each] for each in call.record_ids):
+            if job.is_prompt and call.began_at - job.produced_at > PROMPT_SECONDS:
+                yield Violation("key did not recover", f"r{job.id} waited {call.began_at - job.produced_at:.1f} s")
+
+
+def rate_limit_holds(history):
+    """Between two calls, only as many records start as the rate allows."""
+    for process, calls in _calls_by_process(history).items():
+        rate, earliest = calls[0].options["max_records_per_second"], -math.inf
+        for call in calls if rate is not None else ():
+            if call.began_at < earliest - BURST_SECONDS:
+                yield Violation("rate limit exceeded", f"{process} at {call.began_at:.3f}")
+                break
+            earliest = max(earliest, call.began_at) + len(call.record_ids) / rate
+
+
+CHECKS = (
+    every_job_is_finished,
+    keys_keep_their_order,
+    outage_exhausts_no_record,
+    outage_uses_no_attempts,
+    dead_letters_have_failed,
+    busy_key_recovers,
+    rate_limit_holds,
+)

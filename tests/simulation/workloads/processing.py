@@ -1,0 +1,281 @@
+"""A consumer group runs process() through downstream outages, deploys that change its settings, and clock steps."""
+
+import asyncio
+import collections
+import functools
+import itertools
+
+import kiel
+from kiel.web import health
+from tests.simulation.faults.scope import changed
+from tests.simulation.history import (
+    ACKNOWLEDGED,
+    COMMITTED,
+    FAILED,
+    OUTAGE,
+    SUCCEEDED,
+    HandlerCall,
+    Job,
+    Routing,
+    record_id,
+    record_value,
+)
+from tests.simulation.process import supervise
+from tests.simulation.workloads.groups import GROUP, INPUT, connect_consumer
+
+# Kinds of job. FLAKY fails until it reaches a retry topic, and THROTTLED until it has asked for a long backoff.
+HEALTHY, SLOW, FLAKY, THROTTLED, POISON, CRASHING = "healthy", "slow", "flaky", "throttled", "poison", "crashing"
+
+# Each crash costs a session timeout.
+CATCH_UP_SECONDS = 110
+CLOCK_STEP_SECONDS = 3600
+STUCK_SECONDS = 3
+THROTTLE_MS = 5000
+MAX_DELAY_MS = 2000
+BUSY_KEY = b"busy"
+
+
+async def run(world):
+    await Service(world).run()
+
+
+class Service:
+    """The members, their input and the dependency that their handlers call."""
+
+    def __init__(self, world):
+        self._world = world
+        self._history = world.history
+        random = self._random = world.random("service")
+        self._kinds = [HEALTHY] * 20 + random.choice([[], [SLOW] * 4, [SLOW, FLAKY, POISON], [FLAKY, THROTTLED]])
+        self._keys = [b"%d" % each for each in range(random.choice([2, 8, 60]))] + random.choice([[], [None]])
+        self._orderings = random.choice([["key"], ["key"], ["key", "partition"], ["key", "unordered"]])
+        self._is_transactional = world.settings.kafka != "2.4" and random.random() < 0.15
+        self._crashes = random.choice([0] * 6 + [1, 6])
+        self._failures = collections.Counter()
+        self._is_down = False
+        self._can_deserialize = asyncio.Event()
+        self._can_deserialize.set()
+        self._finished = asyncio.Event()
+
+    async def run(self):
+        world, random = self._world, self._random
+        troubles = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall]
+        chosen = random.sample(troubles, random.randint(1, len(troubles)))
+        delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 0, 1, 2]))]
+        await asyncio.gather(
+            self._feed(),
+            *(self._repeat(each) for each in dict.fromkeys(chosen)),
+            *(self._run_member(f"member{number}", each) for number, each in enumerate(delays)),
+        )
+        self._history.dead_letters = self._dead_letters()
+
+    # Troubles
+
+    async def _repeat(self, trouble):
+        world, random = self._world, self._world.random(trouble.__name__)
+        while True:
+            await world.sleep(random.expovariate(3 / world.heals_at))
+            if world.has_healed:
+                return
+            await trouble(random)
+
+    async def _outage(self, random):
+        self._history.log("fault", "the dependency is down")
+        with changed(self, "_is_down", True), self._history.during(OUTAGE, "dependency"):
+            await self._world.sleep(random.uniform(0.2, 10))
+        self._history.log("fault", "over: the dependency is down")
+
+    async def _deploy(self, random):
+        for process in self._world.processes:
+            if random.random() < 0.7:
+                process.close(10000)
+
+    async def _clock_step(self, random):
+        step = random.choice([-CLOCK_STEP_SECONDS, CLOCK_STEP_SECONDS])
+        self._history.log("fault", f"the wall clock steps by {step} s")
+        self._world.network.loop.wall_clock_offset += step
+
+    async def _deserializer_stall(self, random):
+        self._history.log("fault", "the deserializer stalls")
+        self._can_deserialize.clear()
+        await self._world.sleep(random.uniform(0.2, 2))
+        self._can_deserialize.set()
+
+    # Input
+
+    def _append(self, key, kind=HEALTHY, is_prompt=False):
+        world = self._world
+        partition = sum(key or [self._random.randrange(6)]) % world.settings.topics[INPUT]
+        record = self._history.add_record(
+            "feed", INPUT, partition=partition, outcome=ACKNOWLEDGED, finished_at=world.now()
+        )
+        self._history.jobs[record.id] = Job(record.id, partition, key, kind, world.now(), is_prompt)
+        offset = world.cluster.append(INPUT, partition, [record_value(record, bytes(100))], key=key)
+        self._history.log("feed", f"{kind} {record} with key {key} at {INPUT}[{partition}] offset {offset}")
+
+    async def _feed(self):
+        world, random = self._world, self._random
+        if self._crashes:
+            self._append(random.choice(self._keys), CRASHING)
+        while not world.has_healed:
+            for _ in range(random.choice([1, 3, 25])):
+                self._append(random.choice(self._keys), random.choice(self._kinds))
+            await world.sleep(random.expovariate(8 / world.heals_at))
+        if await self._catch_up(CATCH_UP_SECONDS) and FLAKY in self._kinds and self._is_calm():
+            await self._feed_busy_key()
+            await self._catch_up(20)
+        self._finished.set()
+
+    def _is_calm(self):
+        """Whether the group's only member has just handled a record, so that no rebalance is pending."""
+        running = [process for process in self._world.processes if not process.task.done()]
+        last = self._history.calls[-1]
+        return [each.name for each in running] == [last.process] and last.options["ordering"] == "key"
+
+    async def _feed_busy_key(self):
+        """One record of a busy key fails, and so do other keys all the time. The busy key must recover."""
+        await self._world.recovery()
+        self._append(BUSY_KEY, FLAKY)
+        for number in range(40):
+            await asyncio.sleep(0.25)
+            self._append(BUSY_KEY, is_prompt=number >= 36)
+            if number % 3 == 0:
+                self._append(b"other %d" % number, FLAKY)
+
+    def _dead_letters(self):
+        entries = self._world.cluster.read_topic(f"dlq.{GROUP}.{INPUT}")
+        return {entry.record_id for entry in entries if entry.state == COMMITTED}
+
+    async def _catch_up(self, seconds):
+        """New records keep arriving, because only a success ends the suspicion of an outage."""
+        history, deadline = self._history, self._world.now() + seconds
+        awaited = set(history.jobs)
+        for number in itertools.count():
+            handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
+            finished = handled | self._dead_letters()
+            if set(history.jobs) <= finished:
+                return True
+            if self._world.now() > deadline:
+                history.violate("no recovery", f"r{min(set(history.jobs) - finished)} is unfinished after {seconds} s")
+                return False
+            if not awaited <= finished:
+                self._append(b"new %d" % number)
+            await asyncio.sleep(1)
+
+    # Members
+
+    async def _run_member(self, name, delay):
+        await self._world.sleep(delay)
+        await supervise(self._world, name, functools.partial(self._main, name))
+
+    def _choose_options(self, name, pick):
+        # Poison records at the head of every partition would look like an outage for ever.
+        ordering = pick(self._orderings) if POISON not in self._kinds or not self._world.has_healed else "key"
+        return dict(
+            ordering=ordering,
+            concurrency=pick([2, 10, 100]),
+            max_attempts=pick([1, 2, 3]),
+            backoff_ms=pick([30, 150]),
+            backoff_max_ms=300,
+            retry_later_ms=() if ordering == "partition" else pick([(), (MAX_DELAY_MS,), (700, MAX_DELAY_MS)]),
+            circuit_breaker_threshold=pick([4, 4, 20]),
+            batch_size=pick([None, None, None, 3]),
+            batch_wait_ms=20,
+            max_records_per_second=pick([None, None, 40]),
+            transactional_id=name if self._is_transactional else None,
+        )
+
+    async def _main(self, name, process):
+        options = self._choose_options(name, process.random.choice)
+        process.log(f"starts with {options}")
+        assignments = []
+        consumer = await connect_consumer(
+            process,
+            [INPUT],
+            deserializer=self._deserialize,
+            max_wait_time=500,
+            auto_commit_interval_ms=100,
+            prefetch_bytes=process.random.choice([2**12, 2**24, 2**24]),
+            max_bytes=2**11,
+        )
+        consumer.post_rebalance_callback = lambda *_: assignments.append(None)
+        handler = functools.partial(self._handle, process, options, assignments)
+        running = consumer.process(handler, on_event=functools.partial(self._note_event, process), **options)
+        while not (running.done() or self._finished.is_set() or process.stopping.done()):
+            await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
+            self._probe_liveness(process, consumer)
+            if self._world.has_healed and POISON in self._kinds and options["ordering"] == "partition":
+                process.close(10000)
+        if not (running.done() or process.stopping.done()):
+            await consumer.close()
+        try:
+            await running
+        except kiel.KielError as error:
+            if not (process.stopping.done() or isinstance(error, (kiel.AuthorizationError, kiel.FencedError))):
+                self._history.violate("process() ended", f"{process.name}: {error!r}")
+            raise
+
+    def _probe_liveness(self, process, consumer):
+        """Without broker faults and handler calls, records wait only for a backoff or a retry delay."""
+        problems = health.problems(consumer, STUCK_SECONDS * 1000)
+        since = self._world.now() - STUCK_SECONDS
+        calls = (call for call in self._history.calls if call.process == process.name)
+        if self._world.settings.faults or not self._can_deserialize.is_set() or any(c.ended_at > since for c in calls):
+            return
+        for problem in problems:
+            if problem.is_fatal:
+                self._history.violate("liveness failed", f"{process.name}: {problem.text}")
+
+    def _deserialize(self, value):
+        async def later():
+            await self._can_deserialize.wait()
+            return record_id(value)
+
+        return record_id(value) if self._can_deserialize.is_set() else later()
+
+    def _note_event(self, process, event):
+        if event.kind in ("put_off", "dead_lettered") and event.error is not None and not process.has_crashed:
+            jobs = [job for job in self._history.jobs.values() if job.partition == event.partition]
+            self._history.routings.append(Routing(self._world.now(), process.name, jobs[event.offset].id, event.kind))
+
+    async def _handle(self, process, options, assignments, argument):
+        ids = [record.value for record in (argument if options["batch_size"] else [argument])]
+        attempt = kiel.current_attempt().number
+        call = HandlerCall(process.name, options, len(assignments), ids, attempt, self._world.now())
+        if not process.has_crashed:
+            self._history.calls.append(call)
+        try:
+            await self._work(process, [self._history.jobs[each] for each in ids], options)
+        except (ConnectionError, ValueError, kiel.Retry):
+            self._end(process, call, FAILED)
+            raise
+        self._end(process, call, SUCCEEDED)
+
+    def _end(self, process, call, outcome):
+        if not process.has_crashed:
+            call.outcome, call.ended_at = outcome, self._world.now()
+            process.log(f"attempt {call.attempt} at {call.record_ids} from {call.began_at:.3f} {outcome}")
+
+    async def _work(self, process, jobs, options):
+        """The dependency is called first, so a slow call may succeed well into an outage."""
+        random = process.random
+        if process.has_crashed:
+            return
+        if self._is_down:
+            await asyncio.sleep(random.choice([0, 0, 0.01, 0.3]))
+            raise ConnectionError("the dependency is down")
+        for job in jobs:
+            if job.kind == SLOW:
+                await asyncio.sleep(random.uniform(0.1, 2))
+            elif job.kind == POISON:
+                raise ValueError("poison")
+            elif job.kind == CRASHING and self._crashes:
+                self._crashes -= 1
+                process.crash()
+            elif job.kind in (FLAKY, THROTTLED):
+                self._failures[job.id] += 1
+                beyond = self._failures[job.id] - options["max_attempts"]
+                if beyond <= 0:
+                    raise ConnectionError("flaky")
+                if beyond == 1 and job.kind == THROTTLED:
+                    raise kiel.Retry(after_ms=THROTTLE_MS)
