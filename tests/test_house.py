@@ -19,7 +19,7 @@ PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_c
 )
 if six.PY3:
     names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata"
-    names += "deferred_records", "record_scheduler", "record_buffer"
+    names += "deferred_records", "record_scheduler", "record_buffer", "tracked_partitions", "delay_queue"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
     PURE += os.path.join("share", "lock_tracker.py"), os.path.join("share", "session.py")
 # From top to bottom: what is imported stands further down, or in the same room.
@@ -27,7 +27,7 @@ FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
 FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
-GROUND |= {"__version__", "tracing", "callbacks", "serde", "config_files", "signals"}
+GROUND |= {"__version__", "tracing", "callbacks", "serde", "config_files", "signals", "escaping"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", "web")

@@ -3,12 +3,11 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import logging
 import time
 from functools import partial
 from typing import Any, Callable, Dict, List, Optional
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.deserializing import RecordDeserializer
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry, SchemaError
@@ -29,7 +28,7 @@ from kiel.processing.record_scheduler import Schedule
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # These are not the record's fault, so they stop process() instead of failing the record.
 FATAL_ERRORS = (NotSentError, RefusedResultError, SchemaError)

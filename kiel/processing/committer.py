@@ -2,17 +2,16 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Any, Callable, Dict, Optional, Set
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP, Commit
 from kiel.processing.transactional_output import Outbox
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The timeout of one commit. It is short because the offsets may become stale and a rebalance may await the next commit.
 COMMIT_SECONDS = 1.0

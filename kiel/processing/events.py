@@ -2,7 +2,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import sysconfig
 from traceback import walk_tb
@@ -10,14 +9,14 @@ from typing import Any, Callable, Dict, List, NamedTuple, Optional, Set
 
 from tornado import gen
 
-from kiel import callbacks, clock
+from kiel import callbacks, clock, escaping
 from kiel.exc import text_of
 from kiel.metrics.latency_histograms import HANDLER, Durations
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import Task
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 DONE, FAILED, TIMED_OUT = "done", "failed", "timed_out"
 PUT_OFF, DEAD_LETTERED, SKIPPED = "put_off", "dead_lettered", "skipped"

@@ -2,10 +2,9 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Any, Callable, Collection, Dict, List, Optional, Union
 
-from kiel import futures
+from kiel import escaping, futures
 from kiel.exc import AuthorizationError, ConfigurationError, KielError, UnsupportedVersionError
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
@@ -15,7 +14,7 @@ from kiel.processing.partition import TP, Task
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.transactional_output import RECORD_ERRORS
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # process() ends after a write is refused this often. A new ACL or topic config takes a moment to reach every broker.
 MAX_REFUSALS = 3

@@ -1,16 +1,16 @@
 """Produces records to retry and dead-letter topics."""
 from __future__ import annotations
 
-import logging
 from typing import Any, Awaitable, Callable, List, Optional, Sequence, Set
 
+from kiel import escaping
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
 from kiel.processing.output_records import Message
 from kiel.processing.partition import Partition
 from kiel.processing.topic_admin import FailureTopicAdmin
 from kiel.processing.topic_names import RENAME, TopicNames
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 _COMPRESSION_REFUSED = "UNSUPPORTED_COMPRESSION_TYPE", "UNSUPPORTED_FOR_MESSAGE_FORMAT"
 

@@ -149,6 +149,7 @@ class KeyQueues(Generic[T]):
         offsets = self._retry_offsets.get(delay)
         if offsets is not None and offsets.get(key, offset + 1) <= offset:
             del offsets[key]
+            self._recovering.discard(key)
 
     def succeeded(self, task: T) -> None:
         """Record the success of a record from a retry topic."""

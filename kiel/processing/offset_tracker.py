@@ -78,13 +78,15 @@ class OffsetTracker(TrackedPartitions):
     def _decide(self, now: float) -> List[Task]:
         """Settle the UNDECIDED records that need not wait any longer. Return those whose retries are exhausted."""
         undecided, exhausted, can_open = self._schedule.undecided, [], self._can_breaker_open(now)
-        for task, after in list(undecided.items()):
+        while undecided:
+            # Failures are proven in the order in which they happened.
+            task, after = next(iter(undecided.items()))
             if task.attempts < self._max_attempts:
                 task.on_exhausted = None
                 self._schedule.back_off(task, now, after)
                 self._give_turn(task.partition)
             elif can_open and self.breaker.is_unproven(task):
-                continue
+                break
             else:
                 task.state = EXHAUSTED
                 exhausted.append(task)
@@ -143,8 +145,9 @@ class OffsetTracker(TrackedPartitions):
             partition.ready.popleft()
             task.state = EXHAUSTED
             return task
-        if partition.isolating and partition.announced is not task:
+        if partition.isolating and partition.announced is not task and not task.has_failed:
             # Commit the attempt before it starts, so that the next owner sees it if this process crashes.
+            # A record that has failed without a crash is spared: a kill during an outage must not use its attempts.
             partition.announced, partition.is_held, partition.offered = task, True, None
             self._dirty[partition] = None
             task.attempts, task.is_counted = task.attempts + 1, True

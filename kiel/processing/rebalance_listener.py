@@ -2,10 +2,9 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Any, Callable, Collection, List, Set
 
-from kiel import clock
+from kiel import clock, escaping, futures
 from kiel.exc import KielError
 from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalCommitter
 from kiel.processing.failure_policy import FailurePolicy
@@ -15,7 +14,7 @@ from kiel.processing.partition import TP
 from kiel.processing.record_feeder import FINAL, RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # How often a drain checks whether close() has shortened it
 CHECK_SECONDS = 0.5
@@ -81,7 +80,7 @@ class Rebalancer:
         owned = {tp for tp in tps if self.is_owned(tp)}
         lacking = set(owned)
         try:
-            known = await self._group.offsets.fetch(owned, self._group.client.api_timeout_ms / 1000.0)
+            known = await futures.shielded(self._group.offsets.fetch(owned, self._group.client.api_timeout_ms / 1000.0))
             lacking = await self._retry_consumer.begin(known)
         except KielError as error:
             if self._is_over:

@@ -2,11 +2,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import operator
 from typing import Any, Callable, Collection, Dict, Iterable, Iterator, List, Optional, Set, Tuple
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.consuming.partition import BACKPRESSURE
 from kiel.exc import (
     AuthenticationError,
@@ -20,7 +19,7 @@ from kiel.exc import (
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP, Entry
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Non-retriable errors, which end process()
 FINAL = (AuthenticationError, AuthorizationError, ConfigurationError, InvalidTopicError, UsageError)

@@ -8,7 +8,7 @@ import collections
 import heapq
 import itertools
 import math
-from typing import Callable, Dict, List, Optional, Tuple
+from typing import Callable, List, Optional, Tuple
 
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.partition import BACKOFF, Task
@@ -44,7 +44,8 @@ class Schedule:
         self.breaker = breaker or CircuitBreaker(backoff)
         self.rate, self.next_start = rate, -math.inf
         self._limit = None if rate is None else RateLimit(rate)
-        self.undecided: Dict[Task, float] = {}  # with the minimum delay of another attempt
+        # The UNDECIDED records, with the minimum delay of another attempt
+        self.undecided: collections.OrderedDict[Task, float] = collections.OrderedDict()
         self._heap: List[Tuple[float, int, Task]] = []
         self._numbers = itertools.count()
 
@@ -101,6 +102,7 @@ class Schedule:
         """Forget the records of dropped partitions."""
         self._heap = [entry for entry in self._heap if not entry[2].partition.is_over]
         heapq.heapify(self._heap)
-        self.undecided = {task: after for task, after in self.undecided.items() if not task.partition.is_over}
+        for task in [task for task in self.undecided if task.partition.is_over]:
+            del self.undecided[task]
         breaker = self.breaker
         breaker.suspended = collections.deque(task for task in breaker.suspended if not task.partition.is_over)

@@ -3,12 +3,11 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import logging
 import operator
 import time
 from typing import Any, Callable, Collection, Dict, List, Mapping, NamedTuple, Optional, Set, Tuple
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.coordination import stranded_retries
 from kiel.exc import KielError
 from kiel.processing import commit_metadata
@@ -20,7 +19,7 @@ from kiel.processing.retry_scan import RetryScan
 from kiel.processing.retry_topics import Original, RetryTopics, is_follower, original
 from kiel.processing.topic_admin import needs_permission
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The number of records per read. They are buffered until they are due.
 READ_RECORDS = 100
@@ -159,7 +158,7 @@ class RetryConsumer:
             await self._reader.connect()
         with needs_permission("Read", ", ".join(sorted({name for name, _ in new}))):
             extents = await self._reader.extents(new)
-            known = await self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0)
+            known = await futures.shielded(self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0))
         redelivered = await self._redelivered({source.tp: committed[source.tp] for source in new.values()})
         for count, (tp, (first, end)) in enumerate(extents.items()):
             if count % PARTITIONS_PER_ITERATION == 0:

@@ -3,11 +3,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import operator
 from typing import Any, Callable, Dict, List, Optional
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.consuming.deserializing import RecordDeserializer
 from kiel.processing.base_runner import BaseRunner, new_schedule
 from kiel.processing.committer import Committer, TransactionalCommitter
@@ -23,7 +22,7 @@ from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.transactional_output import TransactionalOutput
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # How often to warn while failing records block a partition's other keys
 BLOCKED_WARNING_SECONDS = 30.0

@@ -3,11 +3,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import math
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.exc import (
     AuthorizationError,
     BrokerError,
@@ -19,7 +18,7 @@ from kiel.exc import (
 from kiel.processing.topic_names import RENAME, REPLAY_DELAY, collision_key
 from kiel.protocol.produce import ProduceRequest
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 MAX_BYTES, RETENTION_MS = "max.message.bytes", "retention.ms"
 RETENTION_BYTES, CLEANUP_POLICY = "retention.bytes", "cleanup.policy"

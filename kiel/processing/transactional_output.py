@@ -8,11 +8,10 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import functools
-import logging
 from collections import deque
 from typing import Any, Callable, Collection, Deque, Dict, NamedTuple, Optional, Sequence, Set
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.exc import (
     BrokerError,
     FencedError,
@@ -28,7 +27,7 @@ from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit, Partition
 from kiel.producing.batching import may_pass
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The backoff before retrying to begin or commit a transaction
 RETRY_SECONDS = 0.2

@@ -37,6 +37,7 @@ class Simulation:
         self.tracker.begin(TP, 0, "", 0)
         self.tracker.confirm(TP, self.tracker.commits()[TP])
         self.keys, self.fails, self.now = list(keys), fails, 0.0
+        self.reads = 0
         self.running, self.starts, self.succeeded, self.exhausted = [], [], set(), set()
         self.last_finished = collections.defaultdict(lambda: -1)
 
@@ -46,6 +47,9 @@ class Simulation:
             tracker.buffer.next_seek(tracker.partition(TP))
             while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER):
                 tracker.add(TP, tracker.position(TP), self.keys[tracker.position(TP)], "record")
+                self.reads += 1
+                if self.reads % 50 == 0:
+                    tracker.buffer.next_seek(tracker.partition(TP))
             tasks = tracker.take(self.now)
             for task in tasks:
                 if task.state == EXHAUSTED:
@@ -146,6 +150,18 @@ def test_deferred_backlog_is_reread_in_order_and_never_committed_early(seed):
         committed = set(range(metadata.offset)).union(*[range(*each) for each in metadata.done])
         assert committed == world.succeeded | world.exhausted
     assert world.run(1).tracker.buffer.parked == pytest.approx(0) and partition.overflow is None
+
+
+def test_occasional_failures_reread_a_backlog_a_bounded_number_of_times():
+    count, failed = 20000, set()
+
+    def fails(offset, _):
+        return offset % 301 == 300 and offset not in failed and not failed.add(offset)
+
+    world = Simulation(2, [offset % 4 for offset in range(count)], fails, parked_weight=0.25)
+    while len(world.succeeded) < count:
+        assert world.run(5).now < 1000
+    assert world.reads <= 5 * count
 
 
 def test_deferred_records_that_were_compacted_away_are_not_awaited():

@@ -22,7 +22,8 @@ def progresses(draw):
         done.append((at + undone, at + undone + length))
         at += undone + length
     not_before = {each: 1.8e9 + times / 2 for each, times in attempts.items() if times % 3}
-    return CommitMetadata(offset, draw(st.integers(0, 9)), done, attempts, not_before)
+    backoffs = {each: draw(st.integers(1, 10**5)) / 10 for each in not_before if draw(st.booleans())}
+    return CommitMetadata(offset, draw(st.integers(0, 9)), done, attempts, not_before, backoffs)
 
 
 @given(progresses())

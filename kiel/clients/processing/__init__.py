@@ -2,10 +2,9 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Any, Awaitable, Callable, Collection, Dict, Optional, Set
 
-from kiel import compression, constants, futures
+from kiel import compression, constants, escaping, futures
 from kiel.clients.admin import Admin
 from kiel.clients.json_values import to_json
 from kiel.clients.processing.assigned_consumer import AssignedConsumer
@@ -38,7 +37,7 @@ from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 from kiel.serde import without_id_header
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 
 class OutputProducer(Producer):

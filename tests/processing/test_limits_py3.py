@@ -1,0 +1,107 @@
+"""The rate limit holds at the handler, start-up outlasts retriable errors, and log lines escape record text."""
+import asyncio
+import concurrent.futures
+import threading
+
+import pytest
+from tornado.testing import bind_unused_port
+
+import kiel
+from kiel import clock
+from tests.support.handling import member, sent, until
+
+pytestmark = pytest.mark.embedded
+
+RATE, COUNT = 100, 30
+
+
+def assert_paced(starts):
+    """A busy machine can only lengthen the time that the calls take."""
+    assert len(starts) == COUNT and starts[-1] - starts[0] >= COUNT / RATE / 2
+
+
+def test_rate_limit_holds_after_a_deserializer_stall(orders):
+    starts = []
+
+    async def scene():
+        await sent(orders, COUNT, keys=None)
+        available = asyncio.Event()
+        async with member(orders, deserializer=lambda value: available.wait()) as consumer:
+            processing = consumer.process(lambda record: starts.append(clock.now()), max_records_per_second=RATE)
+            await until(lambda: consumer.health()["processing"]["running"] == COUNT)
+            available.set()
+            await until(lambda: len(starts) == COUNT)
+        await processing
+
+    asyncio.run(scene())
+    assert_paced(starts)
+
+
+@pytest.mark.real_time
+def test_rate_limit_holds_after_an_executor_stall(orders):
+    starts, available = [], threading.Event()
+
+    async def scene(executor):
+        await sent(orders, COUNT, keys=None)
+        for _ in range(2):
+            executor.submit(available.wait, 60)
+        async with member(orders) as consumer:
+            processing = consumer.process(
+                lambda record: starts.append(clock.now()), max_records_per_second=RATE, executor=executor
+            )
+            await until(lambda: consumer.health()["processing"]["running"] == COUNT)
+            released_at = clock.now()
+            available.set()
+            await until(lambda: len(starts) == COUNT)
+        await processing
+        assert_paced([released_at, *sorted(starts)[1:]])
+
+    with concurrent.futures.ThreadPoolExecutor(2) as executor:
+        asyncio.run(scene(executor))
+
+
+def test_start_up_outlasts_a_broker_outage(kiel_cluster, orders, logbook):
+    handled = []
+
+    async def scene():
+        await sent(orders, 1)
+        async with member(orders, api_timeout_ms=300) as consumer:
+            kiel_cluster.broker_down()
+            processing = consumer.process(handled.append)
+            await until(lambda: processing.done() or "cannot start yet" in "".join(logbook.lines()))
+            kiel_cluster.broker_up()
+            await until(lambda: processing.done() or handled)
+        await processing
+
+    asyncio.run(scene())
+    logbook.expect("process() cannot start yet; retrying")
+    logbook.allow("broker")
+    assert len(handled) == 1
+
+
+def test_start_up_raises_if_no_broker_was_ever_reachable(logbook):
+    async def scene(port):
+        consumer = member(["127.0.0.1:%d" % port], api_timeout_ms=300)
+        with pytest.raises(kiel.NoBrokersError):
+            await consumer.process(print)
+        await consumer.close()
+
+    listener, port = bind_unused_port()
+    listener.close()
+    asyncio.run(scene(port))
+    logbook.expect("no broker could be reached")
+
+
+def test_record_text_is_escaped_in_the_log(orders, logbook):
+    def handle(record):
+        raise kiel.Reject("currency EUR\nERROR\x1b[31m")
+
+    async def scene():
+        await sent(orders, 1)
+        async with member(orders) as consumer:
+            processing = consumer.process(handle)
+            await until(lambda: consumer.health()["processing"]["events"]["dead_lettered"])
+        await processing
+
+    asyncio.run(scene())
+    logbook.expect("currency EUR\\nERROR\\x1b[31m")

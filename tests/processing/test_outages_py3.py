@@ -1,0 +1,117 @@
+"""An outage uses no attempts and exhausts no record, whenever earlier calls end and however often members restart."""
+import pytest
+
+from kiel.processing import commit_metadata
+from kiel.processing.circuit_breaker import CircuitBreaker
+from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.partition import BACKOFF, EXHAUSTED, UNDECIDED
+from kiel.processing.record_scheduler import Schedule
+
+TP, THRESHOLD = ("orders", 0), 5
+
+
+def started(count, max_attempts=3, concurrency=100, text="", wall_time=0.0):
+    """Return a tracker with `count` records without keys. Every backoff takes one second."""
+    breaker = CircuitBreaker(lambda _: 1.0, THRESHOLD)
+    schedule = Schedule(lambda _: 1.0, breaker, to_wall_time=lambda now: wall_time + now)
+    tracker = OffsetTracker(concurrency, max_attempts, schedule)
+    tracker.begin(TP, 0, text, count)
+    tracker.confirm(TP, tracker.commits()[TP])
+    for offset in range(count):
+        tracker.add(TP, offset, None, b"")
+    return tracker
+
+
+def fail(tracker, tasks, now=0):
+    assert not any([tracker.failed(task, now) for task in tasks])
+
+
+def test_success_of_an_earlier_call_leaves_the_breaker_open():
+    tracker = started(10)
+    slow, *others = tracker.take(0)
+    fail(tracker, others)
+    tracker.done(slow)
+    assert tracker.breaker.is_open
+    tracker.done(*tracker.take(2))
+    assert not tracker.breaker.is_open
+
+
+def test_successes_of_earlier_calls_do_not_keep_the_breaker_closed():
+    tracker = started(12, max_attempts=1)
+    tasks = tracker.take(0)
+    for failing, slow in zip(tasks[::2], tasks[1::2]):
+        fail(tracker, [failing])
+        tracker.done(slow)
+    assert tracker.take(0) == [] and tracker.breaker.is_open
+    assert {(task.state, task.attempts) for task in tasks[::2]} == {(BACKOFF, 0)}
+
+
+def test_opening_returns_the_attempts():
+    tracker = started(THRESHOLD - 1)
+    fail(tracker, tracker.take(0))
+    fail(tracker, tracker.take(1), 1)
+    assert set(tracker.partition(TP).metadata().attempts.values()) == {2}
+    tracker.confirm(TP, tracker.commits()[TP])
+    tracker.add(TP, THRESHOLD, None, b"")
+    fail(tracker, tracker.take(1), 1)
+    assert commit_metadata.read(tracker.commits()[TP].text, 0, 10).attempts == {}
+
+
+def test_call_that_fails_after_the_outage_uses_no_attempt():
+    tracker = started(10)
+    hanging, *others = tracker.take(0)
+    fail(tracker, others)
+    tracker.done(*tracker.take(2))
+    fail(tracker, [hanging], 3)
+    assert hanging.attempts == 0
+
+
+@pytest.mark.parametrize("calls", [1, THRESHOLD - 1, THRESHOLD])
+def test_restarts_exhaust_no_record(calls):
+    text = ""
+    for restart in range(10):
+        tracker = started(20, max_attempts=1, concurrency=1, text=text, wall_time=100 * restart)
+        for _ in range(calls):
+            (task,) = tracker.take(0)
+            assert task.state != EXHAUSTED
+            fail(tracker, [task])
+        tracker.close([TP])
+        text = tracker.commits()[TP].text
+
+
+def test_later_success_exhausts_an_undecided_record():
+    tracker = started(20, max_attempts=1, concurrency=1)
+    (bad,) = tracker.take(0)
+    fail(tracker, [bad])
+    assert bad.state == UNDECIDED
+    tracker.done(*tracker.take(0))
+    assert bad in tracker.take(0) and (bad.state, bad.attempts) == (EXHAUSTED, 1)
+
+
+def test_fewer_records_than_the_threshold_are_exhausted_immediately():
+    tracker = started(THRESHOLD - 1, max_attempts=1)
+    assert all([tracker.failed(task, 0) for task in tracker.take(0)])
+
+
+def test_revocation_returns_the_attempt_that_isolation_counted_in_advance():
+    tracker = started(3, text=commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [], {})))
+    assert tracker.take(0) == [] and tracker.partition(TP).metadata().attempts == {0: 1}
+    tracker.close([TP])
+    assert tracker.partition(TP).metadata().attempts == {}
+
+
+def test_isolation_counts_no_attempt_in_advance_for_a_record_that_has_failed():
+    tracker = started(1, text=commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [], {})))
+    assert tracker.take(0) == []
+    tracker.confirm(TP, tracker.commits()[TP])
+    fail(tracker, tracker.take(0))
+    assert len(tracker.take(1)) == 1 and tracker.partition(TP).metadata().attempts == {0: 1}
+
+
+def test_inherited_backoff_is_no_longer_when_the_clock_is_behind():
+    tracker = started(2, wall_time=10000)
+    short, long = tracker.take(0)
+    tracker.failed(short, 0)
+    tracker.failed(long, 0, after=60)
+    later = started(2, text=tracker.commits()[TP].text, wall_time=10000 - 3600)
+    assert [[task.offset for task in later.take(now)] for now in (0, 1, 59, 60)] == [[], [0], [], [1]]

@@ -1,0 +1,18 @@
+"""Control characters never reach a log line."""
+import pytest
+
+from kiel import escaping
+
+
+@pytest.mark.parametrize(
+    "text, escaped",
+    [
+        (u"a\nERROR\x1b[31m", u"a\\nERROR\\x1b[31m"),
+        (u"\x9b\u202e\u2028", u"\\x9b\\u202e\\u2028"),
+        (u"caf\xe9 100% \U0001f600", u"caf\xe9 100% \U0001f600"),
+    ],
+)
+def test_log_arguments_are_escaped(caplog, text, escaped):
+    with caplog.at_level("INFO", "kiel.example"):
+        escaping.logger("kiel.example").info(u"group %s", text)
+    assert [record.getMessage() for record in caplog.records] == [u"group " + escaped]
