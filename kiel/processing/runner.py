@@ -17,7 +17,7 @@ from kiel.processing.output_records import to_messages, with_schema_ids
 from kiel.processing.partition import TP, Task
 from kiel.processing.rebalance_listener import Rebalancer
 from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.record_feeder import RecordFeeder
+from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.transactional_output import TransactionalOutput
@@ -33,23 +33,19 @@ MIN_BUFFERED_RECORDS = 1000
 # Parked records are limited by `prefetch_bytes` instead. Each takes about this much memory besides its contents.
 PARKED_RECORD_BYTES = 512
 
-# Timers need a finite delay.
-_FOREVER_SECONDS = 1e9
-
 # A record's ordering key, by `ordering`
 _KEY_FUNCTIONS: Dict[str, Callable[[Any], Any]] = {
     "key": operator.attrgetter("key"), "partition": lambda _: True, "unordered": lambda _: None,
 }  # fmt: skip
 
 
-async def until_done_or_closed(consumer: Any, task: asyncio.Future[None]) -> None:
-    """Wait for `task`. Cancel it if the consumer's close() ends first, or the caller is cancelled."""
-    closed = consumer._tasks.sleep_unless_closed(_FOREVER_SECONDS)
+async def wait_or_close(consumer: Any, task: asyncio.Future[None]) -> None:
+    """Wait until `task` is done or the consumer's close() ends, for at most RETRY_SECONDS."""
+    sleep = consumer._tasks.sleep_unless_closed(RETRY_SECONDS)
     try:
-        await asyncio.wait([task, closed], return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([task, sleep], return_when=asyncio.FIRST_COMPLETED)
     finally:
-        task.cancel()
-        closed.cancel()
+        sleep.cancel()
 
 
 class Runner(BaseRunner):
@@ -117,7 +113,9 @@ class Runner(BaseRunner):
             jobs += [asyncio.ensure_future(each()) for each in work]
             await self._until_stopped(jobs)
             # The consumer is closing. It revokes its partitions, which waits for the handlers.
-            await until_done_or_closed(self._consumer, asyncio.ensure_future(self.rebalancer.until_all_dropped()))
+            jobs.append(asyncio.ensure_future(self.rebalancer.until_all_dropped()))
+            while not (jobs[-1].done() or self._consumer.cluster.stopped):
+                await wait_or_close(self._consumer, jobs[-1])
         finally:
             jobs += self.rebalancer.close()
             self._halt(jobs)

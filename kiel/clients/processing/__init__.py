@@ -32,7 +32,7 @@ from kiel.processing.output_records import Message
 from kiel.processing.partition import TP, Commit
 from kiel.processing.record_feeder import RETRY_SECONDS
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.runner import Runner, until_done_or_closed
+from kiel.processing.runner import Runner, wait_or_close
 from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 from kiel.serde import without_id_header
@@ -68,7 +68,11 @@ def failure_topics(client_settings: Any, transactional_id: Optional[str] = None)
 async def unless_closed(consumer: Any, work: Awaitable[None]) -> None:
     """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
     task = futures.keep_quiet(asyncio.ensure_future(work))
-    await until_done_or_closed(consumer, task)
+    try:
+        while not (task.done() or consumer.closing):
+            await wait_or_close(consumer, task)
+    finally:
+        task.cancel()
     if not consumer.closing:
         task.result()
 
