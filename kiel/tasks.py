@@ -1,13 +1,12 @@
 """A client's background tasks and sleeps, which end when the client closes."""
-import logging
 import random
 
-from kiel import backoff, futures
+from kiel import backoff, escaping, futures
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterable, Set  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 
 class Tasks(object):

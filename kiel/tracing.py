@@ -3,10 +3,9 @@
 Only `extract` imports opentelemetry before the application does. Names follow the messaging semantic conventions of the
 version in SCHEMA.
 """
-import logging
 import sys
 
-from kiel import __version__, exc, libraries
+from kiel import __version__, escaping, exc, libraries
 from kiel.exc import error_name
 
 if False:  # type checking only: Python 2.7 has no typing module
@@ -16,7 +15,7 @@ if False:  # type checking only: Python 2.7 has no typing module
 
 __all__ = ("extract",)
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 SCHEMA = "https://opentelemetry.io/schemas/1.44.0"
 TOPIC, PARTITION, OFFSET = "messaging.destination.name", "messaging.destination.partition.id", "messaging.kafka.offset"

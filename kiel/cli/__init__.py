@@ -4,7 +4,7 @@ import sys
 
 import six
 
-from kiel import __version__
+from kiel import __version__, escaping
 from kiel.cli import doctor, error_rewriting, help_examples, options
 from kiel.cli.arguments import Parser
 from kiel.exc import AuthenticationError, KielError, NoBrokersError, text_of
@@ -38,7 +38,7 @@ def main(arguments=None):
         return 130
     except KielError as error:
         text = error_rewriting.with_flags(text_of(error)) + _hint(error, chosen)
-        sys.stderr.write(six.ensure_str("kiel %s: %s\n" % (chosen.command, text)))
+        sys.stderr.write(six.ensure_str("kiel %s: %s\n" % (chosen.command, escaping.plain(text))))
         return 1
 
 

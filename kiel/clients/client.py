@@ -1,13 +1,12 @@
 """What all clients share: settings, the cluster, and the dispatch of responses to their handlers."""
 import functools
-import logging
 import random
 
 import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import __version__, backoff, futures, loops, process, settings
+from kiel import __version__, backoff, escaping, futures, loops, process, settings
 from kiel.clients import unclosed
 from kiel.clients.pending_responses import Dispatch, PendingResponse
 from kiel.cluster import Cluster
@@ -21,7 +20,7 @@ from kiel.protocol.records import chosen
 from kiel.sasl import Mechanism
 from kiel.tasks import Tasks
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Once in a process is enough.
 _hinted = []

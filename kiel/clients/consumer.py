@@ -1,14 +1,13 @@
 """What all consumers share: handing out batches, acknowledging them, and moving about in the partitions."""
 import collections
 import functools
-import logging
 import os
 import platform
 import time
 
 from tornado import gen
 
-from kiel import callbacks, constants, futures, settings
+from kiel import callbacks, constants, escaping, futures, settings
 from kiel.clients.json_values import from_json
 from kiel.clients.lookup import OffsetLookup
 from kiel.clients.snapshots import Allocation, OffsetsAttribute, ReportingSet
@@ -25,7 +24,7 @@ from kiel.exc import DeadlineError, UsageError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 _RAW = RecordDeserializer(bytes)
 

@@ -1,12 +1,11 @@
 """What consumers that share partitions with others have in common, however the sharing is done."""
 import collections
 import functools
-import logging
 
 import six
 from tornado import gen
 
-from kiel import clock, futures, settings
+from kiel import clock, escaping, futures, settings
 from kiel.clients import unclosed
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.snapshots import ReportingSet
@@ -22,7 +21,7 @@ from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ConfigurationError, NoOffsetsError, UsageError
 from kiel.metrics.latency_histograms import COMMIT, HANDLER
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # So much of the time that close() has is left, where that is possible, for what comes after the last commit.
 PARTING_SECONDS = 3.0

@@ -1,9 +1,7 @@
 """ManagedConsumer: a member of a group that one of Kafka's brokers coordinates."""
-import logging
-
 from tornado import gen
 
-from kiel import settings
+from kiel import escaping, settings
 from kiel.clients.group import GroupConsumer, check_name
 from kiel.coordination.broker_member import MOST_MS
 from kiel.coordination.checked_assignor import CheckedAssignor
@@ -13,7 +11,7 @@ from kiel.coordination.watchdog import Watchdog
 from kiel.exc import ConfigurationError, UnsupportedVersionError
 from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 GROUP_PROTOCOLS = "classic", "consumer", "auto"
 

@@ -3,7 +3,6 @@
 An Intake (kiel.producing.intake) takes them to the accumulator (batching), a Sender sends what that has, and Outcomes
 tell those who wait what has become of them.
 """
-import logging
 import numbers
 import random
 import time
@@ -12,7 +11,7 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import callbacks, clock, futures, settings
+from kiel import callbacks, clock, escaping, futures, settings
 from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.json_values import to_json
@@ -39,7 +38,7 @@ from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
 from kiel.serde import Deferred, Serde, placeholder, without_id_header
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # What a record's Future and metadata take beside its bytes, about; it counts towards buffer_bytes.
 FUTURE_BYTES = 256

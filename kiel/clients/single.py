@@ -1,12 +1,11 @@
 """SingleConsumer: all partitions of a topic, for a process that shares them with no other."""
 import datetime
 import functools
-import logging
 
 import six
 from tornado import gen
 
-from kiel import futures, settings
+from kiel import escaping, futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.times import ago, milliseconds
 from kiel.consuming import new_partition_offsets, overrides
@@ -17,7 +16,7 @@ from kiel.consuming.until import UntilOffsets
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The positional arguments after `brokers` in kiel 0.9
 ORIGINAL_ARGUMENTS = "deserializer", "max_wait_time", "min_bytes", "max_bytes"

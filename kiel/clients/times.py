@@ -1,14 +1,14 @@
 """Points in time as Kafka has them: whole milliseconds since 1970 (UTC)."""
 import calendar
 import datetime
-import logging
 import numbers
 import time
 
+from kiel import escaping
 from kiel.exc import ConfigurationError
 from kiel.settings import describe
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 _told = []
 

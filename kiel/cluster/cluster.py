@@ -1,11 +1,10 @@
 """The cluster as this client knows it: brokers, the leaders of the topics in use, and one connection a broker."""
 import collections
-import logging
 import random
 
 from tornado import gen, ioloop
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.cluster.broker_rotation import BrokerRotation
 from kiel.cluster.lookup_queue import LookupQueue
 from kiel.cluster.reconnect_backoff import Reachability, no_brokers
@@ -24,7 +23,7 @@ from kiel.exc import (
 from kiel.protocol import errors
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # A broker that isn't connected gets company from the next one if it hasn't answered after this many seconds, and one
 # that is connected after that many.

@@ -1,8 +1,7 @@
 """Reconnect backoff, errors and logging for unreachable brokers."""
 import collections
-import logging
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.exc import AuthenticationError, BrokerConnectionError, NoBrokersError, text_of
 
 if False:  # Python 2.7 has no typing module.
@@ -10,7 +9,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.exc import KielError  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Warn when a broker is unreachable for this long. Its partitions are stalled, and nothing else reports that.
 UNREACHABLE_SECONDS = 30.0

@@ -1,6 +1,5 @@
 """Builds SSL contexts from PEM files or text, and rebuilds them when the files change."""
 import contextlib
-import logging
 import os
 import re
 import ssl
@@ -10,13 +9,13 @@ import threading
 import six
 from tornado import netutil
 
-from kiel import config_files, settings
+from kiel import config_files, escaping, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterator, List, Optional  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 PEM_OPTIONS = ("ca_certs", "certfile", "keyfile")
 PEM_MARKER = "-----BEGIN "

@@ -6,12 +6,11 @@ everyone who waits; a response can thus never reach a request that it wasn't mea
 """
 import collections
 import functools
-import logging
 
 from tornado import gen, ioloop, iostream
 from tornado.concurrent import Future, future_add_done_callback
 
-from kiel import clock, constants, futures
+from kiel import clock, constants, escaping, futures
 from kiel.connection import address_map, disconnect_errors, handshake, reaching, tls
 from kiel.connection.idle_timeout import IdleTimeout
 from kiel.connection.pending_requests import PendingRequest, PendingRequests
@@ -31,7 +30,7 @@ from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.sasl.mechanism import LastToken
 from kiel.settings import address_text
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The one table of a connection's life. Anything else is a fault in kiel.
 TRANSITIONS = {

@@ -1,13 +1,12 @@
 """From a broker's name to a connected stream, in two steps that can fail each for itself."""
-import logging
 import socket
 
 from tornado import gen, tcpclient
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.connection.stream import BrokerStream
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # An address that hasn't answered after so many seconds gets company from the next one (RFC 8305).
 STAGGER = 0.3

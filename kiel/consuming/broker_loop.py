@@ -1,12 +1,11 @@
 """What a consumer has going on with one broker that leads any of its partitions: a request at a time."""
 import collections
 import itertools
-import logging
 
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.consuming import partition_errors
 from kiel.consuming.fetch_requests import BOUNDED, FetchRequests
 from kiel.consuming.partition import Chunk
@@ -14,7 +13,7 @@ from kiel.consuming.positions import Positions
 from kiel.exc import BrokerConnectionError, CorruptRecordError, KielError, UsageError
 from kiel.protocol import errors
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # While some partitions of a broker hold all that they may, the others don't wait at the broker, so that room
 # made in the meantime is used at once: the broker is asked for them so often as long as there is nothing.

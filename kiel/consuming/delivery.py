@@ -1,7 +1,5 @@
 """One call of consume(): taking deserialized records from readers, without holding the loop for long."""
-import logging
-
-from kiel import callbacks, constants
+from kiel import callbacks, constants, escaping
 from kiel.consuming import collector_pause
 from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Hold, classify
 from kiel.consuming.deserializing import RunningCallback, deserialize
@@ -9,7 +7,7 @@ from kiel.consuming.partition import WORKING
 from kiel.exc import DeserializationError, UsageError
 from kiel.serde import NotReady
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # A call waits this long for one result of an asynchronous deserializer before it turns to other partitions. It is also
 # about how long a call that already has records keeps awaiting more.

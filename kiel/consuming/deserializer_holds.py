@@ -4,12 +4,11 @@ A hold keeps a partition before a record whose deserializer is still running, or
 Other partitions continue. A hold is independent of ``pause()`` and of the partitions that a consumer group withholds.
 Seeking, revocation and ``close()`` end it.
 """
-import logging
 import random
 
 from tornado.concurrent import Future
 
-from kiel import backoff, clock, futures
+from kiel import backoff, clock, escaping, futures
 from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import Retry, SchemaError, text_of
@@ -18,7 +17,7 @@ from kiel.serde import NotReady
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 MAX_BACKOFF_MS = 5000
 

@@ -5,11 +5,10 @@ that nothing has to go through all partitions for each batch; and what a broker 
 that is still where it was when the broker was asked.
 """
 import collections
-import logging
 
 from tornado import gen
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.consuming import delivery
 from kiel.consuming.broker_loop import BrokerLoop
@@ -25,7 +24,7 @@ from kiel.metrics.latency_histograms import HANDLER
 from kiel.protocol.list_offsets import EARLIEST
 from kiel.protocol.primitives import NO_UUID
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # After an error that the application was told of, its partition is fetched again no sooner than this.
 ERROR_PAUSE_SECONDS = 1.0

@@ -5,11 +5,10 @@ consumer that just goes on misses these. So a new leader is asked about each pos
 (KIP-320). The same goes for an offset that was committed under an earlier leader.
 """
 import collections
-import logging
 
 from tornado import gen
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.consuming import offsets, partition_errors
 from kiel.consuming.epochs import UNKNOWN
 from kiel.exc import BrokerConnectionError, KielError, NoOffsetsError, UnsupportedVersionError
@@ -21,7 +20,7 @@ from kiel.protocol.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # An offset that is out of range is asked for so often while there are records before it to be handed out.
 OUT_OF_RANGE_PAUSE_SECONDS = 0.5

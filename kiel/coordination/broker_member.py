@@ -1,11 +1,10 @@
 """Drives a membership state machine: queues its events, runs its timer, and sends its requests to the coordinator."""
 import collections
-import logging
 import random
 
 from tornado import gen, util
 
-from kiel import backoff, clock, futures
+from kiel import backoff, clock, escaping, futures
 from kiel.cluster import coordinator
 from kiel.coordination.group_offsets import LANE as OFFSETS_LANE
 from kiel.coordination.group_offsets import CommitGeneration
@@ -18,7 +17,7 @@ from kiel.protocol.coordinator import GROUP
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Deque, Dict, List, Optional  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # A dedicated connection, so that a long-poll fetch never delays a heartbeat
 LANE = "group"

@@ -1,10 +1,9 @@
 """A group's offsets: commits them to the coordinator and fetches them, by a connection of their own."""
 import collections
-import logging
 
 from tornado import gen, locks
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.consuming.epochs import UNKNOWN
 from kiel.coordination.commit_step import CommitStep
 from kiel.coordination.commits import Commits, Committed, is_passing
@@ -29,7 +28,7 @@ from kiel.protocol.offset_commit import (
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
 from kiel.protocol.primitives import NO_UUID
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Its connection: neither a fetch nor a JoinGroup is ever before a commit there.
 LANE = "offsets"

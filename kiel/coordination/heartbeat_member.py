@@ -1,10 +1,10 @@
 """Drives the heartbeat state machine, for consumer groups (KIP-848) and share groups (KIP-932)."""
 import base64
-import logging
 import uuid
 
 from tornado import gen
 
+from kiel import escaping
 from kiel.coordination.broker_member import BrokerMember
 from kiel.exc import AuthorizationError
 from kiel.groups import actions, events
@@ -16,7 +16,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.groups.machine import Settings  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 LEAVE_EPOCH, STATIC_LEAVE_EPOCH = -1, -2
 

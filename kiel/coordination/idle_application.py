@@ -1,14 +1,14 @@
 """Lets a rebalance proceed without an application that has nothing unfinished, and logs a wait for one that has."""
 import logging
 
-from kiel import clock
+from kiel import clock, escaping
 
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Optional  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
 GRACE_SECONDS = 1.0

@@ -6,11 +6,10 @@ even while it is assigned.
 """
 import collections
 import itertools
-import logging
 
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.exc import KielError
 from kiel.groups import verdict
 
@@ -19,7 +18,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     TP = Tuple[str, int]
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The refresh interval is divided into STEPS. Each step covers up to AT_A_TIME partitions, or more if necessary.
 STEPS = 60

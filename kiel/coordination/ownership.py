@@ -1,12 +1,11 @@
 """What a member of a group owns of its topics: how it begins with partitions, and how it gives them up."""
 import collections
-import logging
 import operator
 import types
 
 from tornado import gen
 
-from kiel import callbacks, clock, futures, settings
+from kiel import callbacks, clock, escaping, futures, settings
 from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import RESETS
 from kiel.exc import ConfigurationError, KielError, NoOffsetsError, UsageError
@@ -15,7 +14,7 @@ from kiel.groups.protocol import by_topic
 from kiel.protocol.chunked_codec import finish
 from kiel.protocol.list_offsets import LATEST
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The result of a callback that did not return in time
 _LATE = object()

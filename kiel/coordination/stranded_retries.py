@@ -3,11 +3,11 @@
 Their source offsets are committed, so ``consume()`` never delivers them. The check costs no request unless
 ``process()`` made the last commit of an assigned partition.
 """
-import logging
 import re
 
 from tornado import gen
 
+from kiel import escaping
 from kiel.coordination.group_offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
@@ -16,7 +16,7 @@ from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGro
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Optional, Tuple  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The prefix of the commit metadata that process() writes
 MARK = "kiel1:"

@@ -1,14 +1,13 @@
 """Which topics a consumer shares with its group: a list of them, or all whose names match a pattern."""
-import logging
 import re
 
 import six
 from tornado import gen
 
-from kiel import clock, settings
+from kiel import clock, escaping, settings
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Topics that don't exist are looked for so often.
 MISSING_SECONDS = 1.0

@@ -1,6 +1,5 @@
 """A consumer's part in a transaction: its offsets commit with the transaction, or its records are redelivered."""
-import logging
-
+from kiel import escaping
 from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
 from kiel.groups import verdict
@@ -14,7 +13,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     TP = Tuple[str, int]
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 
 class TransactionInput(object):

@@ -4,11 +4,9 @@ The allocator (kiel.zookeeper) says what that is, and has for each partition a n
 partition is taken when that node is, and given up before it is let go. What happens to the application's records in
 between is Ownership's business, as with every kind of group.
 """
-import logging
-
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.coordination import group_offsets
 from kiel.coordination.member_interface import Member
 from kiel.exc import BrokerError, KielError
@@ -16,7 +14,7 @@ from kiel.groups import verdict
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The coordinator is looked up no more often than this.
 LEAST_PAUSE = 0.1

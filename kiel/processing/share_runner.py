@@ -3,12 +3,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import math
 import sys
 from typing import Any, Awaitable, Callable, List, Optional, Set
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.deserializing import RecordDeserializer
 from kiel.exc import KielError
@@ -25,7 +24,7 @@ from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, RELEASE, Acquisition
 from kiel.share.record_decoder import RecordSlice
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # With a rate limit, the member acquires the records that it may start within this time.
 RATE_WINDOW_SECONDS = 0.1

@@ -15,8 +15,8 @@ later rejection removes the doubt: it describes only its own attempt. Such a bat
 number, or fails as uncertain.
 """
 import collections
-import logging
 
+from kiel import escaping
 from kiel.exc import DeadlineError, FencedError, KielError, RecordTooLargeError, TransactionAbortedError, UncertainError
 from kiel.producing.batch import NO_SEQUENCE, split_indexes
 from kiel.protocol import errors
@@ -28,7 +28,7 @@ if False:  # type checking only: Python 2.7 has no typing module
     from kiel.producing.batch import Batch, Queue  # noqa: F401
     from kiel.producing.sequences import Sequences  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 NO_TIMESTAMP = -1
 

@@ -6,11 +6,9 @@ another cluster takes a new connection, so an idempotent producer first requests
 reveals a replacement. So do the topic ids, if a broker was wiped and formatted with the same cluster id.
 """
 
-import logging
-
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.exc import KielError
 
 if False:  # type checking only: Python 2.7 has no typing module
@@ -21,7 +19,7 @@ if False:  # type checking only: Python 2.7 has no typing module
     from kiel.producing.broker_availability import Availability  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 
 class LeaderConnections(object):

@@ -1,14 +1,14 @@
 """Warns about records that wait for a topic that does not exist."""
 import collections
-import logging
 
+from kiel import escaping
 from kiel.producing.outcomes import LOG_INTERVAL_SECONDS
 from kiel.producing.producer_buffer import list_topics
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Callable, Dict, Set  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Brokers also report a topic as unknown while they auto-create it, so only its duration shows that it is missing.
 CREATION_SECONDS = 5.0

@@ -1,11 +1,10 @@
 """Delivery reports: resolves the Futures of finished records, and logs failures."""
 import collections
-import logging
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The same failure is logged again no sooner than this, and counted meanwhile: where a topic that refuses them gets the
 # log itself, each line would be the next record that fails.

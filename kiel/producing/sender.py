@@ -9,7 +9,7 @@ import random
 
 from tornado import gen, locks
 
-from kiel import clock, constants
+from kiel import clock, constants, escaping
 from kiel.compression import SMALL_BYTES
 from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
 from kiel.producing import batching, completion, log_search
@@ -21,7 +21,7 @@ from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData, newest_magic
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Kafka ignores it where there are no transactions, but checks that it is positive.
 _TRANSACTION_TIMEOUT_MS = 2 ** 31 - 1

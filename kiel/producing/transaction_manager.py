@@ -5,11 +5,9 @@ until then, ending it requires no request.
 
 Undecorated generator methods run inside a ``delegating`` coroutine that yields them.
 """
-import logging
-
 from tornado import gen, locks
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.exc import (
     BrokerError,
     ClosedError,
@@ -34,7 +32,7 @@ if False:  # type checking only: Python 2.7 has no typing module
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
     from kiel.producing.transaction_protocol import GroupMetadata  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Abort after this fraction of transaction_timeout_ms, so that the abort completes before the coordinator's timeout.
 SHARE_OF_TIMEOUT = 0.9

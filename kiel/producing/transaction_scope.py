@@ -3,15 +3,15 @@
 Tasks inherit a block through their context. A transaction started with ``begin()`` has no block: it may begin and end
 in different contexts, so any code can produce into it, except tasks left over from an aborted block.
 """
-import logging
 import sys
 
+from kiel import escaping
 from kiel.exc import UsageError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Optional  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 if sys.version_info >= (3, 7):
     import contextvars

@@ -4,11 +4,10 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
-import logging
 from typing import Any, Callable, Iterable, List, Optional, Tuple, Type, overload
 from urllib.parse import unquote
 
-from kiel import libraries
+from kiel import escaping, libraries
 from kiel.clients.json_values import from_json
 from kiel.schemas import model_adapters
 from kiel.schemas.base_format import (
@@ -26,7 +25,7 @@ from kiel.schemas.base_format import (
 from kiel.schemas.model_classes import child_of, layout_of
 from kiel.schemas.registry import Registry, ResolvedSchema
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Relative references need a base URI. Nothing is ever requested from it.
 BASE_URI = "registry://schemas/"

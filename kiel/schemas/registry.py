@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import logging
 import math
 import re
 import ssl
@@ -11,13 +10,13 @@ import uuid
 from typing import Any, Awaitable, Callable, Dict, Hashable, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 from urllib.parse import quote
 
-from kiel import clock, settings
+from kiel import clock, escaping, settings
 from kiel.exc import SchemaError, SchemaMismatchError
 from kiel.schemas.lookup_cache import LookupCache, NotRegistered, RegistryUnavailable, UnknownSchemaId
 from kiel.schemas.transport import RegistryTransport
 from kiel.serde import NotReady
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The minimum interval between warnings about unknown ids
 WARNING_SECONDS = 600.0

@@ -10,14 +10,14 @@ import threading
 from typing import Any, Awaitable, Callable, Dict, List, Mapping, Optional, Set
 from urllib.parse import urlsplit
 
-from kiel import callbacks, clock, settings
+from kiel import callbacks, clock, escaping, settings
 from kiel.connection import tls
 from kiel.consuming.deserializing import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
 from kiel.schemas import http_request
 from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
 TIMEOUT_SECONDS = 10.0

@@ -2,12 +2,11 @@
 from __future__ import annotations
 
 import collections
-import logging
 import math
 import time
 from typing import Any, Callable, Deque, Dict, List, Optional
 
-from kiel import callbacks, clock, constants
+from kiel import callbacks, clock, constants, escaping
 from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Holds, HoldStatus, classify, report
 from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, deserialize
 from kiel.consuming.topic_warnings import TopicWarnings
@@ -15,7 +14,7 @@ from kiel.exc import DeserializationError
 from kiel.share.lock_tracker import REJECT, RELEASE
 from kiel.share.record_decoder import RecordSlice
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 
 class RawSlice:

@@ -2,11 +2,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 from typing import Any, Dict, List, Optional, Set, Tuple
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.consuming.delivery import AWAIT_SECONDS
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.handover import Handover
@@ -17,7 +16,7 @@ from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, RELEASE
 from kiel.share.record_decoder import RecordSlice
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 
 class ShareDelivery:

@@ -1,17 +1,16 @@
 """Reads the number of deliveries after which the broker drops a record. No share group response reports it."""
 from __future__ import annotations
 
-import logging
 from typing import Any, Callable, Union
 
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Kafka's default, and its minimum
 DEFAULT_LIMIT, MIN_LIMIT = 5, 2

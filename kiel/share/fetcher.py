@@ -6,11 +6,10 @@ than the receiver could take when they were sent.
 from __future__ import annotations
 
 import collections
-import logging
 import math
 from typing import Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import ConfigurationError, DecompressionLimitError, ProtocolError
@@ -20,7 +19,7 @@ from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
 from kiel.share.session_handler import LeaderLink
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 TP = Tuple[str, int]
 

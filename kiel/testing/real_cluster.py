@@ -1,10 +1,8 @@
 """The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``). It needs Admin, and so Python 3."""
-import logging
-
 from tornado import gen, locks
 
 import kiel
-from kiel import clock, futures, settings
+from kiel import clock, escaping, futures, settings
 from kiel.exc import BrokerError, DeadlineError, ProduceError, RecordTooLargeError, UnsupportedVersionError, UsageError
 from kiel.protocol import errors
 from kiel.testing.base_cluster import POLL_SECONDS, ClusterHelpers
@@ -16,7 +14,7 @@ from kiel.testing.state.errors import ApiError, codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, List, Optional, Set  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 TIMEOUT_SECONDS = 60
 # The states of a transaction whose markers are being written

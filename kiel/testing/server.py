@@ -1,6 +1,5 @@
 """A fake broker's listener, connections and timers, on the current event loop."""
 import collections
-import logging
 import socket
 import struct
 import time
@@ -8,6 +7,7 @@ import time
 from tornado import gen, iostream, locks, netutil, tcpserver
 from tornado.ioloop import IOLoop
 
+from kiel import escaping
 from kiel.exc import ProtocolError
 from kiel.testing import apis, framing
 from kiel.testing.state.cluster import BrokerNode
@@ -15,7 +15,7 @@ from kiel.testing.state.cluster import BrokerNode
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Deque, Dict, Hashable, List  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Kafka's socket.request.max.bytes
 MAX_REQUEST_BYTES = 100 * 1024 * 1024

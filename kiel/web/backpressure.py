@@ -1,15 +1,15 @@
 """Turns producer backpressure and retriable errors into HTTP 503 responses."""
 from __future__ import annotations
 
-import logging
 from typing import TYPE_CHECKING, Any, Optional
 
 from tornado import web
 
+from kiel import escaping
 from kiel.exc import BufferFullError, ProduceError, TransactionAbortedError
 from kiel.producing.batching import may_pass
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 UNAVAILABLE = 503
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import functools
-import logging
 import weakref
 from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping, Optional, Tuple
 
 from tornado import ioloop
 
-from kiel import __version__, exc, futures, libraries, loops
+from kiel import __version__, escaping, exc, futures, libraries, loops
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
 from kiel.protocol.chunked_codec import finish
@@ -18,7 +17,7 @@ from kiel.web import metric_definitions
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
 from kiel.web.stream.topic_stream import TopicStream
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The attributes that identify a time series
 Series = Tuple[Tuple[str, Any], ...]

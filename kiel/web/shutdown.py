@@ -2,7 +2,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import signal
 from typing import Any, Dict, List, Optional, Set
@@ -10,7 +9,7 @@ from typing import Any, Dict, List, Optional, Set
 from tornado import process
 from tornado.httpserver import HTTPServer
 
-from kiel import clock, futures, settings, signals
+from kiel import clock, escaping, futures, settings, signals
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
@@ -22,7 +21,7 @@ from kiel.process import original_parent_id
 from kiel.web.active_requests import ActiveRequests
 from kiel.web.stream.topic_stream import TopicStream
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Supervisors commonly kill a process 30 s after SIGTERM.
 TIMEOUT_MS = 25000

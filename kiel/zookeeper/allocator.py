@@ -1,5 +1,4 @@
 """PartitionAllocator: shares partitions out among the members of a group that ZooKeeper keeps."""
-import logging
 import sys
 
 import six
@@ -14,7 +13,7 @@ from kazoo.exceptions import (
 )
 from tornado import gen
 
-from kiel import callbacks, clock, futures, settings
+from kiel import callbacks, clock, escaping, futures, settings
 from kiel.exc import ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shares
 from kiel.zookeeper.link import Link
@@ -23,7 +22,7 @@ from kiel.zookeeper.party import Party
 from kiel.zookeeper.shared_set import SharedSet
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # So many partitions are taken or released at once: kazoo can be told of no more than some hundred requests before it
 # has seen to them.

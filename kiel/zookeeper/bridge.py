@@ -13,9 +13,9 @@ from kazoo.protocol.states import KeeperState
 from tornado import ioloop
 from tornado.concurrent import Future
 
-from kiel import futures
+from kiel import escaping, futures
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Seconds between two attempts to connect, at most
 MOST_PAUSE = 1.0

@@ -1,14 +1,12 @@
 """A session with ZooKeeper on the IOLoop: kazoo's connection, and what is certain of the session."""
-import logging
-
 from kazoo.client import KazooState
 from tornado import gen, ioloop
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.session import DOUBT_SECONDS, Session
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 STOP_SECONDS = 2.0
 

@@ -1,16 +1,14 @@
 """Size checks for znodes that grow with the cluster. ZooKeeper silently disconnects on an oversized request."""
-import logging
-
 from kazoo.exceptions import ConnectionClosedError, ConnectionLoss
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.exc import ZooKeeperError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # ZooKeeper's default request size limit (jute.maxbuffer), and an upper bound on the overhead beyond data and path.
 MOST_BYTES, FRAME_BYTES = 0xFFFFF, 100

@@ -115,7 +115,7 @@ def test_what_fails_can_be_gone_on_from(cluster, logbook, kiel_cli, monkeypatch)
         status, out, err = kiel_cli(cluster, "copy", "numbers", "numbers", "--to-brokers", other.bootstrap)
         assert (status, out) == (1, "")
         assert "TOPIC_AUTHORIZATION_FAILED" in err and "Traceback" not in err
-        count, offsets = re.search(r"\n(\d+) records were copied\. .* --from (0=\d+,1=\d+)\n", err).groups()
+        count, offsets = re.search(r"\. (\d+) records were copied\. .* --from (0=\d+,1=\d+)\n", err).groups()
         logbook.allow("TOPIC_AUTHORIZATION_FAILED")
         assert 0 < int(count) < 20000
         assert sum(int(each[2:]) for each in offsets.split(",")) == int(count)

@@ -172,7 +172,7 @@ class Copy:
             progress.clear()
             state = self._resume_hint(await self._settle(sent))
             if isinstance(error, KielError):
-                raise KielError("%s\n%s" % (error, state)) from error
+                raise KielError("%s. %s" % (error, state)) from error
             sys.stderr.write("kiel copy: stopped\n%s\n" % state)
             raise
         progress.clear()
@@ -226,10 +226,8 @@ class Copy:
     def _resume_hint(self, has_gaps: bool) -> str:
         """Describe the progress and how to resume."""
         offsets = ",".join("%d=%d" % item for item in sorted(self._copied.items()))
-        text = "%d records were copied. To resume, repeat the command with --from %s" % (self._count, offsets)
-        return text + (
-            "\nSome later records may also have been copied; resuming would duplicate them." if has_gaps else ""
-        )
+        gaps = " Some later records may also have been copied; resuming would duplicate them." if has_gaps else ""
+        return "%d records were copied.%s To resume, repeat the command with --from %s" % (self._count, gaps, offsets)
 
 
 _Sent = Tuple[Sequence[Record], List[Any]]

@@ -4,25 +4,18 @@ from __future__ import annotations
 
 import datetime
 import json
-import re
 import shutil
 import sys
 import unicodedata
 from typing import Any, Iterable, List, Optional, Sequence
 
-# Characters that can move the cursor, or change colours or the text direction.
-_CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ud800-\udfff]")
+from kiel.escaping import plain as plain
 
 # Columns are not truncated below this width.
 LEAST_WIDTH = 8
 
 # The interval between progress updates.
 PROGRESS_SECONDS = 0.5
-
-
-def plain(text: str) -> str:
-    """Return `text` with terminal control characters escaped, as in \\x1b."""
-    return _CONTROL_CHARACTERS.sub(lambda found: found.group().encode("unicode_escape").decode("ascii"), text)
 
 
 def show(text: str) -> None:

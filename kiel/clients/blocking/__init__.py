@@ -3,21 +3,20 @@ from __future__ import annotations
 
 import atexit
 import functools
-import logging
 import os
 import sys
 import threading
 from concurrent.futures import Future
 from typing import Any, Dict, List, Optional, Set
 
-from kiel import callbacks, settings
+from kiel import callbacks, escaping, settings
 from kiel.clients.blocking.producer_thread import ProducerThread
 from kiel.clients.producer import Producer
 from kiel.clients.serializing import serialized
 from kiel.exc import ClosedError, ConfigurationError, DeadlineError, UsageError
 from kiel.serde import Deferred, Serde, without_id_header
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # How long a process that exits without close() waits for its records
 EXIT_TIMEOUT_MS = 5000

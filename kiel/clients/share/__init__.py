@@ -3,12 +3,11 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import logging
 from typing import Any, Callable, Counter, Dict, List, Optional, Sequence, Tuple, Union
 
 from tornado import gen
 
-from kiel import clock, constants, settings
+from kiel import clock, constants, escaping, settings
 from kiel.clients.client import Client
 from kiel.clients.group import PARTING_SECONDS, check_name
 from kiel.clients.json_values import from_json
@@ -29,7 +28,7 @@ from kiel.share.record_decoder import ShareRecord
 
 __all__ = ["ShareConsumer", "ShareRecord"]
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 
 class ShareConsumer(Client):

@@ -2,11 +2,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import random
 from typing import Any, AsyncIterator, Awaitable, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, TypeVar
 
-from kiel import backoff, callbacks, clock, constants, futures, settings
+from kiel import backoff, callbacks, clock, constants, escaping, futures, settings
 from kiel.clients.single import SingleConsumer
 from kiel.clients.table.progress import Progress
 from kiel.consuming.deserializing import RunningCallback
@@ -14,7 +13,7 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.consuming.until import Until
 from kiel.exc import ClosedError, ConfigurationError, DeadlineError, NoOffsetsError, UsageError, text_of
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 K = TypeVar("K")
 V = TypeVar("V")

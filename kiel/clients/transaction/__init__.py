@@ -1,11 +1,10 @@
 """The public Transaction class and its lifecycle: begin, produce, commit and abort."""
-import logging
 import sys
 
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import futures
+from kiel import escaping, futures
 from kiel.clients.transaction.consumers import TransactionConsumers, check_consumer
 from kiel.consuming.delivered_offsets import Owner
 from kiel.consuming.handover import Handover
@@ -25,7 +24,7 @@ if False:  # type checking only: Python 2.7 has no typing module
 if sys.version_info >= (3,):
     from asyncio import CancelledError  # only ``async with`` needs it
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 _BEGIN_CANCELLED = "the application cancelled or aborted it before begin() finished"
 

@@ -1,9 +1,7 @@
 """Limits a producer to one transaction at a time, and resolves the previous one before the next begins."""
-import logging
-
 from tornado import gen
 
-from kiel import futures
+from kiel import escaping, futures
 from kiel.exc import KielError, TransactionAbortedError, UsageError
 from kiel.producing.transaction_scope import TransactionScope
 
@@ -12,7 +10,7 @@ if False:  # type checking only: Python 2.7 has no typing module
 
     from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 _WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed: %s"
 

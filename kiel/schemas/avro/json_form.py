@@ -5,12 +5,12 @@ import base64
 import contextlib
 import datetime
 import decimal
-import logging
 import math
 import re
 import uuid
 from typing import Any, Dict, Iterator, List, Mapping
 
+from kiel import escaping
 from kiel.schemas import exact_json
 from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroType, short_name
@@ -19,7 +19,7 @@ from kiel.schemas.avro.writing import ValueChecks
 from kiel.schemas.exact_json import ExactNumber
 from kiel.schemas.model_adapters import FieldError
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 _NUMBERS = "int", "long", "float", "double"
 _INTEGER = re.compile(r"[-+]?\d+", re.ASCII)

@@ -1,11 +1,11 @@
 """The state that all brokers of a fake cluster share."""
-import logging
 import re
 import uuid
 import zlib
 
 from tornado import locks
 
+from kiel import escaping
 from kiel.testing.state import configs
 from kiel.testing.state.classic_group import ClassicGroup
 from kiel.testing.state.errors import ApiError, codes
@@ -18,7 +18,7 @@ if False:  # Python 2.7 has no typing module.
 
     TP = Tuple[str, int]
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 DEFAULT_PARTITIONS = 4
 DEFAULT_REPLICATION = 3

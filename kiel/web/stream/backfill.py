@@ -3,10 +3,9 @@ from __future__ import annotations
 
 import heapq
 import itertools
-import logging
 from typing import Any, Callable, Dict, Iterator, List, Set, Tuple
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.clients.single import SingleConsumer
 from kiel.consuming.deserializer_holds import OUTAGE, classify
 from kiel.exc import DeadlineError, DeserializationError
@@ -14,7 +13,7 @@ from kiel.exc import DeadlineError, DeserializationError
 # A record, and its size in bytes
 SizedRecord = Tuple[Any, int]
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # The first pass reads FIRST records per partition, or `latest` if greater. Their sizes and timestamps determine which
 # partitions need more. Each later pass reads between 1/GROWTH and GROWTH times the number already read.

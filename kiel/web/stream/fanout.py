@@ -2,15 +2,14 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Callable, Dict, Hashable, List, Set
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.constants import SLICE_SECONDS
 from kiel.web.stream.buffer import Entry
 from kiel.web.stream.subscriber import CALLBACK_ERRORS, HEARTBEAT_SECONDS, Subscriber
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Writes are coalesced over this interval: with hundreds of browsers, one write per record would saturate the CPU.
 COALESCE_SECONDS = 0.01

@@ -4,20 +4,19 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-import logging
 import weakref
 from typing import Any, List, MutableSet, Optional, Tuple
 
 from tornado import iostream, web, websocket
 
-from kiel import callbacks, futures
+from kiel import callbacks, escaping, futures
 from kiel.exc import UsageError
 from kiel.processing.callback_results import resolve
 from kiel.web.stream.buffer import Entry, RoutingKeys
 from kiel.web.stream.subscriber import Subscriber
 from kiel.web.stream.topic_stream import TopicStream
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 # Handler classes whose authorize() has returned None
 _warned: MutableSet[type] = weakref.WeakSet()

@@ -3,11 +3,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 from functools import partial
 from typing import Any, Callable, Dict, Iterable, List, Optional
 
-from kiel import callbacks, clock, futures, settings
+from kiel import callbacks, clock, escaping, futures, settings
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
@@ -19,7 +18,7 @@ from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 from kiel.web.stream.fanout import Fanout
 from kiel.web.stream.subscriber import CALLBACK_ERRORS, DISCONNECT, SKIP, BrowserConnection, Subscriber
 
-log = logging.getLogger(__name__)
+log = escaping.logger(__name__)
 
 RETRY_SECONDS = 1.0
 # A process usually lags another only briefly. After the first limit it fetches end offsets: a browser position beyond
