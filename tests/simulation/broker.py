@@ -52,6 +52,9 @@ class Channel:
         if not self._is_closed:
             self._is_closed = True
             self.broker.channels.remove(self)
+            for session in list(self.broker.share_sessions.values()):
+                if session.connection == self.connection.socket.number:
+                    session.close()
             self.connection.respond(END)
 
     def _read(self):

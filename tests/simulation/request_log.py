@@ -5,6 +5,7 @@ from kiel.testing.state import batch_format
 from tests.simulation.history import format_ids, record_id
 
 _ROUTINE = {"api_versions", "metadata", "group_coordinator", "fetch", "heartbeat", "consumer_group_heartbeat", "offset"}
+_ROUTINE |= {"share_fetch", "share_group_heartbeat"}
 
 
 def describe(call, response):

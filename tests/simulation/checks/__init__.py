@@ -1,8 +1,9 @@
 """The documented guarantees, as functions that take a History and yield Violations. None looks inside a client."""
 
-from tests.simulation.checks import failures, groups, processing, records, transactions
+from tests.simulation.checks import failures, groups, processing, records, share_groups, transactions
 
-CHECKS = records.CHECKS + failures.CHECKS + transactions.CHECKS + groups.CHECKS + processing.CHECKS
+CHECKS = records.CHECKS + failures.CHECKS + transactions.CHECKS + groups.CHECKS
+CHECKS += processing.CHECKS + share_groups.CHECKS
 
 
 def check(history):

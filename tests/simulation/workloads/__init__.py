@@ -3,7 +3,7 @@
 import dataclasses
 from typing import Callable
 
-from tests.simulation.workloads import groups, processing, producers, transactions
+from tests.simulation.workloads import groups, processing, producers, share_groups, transactions
 
 
 @dataclasses.dataclass
@@ -30,4 +30,5 @@ WORKLOADS = {
     "process": Workload(
         processing.run, 2, (groups.INPUT,), excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit")
     ),
+    "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS),
 }
