@@ -13,7 +13,7 @@ from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
 from kiel.connection.address_map import parse as parse_address_map
 from kiel.consuming.handover import Handover
-from kiel.exc import ClosedError, DeadlineError, KielError, UsageError
+from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import REQUEST, Durations
 from kiel.protocol.records import chosen
@@ -335,6 +335,14 @@ class Client(object):
     def _reconnect_delay(self, attempt):
         longest = self.reconnect_backoff_max_ms
         return backoff.delay(attempt, self.reconnect_backoff_ms, longest, random.random()) / 1000.0
+
+    def _handler(self, request):
+        name = "handle_%s_response" % request.api
+        handler = getattr(self, name, None)
+        if handler is None:
+            text = "%s has no method %s; define it before sending this request"
+            raise UnhandledResponseError(text % (type(self).__name__, name))
+        return handler
 
     def send(self, requests, timeout_ms=None, lane=None):
         """Send {broker_id: request} and return a Future of {broker_id: result}.

@@ -88,10 +88,9 @@ class BaseConsumer(OffsetLookup):
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
         self.name = u"%s@%s:%d" % (self.client_id, platform.node(), os.getpid())
-        self._deserializers = RecordDeserializer(
-            settings.function("deserializer", deserializer) or from_json,
-            settings.function("key_deserializer", key_deserializer),
-        )
+        self.deserializer = settings.function("deserializer", deserializer) or from_json
+        self.key_deserializer = settings.function("key_deserializer", key_deserializer)
+        self._deserializers = _RAW
         self.max_wait_time = settings.number("max_wait_time", max_wait_time)
         self.min_bytes = settings.whole("min_bytes", min_bytes)
         self.max_bytes = min(settings.whole("max_bytes", max_bytes, 1, 2 ** 31 - 1), MAX_FETCH_BYTES)
@@ -113,24 +112,6 @@ class BaseConsumer(OffsetLookup):
         self._source = Standalone(self, self._tasks, self._assignment)
         self._offsets = OffsetsAttribute(self, self._assignment, lambda: self._source)
         self._leaving = None
-
-    @property
-    def deserializer(self):
-        return self._deserializers.deserializer
-
-    @deserializer.setter
-    def deserializer(self, function):
-        self._assignment.end_cursors()
-        self._deserializers = RecordDeserializer(function, self.key_deserializer)
-
-    @property
-    def key_deserializer(self):
-        return self._deserializers.key_deserializer
-
-    @key_deserializer.setter
-    def key_deserializer(self, function):
-        self._assignment.end_cursors()
-        self._deserializers = RecordDeserializer(self.deserializer, function)
 
     # -- the steps that subclasses override
 
@@ -287,6 +268,9 @@ class BaseConsumer(OffsetLookup):
         if check is not None:
             is_running = callbacks.is_awaitable(callbacks.refuse_generator("check_topic", check))
             check = futures.keep_quiet(self._overrides.result_of("check_topic", check)) if is_running else None
+        current = self._deserializers
+        if current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:
+            self._deserializers = RecordDeserializer(self.deserializer, self.key_deserializer)
         delivery = Delivery(
             self._deserializers if self._assignment.processor is None else _RAW, self.on_error, form, max_records,
             self.max_bytes, self.skipped, self._slice_clock, self._fetcher, iterator.read_ahead if iterator else 0,
@@ -304,6 +288,8 @@ class BaseConsumer(OffsetLookup):
 
         This advances ``acknowledged``, which is {topic: {partition: offset of the next record}}.
         """
+        if not self._source.may_acknowledge():
+            return
         for name in [topic] if topic is not None else list(self._assignment.unacked):
             self._assignment.acknowledge(name, self._assignment.pop_unacked(name))
         self._source.acknowledged()

@@ -6,7 +6,7 @@ from tornado import gen
 from tornado.concurrent import Future, future_set_exc_info
 
 from kiel import callbacks, clock, futures
-from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UnhandledResponseError, UsageError
+from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
 from kiel.metrics.latency_histograms import REQUEST
 
 if False:  # Python 2.7 has no typing module.
@@ -55,11 +55,7 @@ class PendingResponse(object):
         # type: (Dispatch, int, Any) -> None
         self._dispatch, self.broker_id, self.request = dispatch, broker_id, request
         self._is_done, self._started_at = False, clock.now()
-        name = "handle_%s_response" % request.api
-        self._handler = getattr(dispatch.client, name, None)  # type: Any
-        if self._handler is None:
-            text = "%s has no method %s; define it before sending this request"
-            raise UnhandledResponseError(text % (type(dispatch.client).__name__, name))
+        self._handler = dispatch.client._handler(request)
 
     def send_when_open(self, timeout_ms, opening):
         # type: (Optional[float], Any) -> None

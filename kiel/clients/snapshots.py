@@ -134,13 +134,14 @@ class OffsetsAttribute(object):
         # type: () -> _Offsets
         """Return the positions. An override's loop over all partitions reuses one view, to take linear time."""
         assignment = self._assignment
+        assignment.report_cursors()
         if self._view is not None and self._viewed_at == assignment.fetcher.changes:
             return self._view
         committable = self._source().committable()
         view = _Offsets(self, self._positions(), 0) if committable is None else _Offsets(self, committable, None)
-        if committable is not None or assignment.starting.steps:
-            self._view, self._viewed_at = view, assignment.fetcher.changes
-            self._consumer.loop.add_callback(setattr, self, "_view", None)
+        # Each step counts as a change when it begins and when it ends.
+        self._view = view if committable is not None or assignment.starting.steps else None
+        self._viewed_at = assignment.fetcher.changes
         return view
 
     def _positions(self):

@@ -182,6 +182,7 @@ class Assignment(object):
         Returns {tp: number of unacknowledged records}.
         """
         self.take_back(tps)
+        self.fetcher.changes += 1
         if self.taken is not None:
             self.taken.lose(tps)
         if self.uncommitted is not None:
@@ -190,6 +191,7 @@ class Assignment(object):
         for topic, partition in tps:
             if partition in self.fetcher.readers.get(topic, {}):
                 self.fetcher.drop_partitions(topic, [partition])
+            self.acknowledged.get(topic, {}).pop(partition, None)
             held = self.unacked.get(topic, {})
             _, unacked[topic, partition] = held.pop(partition, (None, 0))
             if unacked[topic, partition]:
@@ -213,6 +215,7 @@ class Assignment(object):
         # type: (str, Dict[int, Tuple[int, int]], Any) -> None
         """Record a delivered batch in ``unacked`` and ``runs``."""
         self._unacked[topic], self._runs[topic] = unacked, runs
+        self.fetcher.changes += 1
         now, readers = clock.now(), self.fetcher.readers.get(topic, {})
         for partition in unacked:
             if partition in readers:
@@ -241,6 +244,7 @@ class Assignment(object):
         """Record that the application has handled the records before {partition: next offset}."""
         if offsets:
             self._acknowledged.setdefault(topic, {}).update(offsets)
+            self.fetcher.changes += 1
             for listener in self.on_acknowledged:
                 listener(topic, offsets)
 

@@ -186,6 +186,8 @@ class ConsumeCall(object):
     def interrupt(self):
         # type: () -> None
         """End the call, because it was cancelled or the consumer is closing."""
+        if self._future is None:
+            return
         self.delivery.interrupt()
         # A deserializer or callback may be the caller.
         if not self._is_running:

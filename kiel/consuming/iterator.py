@@ -36,8 +36,9 @@ class Cursor(object):
     Only the reader's position moves per record. The Assignment calls ``report`` when it needs the other offsets.
     """
 
-    def __init__(self, assignment, reader, deadline):
-        # type: (Assignment, PartitionReader, float) -> None
+    def __init__(self, consumer, assignment, reader, deadline):
+        # type: (Any, Assignment, PartitionReader, float) -> None
+        self.consumer = consumer
         self._assignment, self.reader, self.piece, self.deadline = assignment, reader, reader.piece, deadline
         self._reported = self.piece.start
         self._unacked = None  # type: Any
@@ -91,11 +92,13 @@ class RecordIterator(object):
         # type: () -> Future[Any]
         cursor = self._cursor
         if cursor is not None and clock.now() < cursor.deadline and cursor.piece.ahead:
-            self._count += 1
-            ready = _Ready()
-            ready.give_back = cursor.give_back
-            ready.set_result(cursor.reader.take_ahead())
-            return ready
+            used, consumer = cursor.piece.deserializer, cursor.consumer
+            if used.deserializer is consumer.deserializer and used.key_deserializer is consumer.key_deserializer:
+                self._count += 1
+                ready = _Ready()
+                ready.give_back = cursor.give_back
+                ready.set_result(cursor.reader.take_ahead())
+                return ready
         future = Handover()
         self.request(future)
         return future
@@ -122,15 +125,15 @@ class RecordIterator(object):
         """As many as the application handles in a time slice, so slow handlers still get the partitions in turn."""
         return min(MAX_READ_AHEAD, max(self._count, self._previous_count - 1))
 
-    def continue_at(self, assignment, reader):
-        # type: (Assignment, Optional[PartitionReader]) -> None
+    def continue_at(self, consumer, assignment, reader):
+        # type: (Consumer, Assignment, Optional[PartitionReader]) -> None
         """A call has delivered a record of `reader`."""
         now = clock.now()
         if now >= self.slice_end:
             self.slice_end, self._previous_count, self._count = now + constants.SLICE_SECONDS, self._count, 0
         self._count += 1
         if reader is not None and reader.piece is not None and reader.piece.ahead and reader.can_deliver:
-            self._cursor = Cursor(assignment, reader, self.slice_end)
+            self._cursor = Cursor(consumer, assignment, reader, self.slice_end)
             assignment.add_cursor(self._cursor)
 
 
@@ -153,7 +156,8 @@ class RecordCall(ConsumeCall):
         elif self.delivery.values:
             record = self.delivery.values[0]
             future.set_result(record)
-            self._iterator.continue_at(self._assignment, self._assignment.reader((record.topic, record.partition)))
+            reader = self._assignment.reader((record.topic, record.partition))
+            self._iterator.continue_at(self._consumer, self._assignment, reader)
         elif self._iterator.until is not None and self._iterator.until.is_reached:
             future.set_exception(StopAsyncIteration())  # noqa: F821
         else:

@@ -57,7 +57,8 @@ class Overrides(object):
     def warn(self, name, subject, error):
         # type: (str, Optional[str], Optional[BaseException]) -> None
         """Log a step's failure for a topic or group, with a rate limit."""
-        self.warnings.warn(subject or "", "%s() failed for %s and will be retried: %r", name, subject, error)
+        text = "%s() failed for %s and will be retried: %r"
+        self.warnings.warn("%s %s" % (name, subject), text, name, subject, error)
 
     @gen.coroutine
     def call(self, name, *arguments):

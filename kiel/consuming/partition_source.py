@@ -57,6 +57,11 @@ class PartitionSource(object):
         # type: (Optional[str]) -> None
         """A call has returned, raised or been cancelled."""
 
+    def may_acknowledge(self):
+        # type: () -> bool
+        """Whether the caller of ``acknowledge`` can know that the last batch was handled."""
+        return True
+
     def acknowledged(self):
         # type: () -> None
         """The application has acknowledged or given back a batch."""

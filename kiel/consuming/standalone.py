@@ -8,7 +8,7 @@ from kiel import clock, futures, settings
 from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import RESETS
 from kiel.consuming.partition_source import PartitionSource
-from kiel.exc import BrokerError, DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError
+from kiel.exc import DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 if False:  # for type checkers only: Python 2.7 has no typing module
@@ -25,7 +25,7 @@ log = logging.getLogger("kiel.clients.single")
 # A topic counts as unknown only after this long, however short max_wait_time is.
 LEAST_WAIT_MS = 1000
 
-# A lookup that a broker has refused is repeated after this long.
+# A failed attempt to start a topic is repeated after this long.
 REFUSED_SECONDS = 1.0
 
 
@@ -224,7 +224,7 @@ class Standalone(PartitionSource):
                 # Later calls wait for the topic.
                 self.since.setdefault(topic, since)
             raise
-        except BrokerError:
+        except Exception:  # the override may raise anything
             self._refused_until[topic] = clock.now() + REFUSED_SECONDS
             raise
         self._refused_until.pop(topic, None)

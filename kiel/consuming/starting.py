@@ -1,9 +1,11 @@
 """Holds newly assigned partitions until the consumer's ``determine_offsets`` has chosen their positions."""
+import functools
 import itertools
 
 from tornado import gen
 
 from kiel import futures
+from kiel.consuming.overrides import SLOW_SECONDS
 
 if False:  # for type checkers only: Python 2.7 has no typing module
     import datetime  # noqa: F401
@@ -23,12 +25,16 @@ class StartingPartitions(object):
 
     ``steps`` is {topic: the readers that its running call covers}. A reader that starts meanwhile waits for the next
     call, because this one may have loaded its offset while another member owned the partition.
+
+    ``offsets`` means something else to an override of ``commit_offsets``, so the two steps take turns:
+    ``running_commit`` is the Future of a running one, and it does not begin while there are ``steps``.
     """
 
     def __init__(self, consumer, tasks, assignment):
         # type: (Consumer, Tasks, Assignment) -> None
         self._consumer, self._tasks, self._assignment = consumer, tasks, assignment
         self.steps = {}  # type: Dict[str, Set[PartitionReader]]
+        self.running_commit = None  # type: Any
         self._queued = {}  # type: Dict[str, Set[PartitionReader]]
         self._running = {}  # type: Dict[str, Any]
         self._retrying = set()  # type: Set[str]
@@ -81,6 +87,13 @@ class StartingPartitions(object):
             self._tasks.when_ended(self._running[topic], lambda ended: self._forget(topic, ended))
         return self._running[topic]
 
+    def next_step_end(self):
+        # type: () -> Any
+        """Return a Future that resolves when a running call ends or the consumer begins to close."""
+        pause = self._tasks.sleep_unless_closing(SLOW_SECONDS)
+        self._running[next(iter(self.steps))].add_done_callback(functools.partial(futures.resolve, pause))
+        return pause
+
     def _forget(self, topic, ended):
         # type: (str, Any) -> None
         if self._running.get(topic) is ended:
@@ -91,12 +104,16 @@ class StartingPartitions(object):
         # type: (str, Start, Callable[[List[PartitionReader]], None]) -> Any
         readers = self.steps[topic] = set(self.live(self._queued.pop(topic, ())))
         try:
+            if self.running_commit is not None:
+                yield self.running_commit
+            self._assignment.fetcher.changes += 1
             yield self._assignment.overrides.call("determine_offsets", topic, start)
         except Exception:  # the override may raise anything
             self.queue(topic, readers)
             raise
         finally:
             del self.steps[topic]
+            self._assignment.fetcher.changes += 1
         if not self._consumer.closing:
             started = sorted(self.live(readers), key=lambda reader: reader.partition)
             self.release(started)

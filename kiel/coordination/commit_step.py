@@ -1,6 +1,8 @@
 """Makes automatic commits through a subclass's ``commit_offsets``."""
 from tornado import gen, locks
+from tornado.concurrent import Future
 
+from kiel import futures
 from kiel.exc import BrokerError, DeadlineError
 
 if False:  # for type checkers only: Python 2.7 has no typing module
@@ -11,6 +13,13 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     TP = Tuple[str, int]
 
+try:
+    import contextvars
+
+    _run = contextvars.ContextVar("kiel.automatic_commit", default=None)  # type: Any
+except ImportError:  # Python 2.7
+    _run = None
+
 
 class CommitStep(object):
     """Calls the override once at a time, under ``lock``. The offsets count as committed when it returns."""
@@ -18,13 +27,30 @@ class CommitStep(object):
     def __init__(self, group, commits):
         # type: (GroupContext, Commits) -> None
         self._group, self._commits, self._overrides = group, commits, group.assignment.overrides
-        self.lock, self.is_running = locks.Lock(), False
+        self.lock, self.is_running, self._is_calling = locks.Lock(), False, False
         self._sent, self._tenures = {}, {}  # type: Dict[TP, int], Dict[TP, int]
 
     @property
     def is_overridden(self):
         # type: () -> bool
         return self._overrides.has("commit_offsets")
+
+    @property
+    def is_caller(self):
+        # type: () -> bool
+        """Whether the running code is the override's, called by kiel. Python 2.7 knows only until its first yield."""
+        running = self._group.assignment.starting.running_commit
+        return self._is_calling or (running is not None and _run is not None and _run.get() is running)
+
+    def _call(self, running):
+        # type: (Any) -> Any
+        token, self._is_calling = _run and _run.set(running), True
+        try:
+            return self._overrides.call("commit_offsets")
+        finally:
+            self._is_calling = False
+            if _run is not None:
+                _run.reset(token)
 
     @gen.coroutine
     def run(self, sent, tenures):
@@ -34,16 +60,18 @@ class CommitStep(object):
             raise gen.Return(dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions")))
         self.is_running, self._sent, self._tenures = True, sent, tenures
         self._group.assignment.fetcher.changes += 1
+        running = self._group.assignment.starting.running_commit = Future()  # type: Any
         failure = None  # type: Any
         try:
-            yield self._overrides.call("commit_offsets")
+            yield self._call(running)
         except BrokerError as error:
             failure = error
         except Exception as error:  # the override may raise anything
             self._overrides.warn("commit_offsets", "group %s" % self._group.name, error)
             failure = DeadlineError("commit_offsets() failed: %r" % error, error)
         finally:
-            self.is_running, self._sent = False, {}
+            self.is_running, self._sent, self._group.assignment.starting.running_commit = False, {}, None
+            futures.resolve(running, None)
             self._group.assignment.fetcher.changes += 1
         raise gen.Return(dict.fromkeys(sent, failure))
 

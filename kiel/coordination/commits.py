@@ -27,7 +27,7 @@ class Commits(object):
     def __init__(self, interval, backoff):
         self.pending, self.refused, self.unheard_of = {}, {}, {}
         self._interval, self._backoff = interval, backoff
-        self._committed = {}
+        self._committed, self._in_flight = {}, {}
         self._not_before = float("-inf")
         self._failures = 0
         self._ask_again_at, self._times_unheard = float("-inf"), 0
@@ -49,7 +49,7 @@ class Commits(object):
 
     def drop(self, tps):
         """These aren't this member's any more: nothing that was acknowledged or sent of them counts."""
-        for each in self._uncommitted() + (self._committed, self._numbers, self._told, self._tenures):
+        for each in self._uncommitted() + (self._committed, self._in_flight, self._numbers, self._told, self._tenures):
             for tp in tps if each else ():
                 each.pop(tp, None)
 
@@ -85,7 +85,7 @@ class Commits(object):
 
     def is_left(self, tp):
         """Whether it has something to be committed that may well succeed."""
-        return tp in self.pending or tp in self.unheard_of
+        return tp in self.pending or tp in self.unheard_of or tp in self._in_flight
 
     def acknowledge(self, tp, offset):
         if tp in self.unheard_of:
@@ -131,6 +131,7 @@ class Commits(object):
         for tp in taken:
             self._committed.pop(tp, None)
         self._not_before, self._taken_number = now + self._interval, self.number()
+        self._in_flight = dict(taken)
         return taken, self.tenures(taken)
 
     def settle(self, now, sent, tenures, results):
@@ -139,12 +140,14 @@ class Commits(object):
         Gives the errors that say something new, {tp: error}: of what was refused for good.
         """
         news, put_back, unheard = {}, False, False
+        self._in_flight = {}
         for tp, offset in sent.items():
             error = results[tp]
             if not self.stands(tp, tenures):
                 continue
             if error is None:
-                self._committed[tp], self._numbers[tp] = offset, self._taken_number
+                if not self.is_overtaken(tp, self._taken_number):
+                    self._committed[tp], self._numbers[tp] = offset, self._taken_number
                 self._told.pop(tp, None)
             elif verdict.reaction(error) == errors.REFRESH_METADATA:
                 unheard = True

@@ -57,7 +57,10 @@ class CoordinatorStep(object):
         group = self._group
         if self._choice is not None:
             futures.resolve(self._choice, None)
-        yield group.until(lambda: group.client.coordinator_id is not None, "the coordinator of group %s" % group.name)
+        what = "the coordinator of group %s" % group.name
+        # The coordinator may be lost again before this coroutine resumes.
+        while group.client.coordinator_id is None:
+            yield group.until(lambda: group.client.coordinator_id is not None, what)
         raise gen.Return(group.client.coordinator_id)
 
     def assign(self, broker_id):

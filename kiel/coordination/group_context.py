@@ -216,6 +216,15 @@ class GroupContext(PartitionSource):
         # type: (Optional[str]) -> None
         self.polling.ended(topic)
 
+    def may_acknowledge(self):
+        # type: () -> bool
+        if self.member is None or not self.offsets.step.is_caller:
+            return True
+        self.assignment.overrides.warn_once(
+            "acknowledge() is ignored in an automatic commit_offsets(), because the batch may not be handled yet"
+        )
+        return False
+
     def acknowledged(self):
         # type: () -> None
         if self.member is not None and self.polling.is_awaited:

@@ -149,6 +149,9 @@ class GroupOffsets(object):
         lock = self.step.lock if is_overridden else self._lock
         yield lock.acquire()
         try:
+            starting = self._group.assignment.starting
+            while is_overridden and starting.steps and not self._client.closing:
+                yield starting.next_step_end()
             sent, tenures = self.commits.take(clock.now(), is_last)
             if sent and is_overridden:
                 self._settle(sent, tenures, (yield self.step.run(sent, tenures)))

@@ -114,6 +114,7 @@ class Ownership(object):
             self._do(Ownership._announce)
 
     def _never_mind(self, tps):
+        self._unloaded -= tps
         for adopted in self._adopted:
             adopted -= tps
 
@@ -146,8 +147,6 @@ class Ownership(object):
         for some in _at_a_time(_in_order(tps), BEGUN_AT_A_TIME):
             self._group.offsets.commits.drop(some)
             self._group.offsets.refresh.forget(some)
-            for topic, partition in some:
-                self._assignment.acknowledged.get(topic, {}).pop(partition, None)
             for (topic, partition), count in sorted(self._assignment.drop(some).items()):
                 if count and not self._consumer.closing:
                     log.info(
@@ -162,7 +161,6 @@ class Ownership(object):
 
     def _forget(self, tps):
         self.tps -= tps
-        self._unloaded -= tps
         self._withhold(self.withheld)
 
     # -- beginning

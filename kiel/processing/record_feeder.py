@@ -18,6 +18,7 @@ from kiel.exc import (
 )
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP, Entry
+from kiel.protocol.records import content_size
 
 log = escaping.logger(__name__)
 
@@ -46,14 +47,6 @@ async def next_records(group: Any, take: Callable[[], Any]) -> Optional[List[Any
                 raise
             log.warning("group %s: consuming failed; retrying: %s", group.name, error)
             await asyncio.sleep(RETRY_SECONDS)
-
-
-def size_of(record: Any) -> int:
-    """The uncompressed size of a raw record's key, value and headers, in bytes."""
-    size = len(record.value or b"") + len(record.key or b"")
-    for name, value in record.headers:
-        size += len(name) + len(value or b"")
-    return size
 
 
 def _runs(records: List[Any]) -> Iterator[Tuple[TP, List[Any]]]:
@@ -162,7 +155,7 @@ class RecordFeeder:
     def weights(self, records: List[Any]) -> List[float]:
         """Return the buffer space that each record takes: 1, plus its share of `prefetch_bytes`."""
         per_byte = self._capacity / int(self._consumer.prefetch_bytes)
-        return [1.0 + size * per_byte for size in map(size_of, records)]
+        return [1.0 + size * per_byte for size in map(content_size, records)]
 
     def started(self, tp: TP, offset: int, _: Optional[int]) -> None:
         """Commit the offset that `auto_offset_reset` chose, because "latest" would later resolve differently."""

@@ -14,10 +14,11 @@ from kiel.processing import commit_metadata
 from kiel.processing.delay_queue import DelayQueue, DueTimes
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import TP
-from kiel.processing.record_feeder import next_records, size_of
+from kiel.processing.record_feeder import next_records
 from kiel.processing.retry_scan import RetryScan
 from kiel.processing.retry_topics import Original, RetryTopics, is_follower, original
 from kiel.processing.topic_admin import needs_permission
+from kiel.protocol.records import content_size
 
 log = escaping.logger(__name__)
 
@@ -277,7 +278,7 @@ class RetryConsumer:
         now, wall_time = clock.now(), time.time()
         for record in records[:most]:
             due = self._due_times[tp].due(record.offset, wall_time - record.timestamp / 1000.0, now)
-            self._due.add(tp, now if is_follower(record) else due, record, size_of(record))
+            self._due.add(tp, now if is_follower(record) else due, record, content_size(record))
         if len(records) > most:
             # The read was sized for another partition's scan.
             self._reader.seek(tp[0], tp[1], records[most].offset)

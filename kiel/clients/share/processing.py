@@ -6,7 +6,7 @@ from typing import Any, Dict, Optional
 
 from kiel import futures
 from kiel.clients.group import GroupConsumer
-from kiel.clients.processing import failure_topics, unless_closed
+from kiel.clients.processing import failure_topics, unless_closed, with_retries
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.exc import UnknownSettingError
 from kiel.processing import options
@@ -46,7 +46,7 @@ class ShareProcessing:
         topics = failure_topics(consumer._client_settings())
         dead_letters = DeadLetters(names, topics) if self._options.on_failure == options.DEAD_LETTER else None
         try:
-            await unless_closed(consumer, self._prepare(topics, dead_letters))
+            await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(topics, dead_letters)))
             if not consumer.closing:
                 await self._run(RetryTopics(names, topics, (), list), dead_letters)
         finally:
