@@ -174,8 +174,9 @@ class Connection(object):
 
     @gen.coroutine
     def _reach(self, addresses, deadline):
+        abandoned = Future()
         try:
-            connecting = reaching.connect(addresses, deadline - clock.now())
+            connecting = reaching.connect(addresses, deadline - clock.now(), abandoned)
             connecting.add_done_callback(self._connected)
             yield self._unless_it_fails(connecting)
         except gen.TimeoutError:
@@ -183,6 +184,8 @@ class Connection(object):
         except (IOError, iostream.StreamClosedError) as error:
             reason = getattr(error, "real_error", None) or error
             raise BrokerConnectionError(self.address, "connect", "cannot connect%s: %s" % (self._via, reason))
+        finally:
+            abandoned.set_result(None)
 
     @gen.coroutine
     def _secure(self, deadline):

@@ -43,12 +43,15 @@ def resolve(host, port):
 
 
 @gen.coroutine
-def connect(addresses, seconds):
-    """(a connected stream, its (family, address)) of the first of the addresses that answers."""
+def connect(addresses, seconds, abandoned):
+    """(a connected stream, its (family, address)) of the first of the addresses that answers.
+
+    Attempts that are still in progress end when the Future `abandoned` resolves.
+    """
     until = clock.now() + seconds
     found, failures = yield futures.first_answer(
         addresses,
-        lambda address: _connect(address, max(0.001, until - clock.now())),
+        lambda address: _connect(address, max(0.001, until - clock.now()), abandoned),
         lambda address: STAGGER,
         lambda late: late[0].close(),
     )
@@ -59,14 +62,18 @@ def connect(addresses, seconds):
 
 
 @gen.coroutine
-def _connect(address, seconds):
+def _connect(address, seconds, abandoned):
     """Return ((a connected BrokerStream, address), None), or (address, the error)."""
     family, where = address
     stream = None
+    if abandoned.done():
+        raise gen.Return((address, IOError("the connection was closed")))
     try:
         stream = BrokerStream(socket.socket(family, socket.SOCK_STREAM))
         set_options(stream.socket)
-        yield futures.within(seconds, stream.connect(where))
+        connecting = stream.connect(where)
+        abandoned.add_done_callback(lambda _: connecting.done() or stream.close())
+        yield futures.within(seconds, connecting)
     except Exception as error:
         if stream is not None:
             stream.close()

@@ -5,10 +5,12 @@ import time
 
 import pytest
 from tornado import netutil, tcpserver
+from tornado.concurrent import Future
 
 from kiel import connection
 from kiel.connection import attempts
 from kiel.connection.reaching import Addresses
+from kiel.connection.stream import BrokerStream
 from kiel.exc import AuthenticationError, BrokerConnectionError, RequestTimeoutError
 from kiel.protocol import old_brokers
 from kiel.protocol.metadata import MetadataRequest
@@ -61,6 +63,17 @@ def resolved(monkeypatch, *addresses):
 
 def connect(broker, settings=SETTINGS):
     return attempts.connect(NAME, broker.port, settings, set())
+
+
+@on_loop()
+def test_close_ends_a_tcp_connect_in_progress(monkeypatch):
+    streams, alive = [], set()
+    monkeypatch.setattr(BrokerStream, "connect", lambda self, _: streams.append(self) or Future())
+    opening = failure(attempts.connect(OTHER, 9092, SETTINGS, alive))
+    yield until(lambda: streams)
+    alive.pop().close()
+    assert (yield opening).stage == "closed"
+    assert streams[0].closed()
 
 
 @pytest.mark.parametrize("hangs_up", [True, False])
