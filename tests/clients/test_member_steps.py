@@ -5,6 +5,7 @@ from tornado.concurrent import Future
 
 import kiel
 from kiel import exc
+from kiel.coordination import ownership
 from kiel.protocol import errors
 from tests.support import clients
 from tests.support.group_scripts import Bearing, append, committed, scripted_group
@@ -133,6 +134,19 @@ def test_running_partitions_are_not_rewound(member):
         assert (yield drained(app, 5)) == [1, 2, 3, 4, 5]
 
 
+@on_loop()
+def test_revocation_during_a_sliced_start_does_not_stall_the_other_partitions(member, monkeypatch):
+    begin = ownership.Ownership._begin_reading
+
+    def revoke_first(self, adopted):
+        self.give_up(frozenset({("t", 1)}), lambda: None)
+        return begin(self, adopted)
+
+    monkeypatch.setattr(ownership.Ownership, "_begin_reading", revoke_first)
+    with scripted_group(1) as cluster:
+        assert (yield drained(Bearing((yield member(cluster)), "t"), 3)) == [1, 2, 3]
+
+
 # post_rebalance_callback
 
 
@@ -206,6 +220,45 @@ def test_override_stores_only_acknowledged_offsets_and_is_retried(member, logboo
         yield consumer.close(acknowledge=True)
         assert sum(stored.values()) == 3 and not cluster.seen("offset_commit")
         logbook.expect("commit_offsets() failed")
+
+
+@on_loop()
+def test_automatic_commit_cannot_acknowledge_the_batch_in_progress(member, logbook):
+    def commit_offsets(self):
+        self.acknowledge()
+        return Managed.commit_offsets(self)
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"commit_offsets": commit_offsets})
+        for _ in range(2):
+            yield next_batch(consumer)
+        yield until(lambda: any(committed(cluster).values()))
+        yield consumer.close()
+        assert sum(committed(cluster).values()) == 1
+        logbook.expect("acknowledge() is ignored")
+
+
+@on_loop()
+def test_commit_override_waits_for_determine_offsets(member):
+    events = []
+
+    @gen.coroutine
+    def determine_offsets(self, topic, start=None):
+        yield Managed.determine_offsets(self, topic, start)
+        for partition in 0, 1:
+            self.offsets[topic][partition] += 1
+            yield gen.sleep(0.2)
+        events.append("loaded")
+
+    @gen.coroutine
+    def commit_offsets(self):
+        events.append("commit")
+        yield gen.sleep(1)
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"determine_offsets": determine_offsets, "commit_offsets": commit_offsets})
+        assert (yield drained(Bearing(consumer, "t"), 3)) == [2, 3, 5]
+        assert events[:2] == ["loaded", "commit"]
 
 
 @on_loop()

@@ -15,6 +15,12 @@ from tests.support.waiting import until
 COUNT = 1000
 
 
+@pytest.fixture(autouse=True)
+def long_slices(monkeypatch):
+    """A cursor must outlast a pause of the test process."""
+    monkeypatch.setattr(kiel.constants, "SLICE_SECONDS", 2.0)
+
+
 @contextlib.asynccontextmanager
 async def iterating(count, **options):
     """Yield (cluster, consumer, iterator) after `count` records, whose values are their offsets."""

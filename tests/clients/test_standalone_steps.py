@@ -160,6 +160,43 @@ def test_allocation_is_followed_when_it_changes():
         wanted[:] = [0]
         append(cluster, 1, 6)
         assert (yield values(consumer, 3)) == [1, 2, 3]
+        assert consumer.acknowledged == {"t": {0: 3}}
+        yield consumer.close()
+
+
+@on_loop()
+def test_failing_determine_offsets_is_not_repeated_immediately():
+    with scripted_group(1) as cluster:
+        store = Store(errors=[IOError("down")] * 2)
+        consumer = yield shard_of(cluster, store, max_wait_time=0)
+        assert isinstance((yield failure(consumer.consume("t"))), IOError)
+        assert (yield consumer.consume("t")) == [] and len(store.errors) == 1
+        yield consumer.close()
+
+
+@on_loop()
+def test_offsets_follow_deliveries_while_another_topic_starts():
+    def determine_offsets(self, topic, start=None):
+        return Future() if topic == "u" else kiel.SingleConsumer.determine_offsets(self, topic, start)
+
+    with scripted_group(1) as cluster:
+        consumer = yield single(cluster, determine_offsets=determine_offsets)
+        starting = failure(consumer.consume("u"))
+        yield until(lambda: consumer._assignment.starting.steps)
+        for count in range(1, 6):
+            yield gathered(consumer, "t", 1, start=BEGINNING, max_records=1)
+            assert sum(consumer.offsets["t"].values()) == count
+        yield consumer.close()
+        assert isinstance((yield starting), exc.ClosedError)
+
+
+@on_loop()
+def test_deserializer_is_a_plain_attribute():
+    with scripted_group(1) as cluster:
+        consumer = yield single(cluster, deserializer=None)
+        assert "deserializer" in vars(consumer)
+        consumer.deserializer = bytes
+        assert (yield values(consumer, 5, BEGINNING)) == [b"1", b"2", b"3", b"4", b"5"]
         yield consumer.close()
 
 

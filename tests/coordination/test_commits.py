@@ -160,3 +160,24 @@ def test_what_the_broker_has_not_heard_of_is_dropped_with_its_place():
     kept.settle(0, *kept.take(0) + ({A: UNHEARD_OF},))
     kept.hold_anew([A])
     assert not kept.is_left(A) and kept.pause(99) is None
+
+
+def test_offset_in_flight_counts_as_left():
+    kept = commits(A, B)
+    kept.acknowledge(A, 3)
+    kept.acknowledge(B, 3)
+    sent, tenures = kept.take(0)
+    kept.drop([B])
+    assert kept.is_left(A) and not kept.is_left(B)
+    kept.settle(0, sent, tenures, {A: None, B: None})
+    assert not kept.is_left(A)
+
+
+def test_newer_manual_commit_is_not_forgotten_when_an_older_one_settles():
+    kept = commits(A)
+    kept.acknowledge(A, 3)
+    sent, tenures = kept.take(0)
+    kept.confirm({A: 5}, kept.number())
+    kept.settle(0, sent, tenures, {A: None})
+    kept.acknowledge(A, 3)
+    assert kept.pending == {A: 3}
