@@ -34,6 +34,7 @@ from kiel.processing.record_feeder import RETRY_SECONDS
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import Runner, wait_or_close
 from kiel.processing.transactional_output import TransactionalOutput
+from kiel.protocol.records import BatchBuilder
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 from kiel.serde import without_id_header
 
@@ -57,7 +58,7 @@ class OutputProducer(Producer):
 
     def disable_compression(self) -> None:
         """Leave new batches uncompressed."""
-        self.compression, self._codec = None, compression.number(None)
+        self.compression, self._prototype = None, BatchBuilder(compression.number(None), None)
 
 
 def failure_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
