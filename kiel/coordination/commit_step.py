@@ -60,7 +60,8 @@ class CommitStep(object):
             raise gen.Return(dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions")))
         self.is_running, self._sent, self._tenures = True, sent, tenures
         self._group.assignment.fetcher.changes += 1
-        running = self._group.assignment.starting.running_commit = Future()  # type: Any
+        running = Future()  # type: Any
+        self._group.assignment.starting.running_commit = running
         failure = None  # type: Any
         try:
             yield self._call(running)

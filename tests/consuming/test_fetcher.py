@@ -264,7 +264,6 @@ def test_a_seek_while_the_position_is_looked_up(logbook):
         broker.on("offset", [Late(0.2)])
         broker.on("fetch", [Error(OFFSET_OUT_OF_RANGE)])
         yield until(lambda: len(broker.seen("offset")) > asked)
-        logbook.expect("out of range")
         assert consumer.position("t", 0) is None
         consumer.seek("t", 0, 2)
         assert (yield gathered(consumer, "t", 1)) == [3]

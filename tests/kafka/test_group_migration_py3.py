@@ -65,7 +65,7 @@ class MigrationTrial(Trial):
     ],
 )
 def test_group_migrates_and_rolls_back_under_traffic(kafka, tmp_path, record_property, assignor, strategy):
-    earlier = earlier_version.export(str(tmp_path))
+    earlier = earlier_version.export(str(tmp_path), earlier_version.FORMAT_2)
     with closing(MigrationTrial.on_new_topic(kafka, tmp_path, 848, assignor)) as trial:
         asyncio.run(trial.run(earlier, strategy))
     events = trial.events

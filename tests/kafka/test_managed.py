@@ -153,8 +153,11 @@ def test_a_callback_that_fails(kafka, logbook):
     kafka.create_topic("m-bad-call")
     yield produce(kafka, "m-bad-call", [1])
 
+    errors = [ValueError("no")]
+
     def after(consumer, old, new):
-        raise ValueError("no")
+        if errors:
+            raise errors.pop()
 
     consumer = yield member_of(kafka, "g-bad-call", ["m-bad-call"], post_rebalance_callback=after)
     error = yield failure(next_values(consumer, "m-bad-call", 1))

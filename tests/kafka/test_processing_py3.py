@@ -1,6 +1,7 @@
 """process() against Apache Kafka: groups by way of ZooKeeper, and processes that are killed all the time."""
 import asyncio
 import collections
+import os
 import re
 import time
 
@@ -164,16 +165,16 @@ class MixedMembers(Members):
         self._line, self._next_line = self._next_line, self._line
 
 
-@pytest.fixture(scope="module")
-def earlier(tmp_path_factory):
-    return earlier_version.export(str(tmp_path_factory.mktemp("earlier")))
+@pytest.fixture(scope="module", params=earlier_version.COMMITS)
+def earlier(request, tmp_path_factory):
+    return earlier_version.export(str(tmp_path_factory.mktemp("earlier")), request.param)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("count, kills", [(RECORDS, 2), pytest.param(200000, 10, marks=pytest.mark.soak)])
 def test_killed_members_of_two_versions_lose_nothing(kafka, earlier, tmp_path, record_property, count, kills):
-    name = "trial-%d" % count
+    name = "trial-%d-%s" % (count, os.path.basename(earlier))
     kafka.create_topic(name, PARTITIONS)
     asyncio.run(fill(kafka.bootstrap, name, count))
     members = MixedMembers(earlier, tmp_path, ",".join(kafka.bootstrap), name, name)

@@ -5,16 +5,16 @@ import pytest
 
 from tests.support import commands, process
 
-COMMIT = "7f657d3"
+COMMITS = FORMAT_2, FORMAT_3 = "7f657d3", "92f1678"
 
 
-def export(directory):
-    """Write that commit's package and test programs to `directory`, and return the directory."""
+def export(directory, commit):
+    """Write the commit's package and test programs to `directory`, and return the directory."""
     paths = ["kiel", "tests/__init__.py", "tests/support"]
     try:
-        archive = process.run(["git", "archive", COMMIT] + paths, cwd=commands.ROOT)
+        archive = process.run(["git", "archive", commit] + paths, cwd=commands.ROOT)
     except (process.ProcessError, OSError) as error:
-        pytest.skip("commit %s is not in this clone: %s" % (COMMIT, error))
+        pytest.skip("commit %s is not in this clone: %s" % (commit, error))
     process.run(["tar", "x"], archive, cwd=directory)
     assert directory.encode() in process.run([sys.executable, "-c", "import kiel; print(kiel)"], cwd=directory)
     return directory
