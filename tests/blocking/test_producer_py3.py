@@ -1,5 +1,7 @@
 """BlockingProducer in threads, across forks and at exit."""
 import concurrent.futures
+import itertools
+import linecache
 import os
 import queue
 import subprocess
@@ -44,6 +46,47 @@ def test_starts_on_first_use_and_leaves_no_thread(cluster):
     assert threads() == []
     with pytest.raises(kiel.ClosedError):
         producer.produce("orders", 2)
+
+
+def interrupted(producer, line, handler):
+    """Produce a record, and call `handler` as a signal would, before that line of submit(). Return whether it ran."""
+    lines = []
+
+    def trace(frame, event, _):
+        if event == "line":
+            lines.append(frame.f_lineno)
+            # A tracer, unlike a signal, could also raise between a with block and the release of its lock.
+            if len(lines) == line and "with " not in linecache.getline(frame.f_code.co_filename, frame.f_lineno):
+                handler()
+        return trace if frame.f_code.co_name == "submit" else None
+
+    sys.settrace(trace)
+    try:
+        producer.produce("orders", line)
+    finally:
+        sys.settrace(None)
+    return len(lines) >= line
+
+
+@pytest.mark.parametrize("action", ["close", "flush", "raise"])
+def test_signal_handler_may_interrupt_any_line_of_produce(cluster, action):
+    def stop():
+        raise SystemExit
+
+    expected = []
+    for line in itertools.count(1):
+        with kiel.BlockingProducer(cluster.brokers) as producer:
+            producer.produce("orders", -line)
+            expected.append(-line)
+            try:
+                if not interrupted(producer, line, getattr(producer, action, stop)):
+                    break
+                expected.append(line)
+            except (kiel.ClosedError, SystemExit):
+                assert action != "flush"
+            producer.flush()
+    stored = cluster.values("orders")[:-1]
+    assert line > 8 and [each for each in stored if action != "raise" or each in expected] == expected
 
 
 def test_each_thread_keeps_its_order_through_a_small_buffer(cluster):

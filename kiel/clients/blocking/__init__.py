@@ -45,6 +45,9 @@ class BlockingProducer:
     def __init__(self, brokers: Any, **options: Any) -> None:
         for name in {"transactional_id", "transaction_timeout_ms"}.intersection(options):
             raise ConfigurationError("BlockingProducer has no transactions; remove %s, or use kiel.Producer" % name)
+        unknown = set(options).difference(settings.names(Producer))
+        if unknown:
+            settings.refuse_unknown(BlockingProducer, unknown, settings.names(Producer))
         # This one validates the settings and never connects.
         self._settings = Producer(brokers, **options)
         options.update(serializer=_Serialized(), key_maker=None)

@@ -12,7 +12,7 @@ import os
 import random
 import selectors
 import threading
-from typing import Any, Callable, Deque, Dict, NamedTuple, Optional, Tuple
+from typing import Any, Callable, Deque, Dict, List, NamedTuple, Optional, Tuple
 
 from tornado.ioloop import IOLoop
 
@@ -54,6 +54,7 @@ class _Queued(NamedTuple):
     arguments: Tuple[Any, ...]
     future: _RecordFuture
     deadline: float
+    total_bytes: int  # of this record and all earlier ones
     context: contextvars.Context  # the caller's, for tracing
 
 
@@ -91,18 +92,22 @@ class ProducerThread:
     """Owns `producer`, which is not connected yet. The thread starts with the first record.
 
     The thread holds ``busy`` whenever it runs Python code that may hold other locks.
+
+    A signal handler may raise or close the producer at any point of ``submit``. That therefore queues a record in one
+    step, and every wait is on the condition, which releases the lock that the interrupted call holds.
     """
 
     def __init__(self, producer: Any) -> None:
         self.pid, self.busy, self._producer = os.getpid(), threading.RLock(), producer
         self._thread = threading.Thread(target=self._run, name="kiel-producer", daemon=True)
-        # Guards the attributes below, and is notified when a record completes.
-        self._lock = threading.Condition()
+        # The lock guards the attributes below. Unlike a Condition, it is acquired and released atomically.
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self._queue: Deque[_Queued] = collections.deque()
-        self._pending: Dict[_RecordFuture, int] = {}  # {Future: bytes}, queued or in the Producer
-        self._pending_bytes = self._lost = 0
+        self._pending: Dict[_RecordFuture, int] = {}  # {Future: bytes}, taken from the queue
+        self._taken_bytes = self._freed_bytes = self._lost = 0
         self._close_by: Optional[float] = None
-        self._must_flush = False
+        self._must_flush = self._is_awake = self._has_ended = False
         self._loop: Any = None
         # The thread alone uses these.
         self._wakeup, self._warnings = futures.Bell(), TopicWarnings(log)
@@ -115,19 +120,31 @@ class ProducerThread:
         # A done-callback cannot wait, because its own thread frees the space.
         patience = 0 if threading.current_thread() is self._thread else seconds
         with self._lock:
-            if not self._lock.wait_for(lambda: self._pending_bytes < limit or self._close_by is not None, patience):
-                raise BufferFullError(limit, len(self._pending))
-            if self._close_by is not None:
-                raise ClosedError("this BlockingProducer is closed")
-            if self._loop is None:
+            if not self._changed.wait_for(self._is_ready, patience):
+                raise BufferFullError(limit, len(self._unfinished()))
+            future, context = _RecordFuture(), contextvars.copy_context()
+            if self._loop is None and self._close_by is None:
                 self._start()
-            future = _RecordFuture()
-            self._pending[future] = size
-            self._pending_bytes += size
-            self._queue.append(_Queued(arguments, future, clock.now() + seconds, contextvars.copy_context()))
-            if len(self._queue) == 1:
+            record = _Queued(arguments, future, clock.now() + seconds, self._total_bytes() + size, context)
+            if self._close_by is None:
+                self._queue.append(record)
+            if self._close_by is not None and future not in self._pending and not future.done():
+                if self._queue and self._queue[-1] is record:
+                    self._queue.pop()
+                raise ClosedError("this BlockingProducer is closed")
+            if not self._is_awake:
                 self._wake()
+                self._is_awake = bool(self._queue)
         return future
+
+    def _is_ready(self) -> bool:
+        return self._total_bytes() - self._freed_bytes < self._producer.buffer_bytes or self._close_by is not None
+
+    def _total_bytes(self) -> int:
+        return self._queue[-1].total_bytes if self._queue else self._taken_bytes
+
+    def _unfinished(self) -> List[_RecordFuture]:
+        return [*self._pending, *(each.future for each in self._queue)]
 
     def _start(self) -> None:
         self._loop = asyncio.SelectorEventLoop(_Selector(self.busy))
@@ -139,7 +156,7 @@ class ProducerThread:
             raise
 
     def _wake(self) -> None:
-        if self._loop is not None:
+        if self._loop is not None and not self._has_ended:
             self._loop.call_soon_threadsafe(self._wakeup.ring)
 
     def refuse_own_thread(self, call: str) -> None:
@@ -149,27 +166,35 @@ class ProducerThread:
     def flush(self, timeout_ms: Optional[float]) -> None:
         self.refuse_own_thread("flush")
         with self._lock:
-            pending = list(self._pending)
+            pending = self._unfinished()
             if self._close_by is None:
                 self._must_flush = True
                 self._wake()
-        _, left = concurrent.futures.wait(pending, None if timeout_ms is None else timeout_ms / 1000)
-        if left:
-            raise DeadlineError("%d records were not acknowledged within %s ms" % (len(left), timeout_ms))
+
+            def is_flushed() -> bool:
+                while pending and pending[-1].done():
+                    pending.pop()
+                return not pending
+
+            if not self._changed.wait_for(is_flushed, None if timeout_ms is None else timeout_ms / 1000):
+                left = sum(not each.done() for each in pending)
+                raise DeadlineError("%d records were not acknowledged within %s ms" % (left, timeout_ms))
 
     def begin_closing(self, timeout_ms: float) -> None:
         with self._lock:
             if self._close_by is None:
                 self._close_by = clock.now() + timeout_ms / 1000
-                self._lock.notify_all()
+                self._changed.notify_all()
                 self._wake()
 
     def close(self, timeout_ms: float) -> None:
         self.begin_closing(timeout_ms)
-        if self._loop is not None:
-            self._thread.join(timeout_ms / 1000 + OVERRUN_SECONDS)
         with self._lock:
-            lost, self._lost = self._lost + len(self._pending), 0
+            if self._thread.is_alive():
+                self._changed.wait_for(lambda: self._has_ended, timeout_ms / 1000 + OVERRUN_SECONDS)
+            lost, self._lost = self._lost + len(self._unfinished()), 0
+        if self._has_ended:
+            self._thread.join(OVERRUN_SECONDS)
         if lost:
             raise DeadlineError("%d records were not acknowledged within %d ms and may be lost" % (lost, timeout_ms))
 
@@ -184,6 +209,9 @@ class ProducerThread:
             try:
                 self._loop.run_until_complete(self._serve())
             finally:
+                with self._lock:
+                    self._has_ended = True
+                    self._changed.notify_all()
                 io_loop.close()
 
     async def _serve(self) -> None:
@@ -197,6 +225,7 @@ class ProducerThread:
             elif not self._must_flush:
                 await self._wakeup.wait(3600)
             with self._lock:
+                self._is_awake = False
                 must_flush = self._must_flush and not self._queue
                 self._must_flush = self._must_flush and not must_flush
             if must_flush and is_connected:
@@ -208,10 +237,16 @@ class ProducerThread:
         # The callbacks of the last records are scheduled.
         await asyncio.sleep(0)
 
-    def _pass_on(self) -> None:
+    def _take(self, most: int) -> List[_Queued]:
         with self._lock:
-            records = [self._queue.popleft() for _ in range(min(len(self._queue), RECORDS_AT_A_TIME))]
-        for record in records:
+            records = [self._queue.popleft() for _ in range(min(len(self._queue), most))]
+            for record in records:
+                self._pending[record.future] = record.total_bytes - self._taken_bytes
+                self._taken_bytes = record.total_bytes
+        return records
+
+    def _pass_on(self) -> None:
+        for record in self._take(RECORDS_AT_A_TIME):
             try:
                 sending = record.context.run(self._producer.produce, *record.arguments)
             except Exception as error:  # the caller gets it; ending the thread would leave every Future unresolved
@@ -225,14 +260,14 @@ class ProducerThread:
 
     def _complete(self, future: _RecordFuture, result: Any, error: Optional[BaseException]) -> None:
         with self._lock:
-            self._pending_bytes -= self._pending[future]
-            self._lock.notify_all()
+            self._freed_bytes += self._pending[future]
         if error is None:
             future.set_result(result)
         else:
             future.set_exception(error)
         with self._lock:
             del self._pending[future]
+            self._changed.notify_all()
             if self._close_by is not None and isinstance(getattr(error, "cause", None), DeadlineError):
                 self._lost += 1
 
@@ -264,8 +299,7 @@ class ProducerThread:
 
     def _fail_queued(self, deadline: float, cause: BaseException) -> None:
         while self._queue and self._queue[0].deadline <= deadline:
-            with self._lock:
-                record = self._queue.popleft()
+            (record,) = self._take(1)
             error = ProduceError(record.arguments[0], None, cause, was_sent=False)
             self._warnings.warn("", "%s", error)
             self._complete(record.future, None, error)
