@@ -100,7 +100,8 @@ class OffsetTracker(TrackedPartitions):
         for each in self._partitions.values():
             if upcoming and self.breaker.could_open(upcoming):
                 break
-            if not each.is_closing and (each in self._turns or each.is_held or each.running):
+            # A closing partition leaves its ready records, and thus the verdict, to its next owner.
+            if each.is_closing or each in self._turns or each.is_held or each.running:
                 upcoming += len(each.ready)
         self._open_breaker_if_due(now, not upcoming)
         return bool(upcoming) and self.breaker.could_open(upcoming)

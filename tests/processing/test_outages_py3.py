@@ -4,7 +4,7 @@ import pytest
 from kiel.processing import commit_metadata
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import BACKOFF, EXHAUSTED, UNDECIDED
+from kiel.processing.partition import BACKOFF, EXHAUSTED, RUNNING, UNDECIDED
 from kiel.processing.record_scheduler import Schedule
 
 TP, THRESHOLD = ("orders", 0), 5
@@ -86,6 +86,17 @@ def test_later_success_exhausts_an_undecided_record():
     assert bad.state == UNDECIDED
     tracker.done(*tracker.take(0))
     assert bad in tracker.take(0) and (bad.state, bad.attempts) == (EXHAUSTED, 1)
+
+
+def test_closing_leaves_unproven_failures_to_the_next_owner():
+    tracker = started(20, max_attempts=1, concurrency=2)
+    first, second = tracker.take(0)
+    fail(tracker, [first])
+    tracker.close([TP])
+    fail(tracker, [second])
+    assert tracker.take(0) == []
+    successor = started(20, max_attempts=1, text=commit_metadata.write(tracker.partition(TP).metadata()))
+    assert {task.state for task in successor.take(5)} == {RUNNING}
 
 
 def test_fewer_records_than_the_threshold_are_exhausted_immediately():
