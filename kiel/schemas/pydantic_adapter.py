@@ -33,13 +33,21 @@ class PydanticAdapter:
         self._rejects_computed = any(_config(each).get("extra") in ("forbid", "allow") for each in computing)
         has_decimals = any("Decimal" in repr(annotations_of(each)) for each in classes)
         self.from_json = self._from_json if self._rejects_computed or has_decimals else self._validate_json
-        self.from_plain = self._from_plain if self._rejects_computed else self._validate
+        self._is_strict = any(_config(each).get("strict") for each in classes)
+        self.from_plain = self._from_plain if self._rejects_computed or self._is_strict else self._validate
 
     def to_json(self, value: Any) -> bytes:
         return self._serializer.to_json(value, **self._options)
 
     def _from_plain(self, value: Any) -> Any:
-        return self._validate(_prepared(value, self._hint))
+        value = _prepared(value, self._hint) if self._rejects_computed else value
+        try:
+            return self._validate(value)
+        except ValueError:  # pydantic's ValidationError
+            if not (self._is_strict and self._is_text(value)):
+                raise
+        # Strict mode takes a string for an Enum, or a list for a tuple, only from JSON.
+        return self._validate_json(json.dumps(self.to_jsonable(value)))
 
     def _from_json(self, data: bytes) -> Any:
         if self._rejects_computed or exact_json.may_lose_digits(data):

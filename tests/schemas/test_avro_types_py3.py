@@ -4,8 +4,9 @@ import datetime
 import decimal
 import pickle
 import uuid
-from typing import Any, Dict, List, Literal, Optional, Union
+from typing import Any, Dict, List, Literal, Optional, Tuple, Union
 
+import pydantic
 import pytest
 
 import kiel
@@ -142,6 +143,27 @@ async def test_event_without_a_class_is_not_given_another(registry):
     with pytest.raises(kiel.SchemaMismatchError, match="no class for shop.Note"):
         await decode(Avro(registry, model=Union[sale, refund]), data)
     assert await decode(Avro(registry, model=Union[sale, refund, Dict[str, Any]]), data) == {"text": "a"}
+
+
+@each_library
+@async_test
+async def test_class_without_a_branch_does_not_take_that_of_another(registry, define):
+    paid, refunded = define("Paid", id=int), define("Refunded", id=int)
+    form = Avro(registry, [record("shop.Paid", id="int")], Union[paid, refunded])
+    with pytest.raises(kiel.SchemaMismatchError, match="no branch for Refunded"):
+        await encode(form, refunded(id=1))
+
+
+@async_test
+async def test_strict_model_reads_its_own_records(registry):
+    class Point(pydantic.BaseModel, strict=True):
+        at: Tuple[int, int]
+
+    form = Avro(registry, record("Point", at=array("int")), Point)
+    assert await decode(form, await encode(form, Point(at=(1, 2)))) == Point(at=(1, 2))
+    data = await encode(Avro(registry, record("Point", at=array("string"))), {"at": ["1", "2"]}, "other")
+    with pytest.raises(kiel.SchemaMismatchError, match="valid integer"):
+        await decode(Avro(registry, model=Point), data)
 
 
 @async_test

@@ -11,10 +11,10 @@ from typing import Any, Dict, List, Mapping, Optional, Set, Tuple
 
 from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, has_no_length, parse_wrapped
-from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, UnionBranches, unexpected
+from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, Option, UnionBranches, unexpected
 from kiel.schemas.base_format import Write
 from kiel.schemas.model_adapters import FieldError, Model, check_leaves, fields_of, inside
-from kiel.schemas.model_classes import ModelFields, SerializedText, serialized
+from kiel.schemas.model_classes import Hint, ModelFields, SerializedText, serialized
 
 _EXACT_TYPES = {"null": type(None), "boolean": bool, "double": float, "string": str}
 _NAMED_VALUES = ModelFields, NamedRecord, *unions.NAMED_SCALARS.values()
@@ -90,7 +90,7 @@ class ValueChecks:
     """
 
     def __init__(self, model: Optional[Model]) -> None:
-        self._model = model
+        self._model, self._classes = model, Hint(*(model.classes if model else ()))
         self._records: Dict[AvroType, Check] = {}
 
     def field(self, node: AvroType) -> Check:
@@ -290,9 +290,18 @@ class ValueChecks:
             return _only_fit(branches.fits(branches.named(value[0]), value[1]))
         value = serialized(value)
         if type(value) in _NAMED_VALUES:
-            return _only_fit(branches.fits(branches.named(value.name) or branches.not_null, value))
+            return _only_fit(branches.fits(branches.named(value.name) or self._unclaimed(branches, value.name), value))
         named = branches.named(type(value).__name__) if isinstance(value, enum.Enum) else []
         return branches.first_fit(named or branches.not_null, value)
+
+    def _unclaimed(self, branches: UnionBranches, name: str) -> List[Option]:
+        """Return the branches for a class without one of its name. Readers would take the others for another class."""
+        if not self._classes.classes_named(name):
+            return branches.not_null
+        found = [each for each in branches.not_null if not self._classes.classes_named(each[0].name)]
+        if not found:
+            raise FieldError(f"the union has no branch for {name}; register a schema with one, or set __avro_name__")
+        return found
 
 
 def _only_fit(fits: List[Fit]) -> Fit:
