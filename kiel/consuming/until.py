@@ -2,6 +2,7 @@
 import logging
 
 from kiel import futures
+from kiel.exc import UsageError
 
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterator, List, Optional  # noqa: F401
@@ -68,7 +69,13 @@ class UntilOffsets(Until):
     def ends_call(self, delivery):
         # type: (Delivery) -> bool
         # A group member that has no partitions yet must wait for them.
-        return self.is_reached and bool(self._consumer._fetcher.readers.get(self._topic))
+        if not (self.is_reached and self._consumer._fetcher.readers.get(self._topic)):
+            return False
+        existing = self._consumer.cluster.topics.get(self._topic)
+        missing = sorted(set(self._ends or ()).difference(existing)) if existing and self._lookup is None else None
+        if missing:
+            raise UsageError("until lists partitions %r, which topic %s does not have" % (missing, self._topic))
+        return True
 
     @property
     def is_reached(self):

@@ -170,6 +170,7 @@ def test_outage_serves_the_last_state_and_shows_staleness(cluster, logbook):
                 await table.catch_up(timeout_ms=20000)
             assert (table, problems(table)) == ({"tea": 1}, [])
             assert table.health()["stale_ms"] > 17000 and table.client.lag("events") == {0: None}
+            assert table.health()["error"] == "no broker is reachable"
             samples = list(metric_definitions.gather({"table": table}))[-1]
             assert samples[metric_definitions.TABLE_STALENESS][0][1] > 17
             assert samples[metric_definitions.TABLE_KEYS][0][1] == 1

@@ -29,6 +29,15 @@ def test_empty_partitions_end_immediately(cluster):
     run(main())
 
 
+def test_partition_that_does_not_exist_is_refused(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            with pytest.raises(kiel.UsageError, match=r"partitions \[7\]"):
+                await read(consumer, until={7: 5})
+
+    run(main())
+
+
 def test_later_records_are_left_for_the_next_call(cluster):
     async def main():
         cluster.produce_many("events", range(300))

@@ -102,8 +102,14 @@ class Table(Mapping[K, V]):
             "keys": len(self) if is_loaded else None,
             "stale_ms": 1000 * (clock.now() - self._progress.current_at) if is_loaded else None,
             "skipped": self._invalid_keys + self.client.skipped[self.topic],
-            "error": None if self._error is None else text_of(self._error),
+            "error": self._problem(),
         }
+
+    def _problem(self) -> Optional[str]:
+        if self._error is not None:
+            return text_of(self._error)
+        cluster = self.client.cluster
+        return "no broker is reachable" if cluster is not None and cluster.is_out_of_reach else None
 
     def metrics(self) -> Dict[str, Any]:
         """Return the consumer's metrics, with ``health()`` under ``table``."""
@@ -174,7 +180,7 @@ class Table(Mapping[K, V]):
                 raise self._error
             if clock.now() >= deadline:
                 text = "the Table of topic %s did not catch up within %s: %s"
-                cause = self._error or "check for unavailable brokers and open transactions, or wait longer"
+                cause = self._problem() or "check for unavailable brokers and open transactions, or wait longer"
                 raise DeadlineError(text % (self.topic, setting, cause), self._error)
             await self._changed.wait(deadline - clock.now())
 
