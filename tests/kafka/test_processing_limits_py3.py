@@ -53,11 +53,12 @@ def test_capped_topic_configs_and_commit_metadata(logbook):
             await producer.produce_many("orders", range(1000))
         async with kiel.ManagedConsumer(brokers, "g", ["orders"], auto_offset_reset="earliest") as consumer:
             processing = consumer.process(handle, concurrency=500, max_attempts=1, retry_later_ms=10)
-            await until(lambda: events()["done"] == 999 - len(SLOW) and events()["dead_lettered"])
+            await until(lambda: events()["done"] == 999 - len(SLOW))
             await until(lambda: consumer._group.offsets.shortest_refused_text)
             await eventually(finished_ranges, bool)
             release.set()
-            await until(lambda: events()["done"] == 999)
+            # The bad record is undecided while the slow calls could still open the circuit breaker.
+            await until(lambda: events()["done"] == 999 and events()["dead_lettered"])
         await processing
         async with kiel.Admin(brokers) as admin:
             assert (await admin.committed("g"))["orders"] == {0: 1000}
