@@ -51,7 +51,7 @@ ReportingSet, ReportingList, ReportingDict = _reporting(set), _reporting(list), 
 
 
 class Allocation(ReportingDict):  # type: ignore[misc,valid-type]
-    """{topic: [partitions]}. An unassigned topic has no key, and gives an empty list."""
+    """{topic: [partitions]}. An unassigned topic gives an empty list, and adds no key."""
 
     def __init__(self, partitions=(), report=None):
         # type: (Any, Optional[Callable[[], None]]) -> None

@@ -6,7 +6,7 @@ Times are in seconds on a monotonic clock.
 """
 import collections
 
-from kiel.exc import RebalanceError, text_of
+from kiel.exc import BrokerConnectionError, RebalanceError, text_of
 from kiel.groups import verdict
 from kiel.groups.actions import Note, Revoke, Tell, Warn
 from kiel.protocol import errors
@@ -337,6 +337,9 @@ class MembershipMachine(object):
     def _enter_failed(self, before):
         # type: (str) -> None
         self._restart_at = self.now + max(RESTART_SECONDS, self.settings.rebalance_backoff(0))
+        if isinstance(self.error, BrokerConnectionError):
+            # A request to leave would fail too. The member keeps its id, so that its return needs no session timeout.
+            self.coordinator = None
         self._enter_away(before)
         self._actions.append(Tell(self.error))
 

@@ -128,6 +128,26 @@ def test_a_password_that_isnt_right_any_more_is_told_and_seldom_tried_until_it_i
 
 
 @on_loop(60)
+def test_member_rejoins_under_its_id_after_a_heartbeat_cannot_authenticate(logbook):
+    with guarded() as broker:
+        client = client_of(broker, "managed")
+        yield client.connect()
+        yield client.consume("t")
+        broker.accounts.passwords["clerk"] = WRONG_PASSWORD
+        broker.disconnect()
+        yield until(lambda: not client.allocation["t"])
+        broker.accounts.passwords["clerk"] = PASSWORD
+        while not client.allocation["t"]:
+            try:
+                yield client.consume("t")
+            except AuthenticationError:
+                yield gen.sleep(0.05)
+        assert list(broker.cluster.group("g").members) == ["member-1"]
+        yield client.close()
+        logbook.allow("rejected the credentials")
+
+
+@on_loop(60)
 def test_sessions_that_end_all_the_time_cost_no_record_and_no_error():
     with guarded(session=2.2) as broker:
         producer, consumer = client_of(broker, "producer"), client_of(broker, "single")
