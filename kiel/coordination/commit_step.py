@@ -27,8 +27,12 @@ class CommitStep(object):
     def __init__(self, group, commits):
         # type: (GroupContext, Commits) -> None
         self._group, self._commits, self._overrides = group, commits, group.assignment.overrides
-        self.lock, self.is_running, self._is_calling = locks.Lock(), False, False
-        self._sent, self._tenures = {}, {}  # type: Dict[TP, int], Dict[TP, int]
+        self.lock, self._is_calling = locks.Lock(), False
+
+    @property
+    def is_running(self):
+        # type: () -> bool
+        return self._group.assignment.starting.running_commit is not None
 
     @property
     def is_overridden(self):
@@ -53,12 +57,11 @@ class CommitStep(object):
                 _run.reset(token)
 
     @gen.coroutine
-    def run(self, sent, tenures):
-        # type: (Dict[TP, int], Dict[TP, int]) -> Any
+    def run(self, sent):
+        # type: (Dict[TP, int]) -> Any
         """Commit {tp: offset}, and return {tp: None or the KielError}."""
         if self._group.member.commit_generation is None:
             raise gen.Return(dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions")))
-        self.is_running, self._sent, self._tenures = True, sent, tenures
         self._group.assignment.fetcher.changes += 1
         running = Future()  # type: Any
         self._group.assignment.starting.running_commit = running
@@ -71,7 +74,7 @@ class CommitStep(object):
             self._overrides.warn("commit_offsets", "group %s" % self._group.name, error)
             failure = DeadlineError("commit_offsets() failed: %r" % error, error)
         finally:
-            self.is_running, self._sent, self._group.assignment.starting.running_commit = False, {}, None
+            self._group.assignment.starting.running_commit = None
             futures.resolve(running, None)
             self._group.assignment.fetcher.changes += 1
         raise gen.Return(dict.fromkeys(sent, failure))
@@ -79,7 +82,7 @@ class CommitStep(object):
     def offsets(self):
         # type: () -> Dict[TP, int]
         """Return the uncommitted offsets, including those of the running call."""
-        offsets = {tp: offset for tp, offset in self._sent.items() if self._commits.stands(tp, self._tenures)}
+        offsets = dict(self._commits.in_flight) if self.is_running else {}
         offsets.update(self._commits.uncommitted())
         return offsets
 

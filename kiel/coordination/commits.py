@@ -19,15 +19,16 @@ class Commits(object):
     :param interval: the least time from one commit to the next
     :param backoff: number of failures before (from 0) -> how long to wait before the next try
 
-    ``pending`` is {tp: offset} of what is to be committed next. What a broker has refused for good is in
-    ``refused``: it is tried again along with whatever is pending next. ``unheard_of`` has those whose partition a
-    broker doesn't know: they are tried again after pauses of their own, so that they hold up nothing else.
+    ``pending`` is {tp: offset} to be committed next, and ``in_flight`` was taken and is not settled yet. What a
+    broker has refused for good is in ``refused``: it is tried again along with whatever is pending next.
+    ``unheard_of`` has those whose partition a broker doesn't know: they are tried again after pauses of their own, so
+    that they hold up nothing else.
     """
 
     def __init__(self, interval, backoff):
         self.pending, self.refused, self.unheard_of = {}, {}, {}
         self._interval, self._backoff = interval, backoff
-        self._committed, self._in_flight = {}, {}
+        self._committed, self.in_flight = {}, {}
         self._not_before = float("-inf")
         self._failures = 0
         self._ask_again_at, self._times_unheard = float("-inf"), 0
@@ -49,7 +50,7 @@ class Commits(object):
 
     def drop(self, tps):
         """These aren't this member's any more: nothing that was acknowledged or sent of them counts."""
-        for each in self._uncommitted() + (self._committed, self._in_flight, self._numbers, self._told, self._tenures):
+        for each in self._uncommitted() + (self._committed, self.in_flight, self._numbers, self._told, self._tenures):
             for tp in tps if each else ():
                 each.pop(tp, None)
 
@@ -85,7 +86,7 @@ class Commits(object):
 
     def is_left(self, tp):
         """Whether it has something to be committed that may well succeed."""
-        return tp in self.pending or tp in self.unheard_of or tp in self._in_flight
+        return tp in self.pending or tp in self.unheard_of or tp in self.in_flight
 
     def acknowledge(self, tp, offset):
         if tp in self.unheard_of:
@@ -131,7 +132,7 @@ class Commits(object):
         for tp in taken:
             self._committed.pop(tp, None)
         self._not_before, self._taken_number = now + self._interval, self.number()
-        self._in_flight = dict(taken)
+        self.in_flight = dict(taken)
         return taken, self.tenures(taken)
 
     def settle(self, now, sent, tenures, results):
@@ -140,7 +141,7 @@ class Commits(object):
         Gives the errors that say something new, {tp: error}: of what was refused for good.
         """
         news, put_back, unheard = {}, False, False
-        self._in_flight = {}
+        self.in_flight = {}
         for tp, offset in sent.items():
             error = results[tp]
             if not self.stands(tp, tenures):

@@ -154,7 +154,7 @@ class GroupOffsets(object):
                 yield starting.next_step_end()
             sent, tenures = self.commits.take(clock.now(), is_last)
             if sent and is_overridden:
-                self._settle(sent, tenures, (yield self.step.run(sent, tenures)))
+                self._settle(sent, tenures, (yield self.step.run(sent)))
             elif sent:
                 self._settle(sent, tenures, (yield self._commit(self.told(sent, self.default_metadata))))
         finally:
