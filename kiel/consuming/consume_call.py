@@ -1,7 +1,5 @@
 """The lifecycle of one ``consume()`` call: wait for records, take them, and deliver them unless it is cancelled."""
-import logging
-
-from kiel import clock
+from kiel import clock, escaping
 from kiel.consuming.delivery import NEXT_ITERATION
 from kiel.consuming.wait_policy import Awaited, WaitPolicy
 from kiel.exc import ClosedError, NoOffsetsError
@@ -22,7 +20,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     Wait = Union[Future[Any], float]
 
 # Applications configure logging for consume() under the consumer's name.
-log = logging.getLogger("kiel.clients.consumer")
+log = escaping.logger("kiel.clients.consumer")
 
 
 class ConsumeCall(object):

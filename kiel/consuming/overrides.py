@@ -1,10 +1,9 @@
 """Calls a subclass's overrides of the consumer's steps, and reports the customizations that kiel cannot honour."""
 import functools
-import logging
 
 from tornado import gen
 
-from kiel import callbacks, clock, futures
+from kiel import callbacks, clock, escaping, futures
 from kiel.consuming.deserializing import RunningCallback
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import ClosedError
@@ -17,7 +16,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     T = TypeVar("T")
 
-log = logging.getLogger("kiel.clients.consumer")
+log = escaping.logger("kiel.clients.consumer")
 
 # An override that runs this long is logged.
 SLOW_SECONDS = 10.0

@@ -1,10 +1,8 @@
 """The partitions of a consumer without a group: those that its ``allocation`` lists, for the topics it consumes."""
-import logging
-
 import six
 from tornado import gen
 
-from kiel import clock, futures, settings
+from kiel import clock, escaping, futures, settings
 from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import RESETS
 from kiel.consuming.partition_source import PartitionSource
@@ -20,7 +18,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     from kiel.consuming.starting import Start  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
 
-log = logging.getLogger("kiel.clients.single")
+log = escaping.logger("kiel.clients.single")
 
 # A topic counts as unknown only after this long, however short max_wait_time is.
 LEAST_WAIT_MS = 1000

@@ -1,7 +1,5 @@
 """Ends a call, and bounds what it delivers, by the positions of its topic's partitions."""
-import logging
-
-from kiel import futures
+from kiel import escaping, futures
 from kiel.exc import UsageError
 
 if False:  # for type checkers only: Python 2.7 has no typing module
@@ -11,7 +9,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     from kiel.consuming.delivery import Delivery  # noqa: F401
 
-log = logging.getLogger("kiel.clients.consumer")
+log = escaping.logger("kiel.clients.consumer")
 
 
 class Until(object):

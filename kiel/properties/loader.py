@@ -1,10 +1,9 @@
 """Maps Kafka's client properties to kiel's settings."""
-import logging
 import re
 
 import six
 
-from kiel import constants, settings
+from kiel import constants, escaping, settings
 from kiel.clients.client import Client
 from kiel.exc import ConfigurationError, text_of
 from kiel.properties import security
@@ -13,7 +12,7 @@ from kiel.properties.property_file import BOOLEANS, PropertyFile
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Optional, Tuple  # noqa: F401
 
-log = logging.getLogger("kiel.properties")
+log = escaping.logger("kiel.properties")
 
 _TEXT, _NUMBER = PropertyFile.take, PropertyFile.take_number
 

@@ -7,7 +7,6 @@ import concurrent.futures
 import contextvars
 import encodings.idna  # noqa: F401  # a DNS thread would import it, and a fork meanwhile would keep its import lock
 import functools
-import logging
 import os
 import random
 import selectors
@@ -16,11 +15,11 @@ from typing import Any, Callable, Deque, Dict, List, NamedTuple, Optional, Tuple
 
 from tornado.ioloop import IOLoop
 
-from kiel import backoff, clock, futures
+from kiel import backoff, clock, escaping, futures
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import BufferFullError, ClosedError, DeadlineError, NoBrokersError, ProduceError, UsageError
 
-log = logging.getLogger(__package__)
+log = escaping.logger(__package__)
 
 # How long the thread may take to release its sockets after the timeout of close()
 OVERRUN_SECONDS = 2.0
