@@ -48,6 +48,7 @@ soak: $(VENV)/test.stamp
 
 lint: $(TOOLS)/stamp
 	$(TOOLS)/bin/ruff check .
+	$(TOOLS)/bin/ruff format --check .
 	$(TOOLS)/bin/mypy
 
 docs: $(VENV)/docs.stamp

@@ -1,4 +1,5 @@
 """The benchmarks' Kafka broker, with a plaintext listener, a TLS listener and one behind a delayed link."""
+
 import contextlib
 import os
 import subprocess
@@ -21,9 +22,11 @@ class BenchmarkBroker(NamedTuple):
 @contextlib.contextmanager
 def start() -> Iterator[BenchmarkBroker]:
     with tempfile.TemporaryDirectory(prefix="kiel-bench-") as directory:
-        authority, logs = certificates.Authority(directory), os.path.join(directory, "logs")
+        authority = certificates.Authority(directory)
+        logs = os.path.join(directory, "logs")
         servers = kafka.KafkaServers(jvm=kafka.FAST_JVM)
-        plain, (controller, tls, hidden, delayed) = servers.port(1), kafka.free_ports(4)
+        plain = servers.port(1)
+        (controller, tls, hidden, delayed) = kafka.free_ports(4)
         listeners = "PLAINTEXT://127.0.0.1:%d,SSL://127.0.0.1:%d,DELAYED://127.0.0.1:%d"
         servers.config = {
             "listeners": listeners % (plain, tls, hidden) + ",CONTROLLER://127.0.0.1:%d" % controller,

@@ -1,4 +1,5 @@
 """A loopback relay that adds a 20 ms round trip: ``delayed_link.py PORT TARGET_PORT``. It exits when stdin closes."""
+
 import asyncio
 import contextlib
 import sys

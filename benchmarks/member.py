@@ -3,6 +3,7 @@
 It prints lines of JSON: what it took and gave whenever that changes. "held" on stdin asks for how long its loop was
 held, "look" has it look for new topics, and the end of stdin ends it.
 """
+
 import asyncio
 import gc
 import json
@@ -25,7 +26,8 @@ class Selector(selectors.DefaultSelector):
 
     def __init__(self) -> None:
         super().__init__()
-        self.held, self._began = 0.0, time.thread_time()
+        self.held = 0.0
+        self._began = time.thread_time()
 
     def select(self, timeout: Any = None) -> Any:
         self.held = max(self.held, time.thread_time() - self._began)

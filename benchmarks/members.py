@@ -10,6 +10,7 @@ consumed again, the number of partitions moved, and the maximum event-loop lag o
 For comparison, a plain kazoo client then creates and deletes one znode per partition that the new member caused to
 move.
 """
+
 import argparse
 import json
 import os
@@ -39,7 +40,8 @@ class Member:
         command = [sys.executable, "-m", "benchmarks.member", json.dumps(settings)]
         with open(path, "wb") as log:
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log)
-        self._log, self._begun = open(path), ""
+        self._log = open(path)
+        self._begun = ""
 
     def say(self, word: str) -> None:
         assert self._process.stdin is not None
@@ -65,8 +67,11 @@ class Group:
     def __init__(self, directory: str, settings: Dict[str, Any]) -> None:
         self.members: List[Member] = []
         self.owners: Dict[Tuple[str, int], Member] = {}
-        self._directory, self._settings, self._count = directory, settings, 0
-        self._joined = self._changed = 0.0
+        self._directory = directory
+        self._settings = settings
+        self._count = 0
+        self._joined = 0.0
+        self._changed = 0.0
 
     def come(self, count: int = 1) -> None:
         for _ in range(count):
@@ -138,11 +143,13 @@ def measure(options: argparse.Namespace, kafka: Any, zookeeper: Any, directory: 
     for number in range(options.topics):
         kafka.create_topic("topic-%03d" % number, partitions=options.partitions)
     settings = {"brokers": kafka.bootstrap, "zookeeper": zookeeper.address, "allocator": options.allocator}
-    group, total = Group(directory, settings), options.topics * options.partitions
+    group = Group(directory, settings)
+    total = options.topics * options.partitions
 
     def row(what: str, change: Callable[[], Any], more: int = 0) -> int:
         nonlocal total
-        before, total = dict(group.owners), total + more
+        before = dict(group.owners)
+        total = total + more
         began = time.time()
         change()
         if more:

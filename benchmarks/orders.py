@@ -1,4 +1,5 @@
 """The records of the service scenarios: an order of about 300 bytes as JSON, with a key and two headers."""
+
 from typing import Any, Dict, List, Tuple
 
 HEADERS = [("traceparent", b"00-%s-%s-01" % (b"4bf92f35" * 4, b"00f067aa" * 2)), ("event-type", b"order.placed")]
@@ -9,9 +10,14 @@ def order(number: int) -> Tuple[bytes, Dict[str, Any]]:
     customer = "customer-%04d" % (number * 7919 % 5000)
     items = [{"sku": "SKU-%05d" % (number * 31 % 9973 + at), "quantity": at + 1, "price": 12.5 + at} for at in range(3)]
     value = {
-        "id": 1000000 + number, "customer": customer, "placed_at": 1766000000000 + 137 * number, "currency": "EUR",
-        "express": number % 4 == 0, "items": items, "address": "%d Harbour Road, Kiel" % (number % 200 + 1),
-    }  # fmt: skip
+        "id": 1000000 + number,
+        "customer": customer,
+        "placed_at": 1766000000000 + 137 * number,
+        "currency": "EUR",
+        "express": number % 4 == 0,
+        "items": items,
+        "address": "%d Harbour Road, Kiel" % (number % 200 + 1),
+    }
     return customer.encode("ascii"), value
 
 

@@ -9,6 +9,7 @@ up their start offsets, and reads 1,000 records spread evenly across them.
 A timer is scheduled every millisecond. The longest gap between ticks is reported in CPU time of the event loop's
 thread, which excludes other load on the machine, and in wall-clock time.
 """
+
 from __future__ import print_function
 
 import argparse
@@ -33,7 +34,8 @@ class Ticker(object):
     """The longest gaps between two ticks: ``worked`` in the thread's processor time, ``waited`` by the clock."""
 
     def __init__(self) -> None:
-        self.worked = self.waited = 0.0
+        self.worked = 0.0
+        self.waited = 0.0
         self._loop = ioloop.IOLoop.current()
         self._last = time.thread_time(), time.monotonic()
         self._next = self._loop.call_later(TICK_SECONDS, self._tick)
@@ -65,7 +67,8 @@ def fill(brokers: List[str], topics: Dict[str, int]) -> Any:
 @gen.coroutine
 def timed(work: Callable[[], Any]) -> Any:
     """(seconds, the thread's processor time in seconds, the longest gaps in them) of `work`."""
-    ticker, began = Ticker(), (time.monotonic(), time.thread_time())
+    ticker = Ticker()
+    began = (time.monotonic(), time.thread_time())
     yield work()
     took = time.monotonic() - began[0], time.thread_time() - began[1]
     ticker.stop()

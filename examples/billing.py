@@ -104,7 +104,8 @@ async def committed(admin, topic):
 
 async def dead_letters(brokers, topic):
     """{why they were given up: the numbers of these orders}"""
-    name, found = "dlq.%s.%s" % (GROUP, topic), collections.defaultdict(list)
+    name = "dlq.%s.%s" % (GROUP, topic)
+    found = collections.defaultdict(list)
     async with kiel.SingleConsumer(brokers) as consumer:
         records = [each async for each in consumer.records(name, start=consumer.BEGINNING, until=consumer.END)]
     for record in records:

@@ -13,7 +13,8 @@ class Payments:
     """
 
     def __init__(self):
-        self.calls, self.charged = collections.Counter(), set()
+        self.calls = collections.Counter()
+        self.charged = set()
         # (Without a line in the log for each call.)
         application = web.Application([("/", _Charge, dict(payments=self))], log_function=lambda handler: None)
         (socket,) = netutil.bind_sockets(0, "127.0.0.1")

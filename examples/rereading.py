@@ -1,4 +1,5 @@
 """Measures consumer throughput on existing records, as raw bytes and with JSON deserialization."""
+
 import time
 
 from tornado import gen
@@ -15,7 +16,8 @@ def rates(brokers, topic, is_over):
         yield consumer.connect()
         try:
             ends = yield consumer.end_offsets(topic)
-            count, began = 0, time.time()
+            count = 0
+            began = time.time()
             while not is_over():
                 count += len((yield consumer.consume(topic, start=consumer.BEGINNING)))
                 seconds = time.time() - began

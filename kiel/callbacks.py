@@ -1,4 +1,5 @@
 """The rule for application callbacks: an awaitable result is awaited or refused, never used as a value."""
+
 import concurrent.futures
 import types
 

@@ -1,4 +1,5 @@
 """Reads configuration and PEM files, with a size limit and in the encodings that editors and shells write."""
+
 import codecs
 import errno
 import io

@@ -1,4 +1,5 @@
 """Escapes text from records and other clients, so that it cannot forge log lines or control a terminal."""
+
 import logging
 import re
 
@@ -9,7 +10,8 @@ from kiel.exc import text_of
 # Characters that can start a line, move the cursor, or change colours or the text direction. Narrow builds of
 # Python 2.7 store valid characters as surrogates.
 _CONTROL_CHARACTERS = re.compile(
-    u"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff%s]" % ("" if six.PY2 else r"\ud800-\udfff")
+    six.u("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff%s]")
+    % ("" if six.PY2 else r"\ud800-\udfff")
 )
 
 
@@ -27,7 +29,8 @@ class _Escaper(logging.Filter):
         except Exception:  # __str__ may raise anything. The handler fails in the same way, and reports it
             return True
         if _CONTROL_CHARACTERS.search(message):
-            record.msg, record.args = plain(message), ()
+            record.msg = plain(message)
+            record.args = ()
         return True
 
 

@@ -1,4 +1,5 @@
 """Identifies the event loop running in this thread. Every client call checks this, so it must be fast."""
+
 import threading
 
 import six
@@ -54,7 +55,8 @@ class LoopAffinity(object):
     def ask(self, call):
         # type: (Callable[[], Any]) -> Any
         """Run `call` on the owning loop, and return a Future of its outcome on the caller's loop."""
-        asked, here = Future(), ioloop.IOLoop.current()  # type: Future[Any], ioloop.IOLoop
+        asked = Future()  # type: Future[Any]
+        here = ioloop.IOLoop.current()  # type: ioloop.IOLoop
 
         def begin():
             # type: () -> None

@@ -2,6 +2,7 @@
 
 Encoding and decoding are synchronous. A format that lacks a schema says so, and the client decides how to wait.
 """
+
 from tornado import gen
 
 from kiel import clock, futures
@@ -21,7 +22,9 @@ class NotReady(Retry):
     def __init__(self, message, future, after_ms, attempts, requests):
         # type: (str, Any, float, int, Sequence[Any]) -> None
         super(NotReady, self).__init__(message, after_ms)
-        self.future, self.attempts, self.requests = future, attempts, requests
+        self.future = future
+        self.attempts = attempts
+        self.requests = requests
 
     def cancel(self):
         # type: () -> Any
@@ -36,7 +39,8 @@ class Deferred(object):
 
     def __init__(self, size, encode):
         # type: (int, Callable[[], bytes]) -> None
-        self.size, self.encode = size, encode
+        self.size = size
+        self.encode = encode
 
 
 class Serde(object):

@@ -1,4 +1,5 @@
 """Signal handlers that run on an asyncio event loop, also where the loop has no ``add_signal_handler``."""
+
 from __future__ import absolute_import
 
 import signal

@@ -1,4 +1,5 @@
 """A client's background tasks and sleeps, which end when the client closes."""
+
 import random
 
 from kiel import backoff, escaping, futures
@@ -17,7 +18,8 @@ class Tasks(object):
         self._client = client
         self._running = set()  # type: Set[Any]
         self._cancellable = set()  # type: Set[Any]
-        self._closed, self.has_closed = futures.Bell(), False
+        self._closed = futures.Bell()
+        self.has_closed = False
 
     def spawn(self, task):
         # type: (Any) -> None
@@ -28,6 +30,7 @@ class Tasks(object):
     def when_ended(self, future, callback):
         # type: (Any, Callable[[Any], None]) -> None
         """Call `callback` with `future` when it completes. close() waits for this."""
+
         def ended(future):
             # type: (Any) -> None
             self._running.discard(future)

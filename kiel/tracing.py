@@ -3,6 +3,7 @@
 Only `extract` imports opentelemetry before the application does. Names follow the messaging semantic conventions of the
 version in SCHEMA.
 """
+
 import sys
 
 from kiel import __version__, escaping, exc, libraries
@@ -18,7 +19,9 @@ __all__ = ("extract",)
 log = escaping.logger(__name__)
 
 SCHEMA = "https://opentelemetry.io/schemas/1.44.0"
-TOPIC, PARTITION, OFFSET = "messaging.destination.name", "messaging.destination.partition.id", "messaging.kafka.offset"
+TOPIC = "messaging.destination.name"
+PARTITION = "messaging.destination.partition.id"
+OFFSET = "messaging.kafka.offset"
 
 # Longer keys are not useful as span attributes.
 MOST_KEY_BYTES = 256
@@ -53,7 +56,8 @@ def api():
         # The import statement waits if another thread is still importing the module.
         import opentelemetry.trace
 
-        module = _api = opentelemetry.trace
+        module = opentelemetry.trace
+        _api = module
     return module
 
 
@@ -63,7 +67,8 @@ def context_in(headers):
     import opentelemetry.context
     import opentelemetry.propagate
 
-    nothing, carrier = opentelemetry.context.Context(), {}  # type: Any, Dict[str, str]
+    nothing = opentelemetry.context.Context()  # type: Any
+    carrier = {}  # type: Dict[str, str]
     for name, value in headers:
         text = _text(value)
         if text is not None:

@@ -1,4 +1,5 @@
 """An awaitable callback result is awaited or refused."""
+
 from concurrent.futures import Future as ExecutorFuture
 
 import pytest

@@ -1,4 +1,5 @@
 """The clock of all durations, that of the machine's sleep as well, where the system has one; and its alarms."""
+
 import time
 
 import pytest

@@ -1,4 +1,7 @@
 """Control characters never reach a log line."""
+
+from __future__ import unicode_literals
+
 import pytest
 
 from kiel import escaping
@@ -7,12 +10,12 @@ from kiel import escaping
 @pytest.mark.parametrize(
     "text, escaped",
     [
-        (u"a\nERROR\x1b[31m", u"a\\nERROR\\x1b[31m"),
-        (u"\x9b\u202e\u2028", u"\\x9b\\u202e\\u2028"),
-        (u"caf\xe9 100% \U0001f600", u"caf\xe9 100% \U0001f600"),
+        ("a\nERROR\x1b[31m", "a\\nERROR\\x1b[31m"),
+        ("\x9b\u202e\u2028", "\\x9b\\u202e\\u2028"),
+        ("caf\xe9 100% \U0001f600", "caf\xe9 100% \U0001f600"),
     ],
 )
 def test_log_arguments_are_escaped(caplog, text, escaped):
     with caplog.at_level("INFO", "kiel.example"):
-        escaping.logger("kiel.example").info(u"group %s", text)
-    assert [record.getMessage() for record in caplog.records] == [u"group " + escaped]
+        escaping.logger("kiel.example").info("group %s", text)
+    assert [record.getMessage() for record in caplog.records] == ["group " + escaped]

@@ -1,16 +1,26 @@
 """Errors go from one process to another, and can be copied: each kind, with all that it says."""
+
 import copy
 import pickle
 
 import pytest
+import six
 
 from kiel import Record, exc
 
 RECORD = Record("t", 0, 1, 2, "create", b"k", b"v", [])
 MADE_UP = {
-    "record": RECORD, "code": 3, "retriable": True, "partitions": {("t", 0)}, "partition": 0, "offset": 1,
-    "buffer_bytes": 1000, "unsent_count": 2,
-    "failures": 5, "cause": ValueError(u"\xe4"), "results": {"t": exc.KielError(u"\xe4"), ("t", 0): None},
+    "record": RECORD,
+    "code": 3,
+    "retriable": True,
+    "partitions": {("t", 0)},
+    "partition": 0,
+    "offset": 1,
+    "buffer_bytes": 1000,
+    "unsent_count": 2,
+    "failures": 5,
+    "cause": ValueError(six.u("\xe4")),
+    "results": {"t": exc.KielError(six.u("\xe4")), ("t", 0): None},
 }
 
 

@@ -1,4 +1,5 @@
 """What several parties wait for, and work that lets the loop go on."""
+
 import time
 
 import pytest

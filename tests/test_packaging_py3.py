@@ -1,4 +1,5 @@
 """What importing kiel loads, and what bundlers and free-threaded Python need from it."""
+
 import pathlib
 import re
 import subprocess

@@ -1,4 +1,5 @@
 """The fallbacks for Windows, tested in processes from which the POSIX facilities are removed."""
+
 import signal
 import subprocess
 import sys
@@ -41,11 +42,17 @@ def start(kiel_cluster, tmp_path):
     started = []
 
     def start(program, *arguments):
-        started.append(subprocess.Popen(
-            [sys.executable, "-c", WITHOUT_POSIX + program, *arguments], bufsize=0, stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, preexec_fn=commands.hears_of_ctrl_c,
-            env=commands.environment(tmp_path, KIEL_BROKERS=kiel_cluster.brokers[0]),
-        ))  # fmt: skip
+        started.append(
+            subprocess.Popen(
+                [sys.executable, "-c", WITHOUT_POSIX + program, *arguments],
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                preexec_fn=commands.hears_of_ctrl_c,
+                env=commands.environment(tmp_path, KIEL_BROKERS=kiel_cluster.brokers[0]),
+            )
+        )
         return started[-1]
 
     yield start

@@ -1,4 +1,5 @@
 """What a client shows its users, to whom tab completion lists it, is a setting or named in docs/api.rst."""
+
 import re
 
 import pytest

@@ -1,4 +1,5 @@
 """The context of a trace in a record's headers, and that who doesn't use OpenTelemetry has nothing of it."""
+
 import subprocess
 import sys
 import types

@@ -13,8 +13,10 @@ class Handler:
     """
 
     def __init__(self, job, meter):
-        self._seconds, self._meter = job.handler_ms / 1000, meter
-        self._ended, self.enough = 0, asyncio.Event()
+        self._seconds = job.handler_ms / 1000
+        self._meter = meter
+        self._ended = 0
+        self.enough = asyncio.Event()
 
     async def __call__(self, record):
         await asyncio.sleep(self._seconds)

@@ -1,4 +1,5 @@
 """What web applications do: a record at a time. Each client brings the functions that send and take them."""
+
 import asyncio
 import collections
 import time
@@ -42,7 +43,8 @@ async def paced(meter, produce):
         await produce(value)
         meter.latencies.append(time.perf_counter() - began)
 
-    tasks, due = [], time.perf_counter()
+    tasks = []
+    due = time.perf_counter()
     for value in meter.values():
         tasks.append(asyncio.ensure_future(timed(value)))
         due += PACED_SECONDS

@@ -9,7 +9,9 @@ async def handle(job, meter):
     """It commits nothing, and keeps no order."""
     consumer = with_kiel.member(job, autocommit=False)
     await consumer.connect()
-    handler, places, tasks = handling.Handler(job, meter), asyncio.Semaphore(job.at_once), set()
+    handler = handling.Handler(job, meter)
+    places = asyncio.Semaphore(job.at_once)
+    tasks = set()
 
     async def run(record):
         try:

@@ -1,4 +1,5 @@
 """confluent-kafka's clients for asyncio, which have threads do the work. So they answer soonest: nothing lingers."""
+
 import asyncio
 
 from confluent_kafka import aio
@@ -26,7 +27,8 @@ async def _consumer(job):
 
 
 async def echo(job, meter):
-    producer, consumer = await _producer(job), await _consumer(job)
+    producer = await _producer(job)
+    consumer = await _consumer(job)
     while not await consumer.assignment():
         await consumer.poll(0.1)
     await consumer.poll(1)

@@ -7,6 +7,7 @@ Kafka broker, and `smoke` requests the smallest useful size. The function return
 ``make bench`` runs the PUBLISHED suites, and the performance page shows their rows that have ``is_published``. The
 others take minutes, and run only when ``--only`` names them.
 """
+
 import pkgutil
 
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]

@@ -1,4 +1,5 @@
 """Runs one suite and prints its result as JSON: ``python -m benchmarks.suites NAME PORT [--smoke]``."""
+
 import importlib
 import json
 import sys

@@ -1,4 +1,5 @@
 """The embedded test cluster's start-up time, rebalance time and scaling."""
+
 import asyncio
 import os
 import statistics
@@ -61,7 +62,8 @@ def stored_bytes(count: int) -> int:
     builder = BatchBuilder()
     for value in BATCH:
         builder.append(0, None, value, None)
-    data, log = builder.build(), PartitionLog()
+    data = builder.build()
+    log = PartitionLog()
     tracemalloc.start()
     for _ in range(count // len(BATCH)):
         log.append(data)
@@ -81,12 +83,13 @@ def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
     start = statistics.median(start_ms() for _ in range(21))
     rebalance = asyncio.run(second_member_ms())
     few_seconds, seconds = (asyncio.run(round_trip_seconds(each)) for each in (count // 4, count))
-    few_bytes, size = stored_bytes(count // 4), stored_bytes(count)
+    few_bytes = stored_bytes(count // 4)
+    size = stored_bytes(count)
     return [
         {"label": "start, median", "value": start, "unit": "ms", "at_most": 20},
         {"label": "second member has its partitions", "value": rebalance, "unit": "ms", "at_most": 1000},
         {"label": f"round trip of {count:,} records, CPU time", "value": seconds, "unit": "s"},
-        {"label": f"log memory for {count:,} records", "value": size / 2 ** 20, "unit": "MiB"},
+        {"label": f"log memory for {count:,} records", "value": size / 2**20, "unit": "MiB"},
         {"label": "growth of CPU time", "value": seconds / few_seconds / 4, "unit": "times", "at_most": 1.3},
         {"label": "growth of memory", "value": size / few_bytes / 4, "unit": "times", "at_most": 1.3},
         {"label": "make demo", "value": demo_seconds(smoke), "unit": "s"},

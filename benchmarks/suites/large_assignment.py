@@ -1,4 +1,5 @@
 """How long a large assignment blocks the event loop with each group protocol."""
+
 import asyncio
 import gc
 import statistics

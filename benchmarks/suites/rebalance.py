@@ -1,4 +1,5 @@
 """How long rebalances and server failures stall a consumer group."""
+
 import asyncio
 import contextlib
 import tempfile
@@ -42,7 +43,8 @@ async def membership_changes(servers: KafkaServers, name: str, options: Any) -> 
     with tempfile.TemporaryDirectory() as directory:
         with contextlib.closing(Trial.on_new_topic(servers, directory, SEED, **options)) as trial:
             await trial.run(**SHORT)
-    events, stalls = trial.events, trial.standstills()
+    events = trial.events
+    stalls = trial.standstills()
 
     def longest(round_: Any, partitions: Any = None) -> float:
         return group_log.seconds(group_log.longest(group_log.of_round(stalls, round_), partitions))

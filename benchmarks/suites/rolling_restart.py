@@ -1,4 +1,5 @@
 """How long a rolling restart stalls the partitions of a KIP-848 group."""
+
 import asyncio
 import itertools
 import shutil
@@ -21,7 +22,9 @@ DESCRIPTION = (
     "has the next record, and excludes time in which the producer was stalled."
 )
 
-MEMBERS, PARTITIONS, RESTART_SECONDS = 10, 30, 2.5
+MEMBERS = 10
+PARTITIONS = 30
+RESTART_SECONDS = 2.5
 # A longer gap between two records of a partition means that the producer or the broker was stalled.
 PRODUCER_GAP_SECONDS = 0.12
 CLIENTS: Dict[str, Tuple[str, Dict[str, Any]]] = {
@@ -41,7 +44,8 @@ class RestartedGroup:
         self._program, settings = CLIENTS[client]
         self._settings = dict(settings, brokers=brokers, topic=topic, group="%s-%s" % (topic, client))
         self._directory = tempfile.mkdtemp()
-        self._flow, self._standing = flow, Standing()
+        self._flow = flow
+        self._standing = Standing()
         self._members: List[MemberProcess] = []
         self._events: List[Dict[str, Any]] = []
 
@@ -54,7 +58,8 @@ class RestartedGroup:
         self._members.append(MemberProcess(self._directory, "m%d" % len(self._members), self._settings, self._program))
 
     async def _settle(self, count: int) -> None:
-        names, since = [member.name for member in self._members[-count:]], time.time()
+        names = [member.name for member in self._members[-count:]]
+        since = time.time()
         while not self._standing.is_settled(names, PARTITIONS, since, self._flow.ends, range(PARTITIONS)):
             await asyncio.sleep(0.1)
             for event in itertools.chain.from_iterable(member.news() for member in self._members):
@@ -81,7 +86,8 @@ class RestartedGroup:
         moved: List[group_log.Standstill] = []
         retained: List[group_log.Standstill] = []
         for batch in group_log.handlings(self._events):
-            before, previous[batch.partition] = previous.get(batch.partition, began), batch.time
+            before = previous.get(batch.partition, began)
+            previous[batch.partition] = batch.time
             if batch.time > began:
                 has_moved = any(before < tenure.began <= batch.time for tenure in tenures[batch.partition])
                 if not has_moved:

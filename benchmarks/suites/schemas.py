@@ -1,4 +1,5 @@
 """CPU time of the registry formats, against the bare codecs and confluent-kafka's deserializers."""
+
 import asyncio
 import cProfile
 import io
@@ -23,9 +24,15 @@ DESCRIPTION = (
     "The last figure counts calls into the schema code while default JSON clients produce and consume."
 )
 VALUE = {
-    "id": 123456789, "customer": "Ada Lovelace", "item": "desk lamp", "quantity": 3, "price": 24.5, "paid": True,
-    "country": "GB", "created": 1714996800000,
-}  # fmt: skip
+    "id": 123456789,
+    "customer": "Ada Lovelace",
+    "item": "desk lamp",
+    "quantity": 3,
+    "price": 24.5,
+    "paid": True,
+    "country": "GB",
+    "created": 1714996800000,
+}
 
 
 class FormatCase(NamedTuple):
@@ -47,14 +54,16 @@ def cases(url: str) -> Dict[str, FormatCase]:
 
     from tests.support.schemas import message_class, proto_fields, record
 
-    registry, peer = Registry(url), SchemaRegistryClient({"url": url})
+    registry = Registry(url)
+    peer = SchemaRegistryClient({"url": url})
     by_topic = {"subject.name.strategy.type": "TOPIC"}
     avro_schema = record("Order", **field_types("long", "string", "double", "boolean"))
     properties = {key: {"type": each} for key, each in field_types("integer", "string", "number", "boolean").items()}
     schema = {"type": "object", "properties": properties, "required": list(VALUE)}
     fields = proto_fields(**field_types("int64", "string", "double", "bool"))
     order = message_class("shop.Order", 'name: "order.proto" message_type { name: "Order" %s }' % fields)
-    parsed, validate = fastavro.parse_schema(avro_schema), jsonschema_rs.Draft7Validator(schema).validate
+    parsed = fastavro.parse_schema(avro_schema)
+    validate = jsonschema_rs.Draft7Validator(schema).validate
 
     def write_avro(value: Any) -> bytes:
         fastavro.validate(value, parsed)
@@ -69,19 +78,27 @@ def cases(url: str) -> Dict[str, FormatCase]:
 
     return {
         "Avro": FormatCase(
-            Avro(registry, avro_schema), VALUE, write_avro,
+            Avro(registry, avro_schema),
+            VALUE,
+            write_avro,
             lambda data: fastavro.schemaless_reader(io.BytesIO(data), parsed),
             avro.AvroDeserializer(peer, conf=by_topic),
         ),
         "Protobuf": FormatCase(
-            Protobuf(registry, order), order(**VALUE), order.SerializeToString, order.FromString,
+            Protobuf(registry, order),
+            order(**VALUE),
+            order.SerializeToString,
+            order.FromString,
             protobuf.ProtobufDeserializer(order, by_topic),
         ),
         "JSON Schema": FormatCase(
-            JsonSchema(registry, schema), VALUE, lambda value: validate(value) or to_json(value), read_json,
+            JsonSchema(registry, schema),
+            VALUE,
+            lambda value: validate(value) or to_json(value),
+            read_json,
             json_schema.JSONDeserializer(json.dumps(schema), schema_registry_client=peer, conf=by_topic),
         ),
-    }  # fmt: skip
+    }
 
 
 async def best(rounds: int, count: int, *runs: Callable[[int], Any]) -> List[float]:
@@ -119,7 +136,8 @@ async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count:
     writing = await best(rounds, count, *[partial(produce, *each, case.value) for each in zip(producers, topics)])
     reading = await best(rounds, count, *[partial(consume, *each) for each in zip(consumers, topics)])
     await asyncio.gather(*[each.close() for each in producers + consumers])
-    data, context = case.form.encode(case.value, topics[0], False), SerializationContext(topics[0], "value")
+    data = case.form.encode(case.value, topics[0], False)
+    context = SerializationContext(topics[0], "value")
     assert case.form(data) == case.confluent(data, context) == case.value
     decode = case.form.decoder(topics[0], False)
     decoders = partial(call, decode, data, None), partial(call, case.confluent, data, context)
@@ -159,7 +177,8 @@ async def schema_calls_without_formats(brokers: str, count: int) -> int:
 
 
 def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
-    brokers, rows = f"127.0.0.1:{port}", []
+    brokers = f"127.0.0.1:{port}"
+    rows = []
     rounds, count = (2, 100) if smoke else (12, 10000)
     with EmbeddedRegistry() as registry:
         for name, case in cases(registry.url).items():

@@ -1,4 +1,5 @@
 """ShareConsumer's throughput against confluent-kafka's, its memory and its event-loop lag."""
+
 import asyncio
 import collections
 import socket
@@ -26,7 +27,9 @@ DESCRIPTION = (
     "before it responds. The broker's ceiling is the throughput of a client that takes no time: it counts only the "
     "waits for responses on a bare socket."
 )
-BATCH_SIZE, DEFAULT_LIMIT, MAX_LIMIT = 500, 500, 2000
+BATCH_SIZE = 500
+DEFAULT_LIMIT = 500
+MAX_LIMIT = 2000
 
 # The broker keeps getting faster for about 30,000 requests, while its JIT compiler also competes for the CPU.
 WARM_UP_RUNS = 30
@@ -43,12 +46,15 @@ class ShareStopwatch:
     """Times a run from its first batch, which excludes joining the group."""
 
     def __init__(self, count: int) -> None:
-        self.remaining, self._count = count, 0
+        self.remaining = count
+        self._count = 0
 
     def add(self, count: int) -> None:
         self.remaining -= count
         if count and not self._count:
-            self._count, self._began, self._cpu = self.remaining, time.perf_counter(), time.process_time()
+            self._count = self.remaining
+            self._began = time.perf_counter()
+            self._cpu = time.process_time()
 
     def result(self) -> ShareRun:
         seconds = time.perf_counter() - self._began
@@ -62,8 +68,10 @@ class BareShareClient:
     """
 
     def __init__(self, connection: socket.socket, group: str, partition: SharePartition) -> None:
-        self._connection, self._partition = connection, partition
-        self._conversation, self._session = Conversation("bare"), ShareSession(group, random_id())
+        self._connection = connection
+        self._partition = partition
+        self._conversation = Conversation("bare")
+        self._session = ShareSession(group, random_id())
         self.waits: Dict[str, List[float]] = collections.defaultdict(list)
 
     def _exchange(self, operation: str, request: Any) -> List[Any]:
@@ -86,7 +94,8 @@ class BareShareClient:
 
     def read(self, count: int, limit: int, piggyback: bool) -> float:
         """Return the records per second of waiting. Without `piggyback`, renew and accept in separate requests."""
-        partitions, timed = frozenset([self._partition]), 0
+        partitions = frozenset([self._partition])
+        timed = 0
         ranges: List[Any] = []
         while count > 0:
             request = self._session.fetch(partitions, self._acks(ranges, ACCEPT), limit, 0.5, 2**20)
@@ -109,7 +118,9 @@ class BareShareClient:
 
 class ShareBenchmark:
     def __init__(self, port: int, count: int) -> None:
-        self._address, self._topic, self._count = "127.0.0.1:%d" % port, "jobs-" + uuid.uuid4().hex, count
+        self._address = "127.0.0.1:%d" % port
+        self._topic = "jobs-" + uuid.uuid4().hex
+        self._count = count
         self._port = port
 
     async def fill(self, admin: Any) -> None:
@@ -121,7 +132,8 @@ class ShareBenchmark:
             self._partition = SharePartition(self._topic, 0, cast(Any, producer).cluster.topic_ids[self._topic])
 
     async def _new_group(self) -> str:
-        group, reset = uuid.uuid4().hex, "share.auto.offset.reset"
+        group = uuid.uuid4().hex
+        reset = "share.auto.offset.reset"
         configs = {reset: "earliest", "share.assignment.interval.ms": 0}
         await self._admin.alter_configs("group", {group: configs})
         while (await self._admin.describe_configs("group", group))[group][reset].value != "earliest":
@@ -133,7 +145,8 @@ class ShareBenchmark:
         return group
 
     async def with_kiel(self, limit: int, after_batch: Callable[[], Any] = lambda: None) -> ShareRun:
-        group, watch = await self._new_group(), ShareStopwatch(self._count)
+        group = await self._new_group()
+        watch = ShareStopwatch(self._count)
         async with kiel.ShareConsumer(self._address, group, [self._topic], bytes, limit) as consumer:
             while watch.remaining > 0:
                 watch.add(len(await consumer.consume()))
@@ -144,7 +157,8 @@ class ShareBenchmark:
 
     async def with_confluent(self, limit: int) -> ShareRun:
         config = {"bootstrap.servers": self._address, "group.id": await self._new_group(), "max.poll.records": limit}
-        consumer, watch = confluent_kafka.ShareConsumer(config), ShareStopwatch(self._count)
+        consumer = confluent_kafka.ShareConsumer(config)
+        watch = ShareStopwatch(self._count)
         try:
             consumer.subscribe([self._topic])
             while watch.remaining > 0:
@@ -166,7 +180,8 @@ class ShareBenchmark:
             return {name: 1000 * statistics.median(waits) for name, waits in client.waits.items()}
 
     async def lag_ms(self) -> float:
-        ticker, marks = Ticker(), []
+        ticker = Ticker()
+        marks = []
         await self.with_kiel(DEFAULT_LIMIT, lambda: marks.append(len(ticker.delays)))
         ticker.stop()
         delays = sorted(ticker.delays[marks[0] - 1 : marks[-1]])
@@ -207,7 +222,8 @@ async def _measure(port: int, smoke: bool) -> List[Row]:
         growth = await bench.growth_mib()
         rows = await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 5)
         rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 3)
-        response, lag = await bench.response_ms(), await bench.lag_ms()
+        response = await bench.response_ms()
+        lag = await bench.lag_ms()
     return rows + [
         {"label": "broker's time to fetch 500 records", "value": response["fetch"], "unit": "ms"},
         {"label": "broker's time to renew them (no state write)", "value": response["renew"], "unit": "ms"},

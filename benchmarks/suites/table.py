@@ -1,4 +1,5 @@
 """Loading a topic into a Table, compared with a confluent-kafka loop that fills a dict."""
+
 import asyncio
 import gc
 import json
@@ -82,7 +83,8 @@ def parser(name: str) -> Callable[[bytes], Any]:
 
 def with_confluent(brokers: str, topic: str, count: int, library: str) -> Result:
     table: Dict[str, Any] = {}
-    loads, began = parser(library), time.perf_counter()
+    loads = parser(library)
+    began = time.perf_counter()
     consumer = confluent_kafka.Consumer({"bootstrap.servers": brokers, "group.id": topic, "enable.auto.commit": False})
     consumer.assign([confluent_kafka.TopicPartition(topic, each, 0) for each in range(PARTITIONS)])
     remaining = count
@@ -90,7 +92,8 @@ def with_confluent(brokers: str, topic: str, count: int, library: str) -> Result
         messages: List[Any] = consumer.consume(min(2000, remaining), 1)
         remaining -= len(messages)
         for message in messages:
-            key, value = message.key().decode(), message.value()
+            key = message.key().decode()
+            value = message.value()
             if value is None:
                 table.pop(key, None)
             else:
@@ -102,7 +105,8 @@ def with_confluent(brokers: str, topic: str, count: int, library: str) -> Result
 
 
 def dict_alone(count: int) -> Result:
-    loads, table = parser("orjson"), {}
+    loads = parser("orjson")
+    table = {}
     for value in map(price, range(count)):
         table[key_of(value)] = loads(json.dumps(value).encode())
     return {"bytes": peak_bytes()}
@@ -125,7 +129,8 @@ async def delete(brokers: str, topic: str) -> None:
 
 
 def measure(port: int, smoke: bool) -> List[Any]:
-    source = brokers, topic, count = "127.0.0.1:%d" % port, "table-" + uuid.uuid4().hex, 5000 if smoke else 1000000
+    source = "127.0.0.1:%d" % port, "table-" + uuid.uuid4().hex, 5000 if smoke else 1000000
+    brokers, topic, count = source
     asyncio.run(fill(*source))
     runs: Dict[Any, List[Result]] = {
         (load, library): [] for library in ("json", "orjson") for load in (with_table, with_confluent)

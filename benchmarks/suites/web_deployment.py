@@ -1,4 +1,5 @@
 """Measures TopicStream latency and memory, and how long a rolling deploy stalls a consumer group."""
+
 from __future__ import annotations
 
 import asyncio

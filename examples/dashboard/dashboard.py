@@ -7,6 +7,7 @@ The program prints the URL to open. One consumer (TopicStream) reads the topic f
 resumes from its last offsets. replay.py produces sample flights to the embedded cluster, or to yours if you pass
 --rate. Ctrl-C shuts down gracefully.
 """
+
 import argparse
 import asyncio
 import json
@@ -32,7 +33,8 @@ LATEST = 1000
 DELIVERY_TIMEOUT_MS = 5000
 
 # Flights that are sent a second; with more than the most the loop would have little time to serve.
-RATE, MOST_PER_SECOND = 5, 1000
+RATE = 5
+MOST_PER_SECOND = 1000
 
 # What the page shows of a flight, and what the form has to say about it
 FIELDS = {
@@ -48,15 +50,17 @@ NUMBERS = "flight", "dep_delay"
 def render_flight(record, offsets):
     """Return the JSON for browsers: the flight, its partition and offset, and the topic's total so far."""
     flight = record.value if isinstance(record.value, dict) else {}
-    return json.dumps({
-        "place": place_of(record),
-        # The stream's offsets include idle partitions, from which a restarted server reads no record.
-        "count": sum({**offsets, record.partition: record.offset + 1}.values()),
-        # The producer's clock may be ahead.
-        "at": min(record.timestamp, time.time() * 1000),
-        # Other producers may write anything; the page receives only short strings.
-        "flight": {name: str(flight[name])[:40] for name in FIELDS if flight.get(name) not in (None, "")},
-    })  # fmt: skip
+    return json.dumps(
+        {
+            "place": place_of(record),
+            # The stream's offsets include idle partitions, from which a restarted server reads no record.
+            "count": sum({**offsets, record.partition: record.offset + 1}.values()),
+            # The producer's clock may be ahead.
+            "at": min(record.timestamp, time.time() * 1000),
+            # Other producers may write anything; the page receives only short strings.
+            "flight": {name: str(flight[name])[:40] for name in FIELDS if flight.get(name) not in (None, "")},
+        }
+    )
 
 
 def place_of(record):
@@ -67,7 +71,8 @@ class Flights(ProducingMixin, web.RequestHandler):
     """Takes a flight from the form. The answer has its place in the topic, by which the page knows it again."""
 
     def initialize(self, producer, topic):
-        self.producer, self.topic = producer, topic
+        self.producer = producer
+        self.topic = topic
 
     async def post(self):
         # A page of another origin can't send this type, unless it is allowed to.

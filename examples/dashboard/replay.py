@@ -1,4 +1,5 @@
 """Produces sample traffic for the dashboard by replaying the 2013 departures from New York."""
+
 import asyncio
 import contextlib
 import itertools

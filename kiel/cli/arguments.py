@@ -1,4 +1,5 @@
 """The argument parser. Its usage errors do not repeat values, because a misplaced value may be a password."""
+
 import argparse
 import re
 import sys
@@ -66,7 +67,8 @@ class Parser(argparse.ArgumentParser):
 
     def parse_known_args(self, args=None, namespace=None):
         # type: (Any, Any) -> Any
-        args, index = list(sys.argv[1:] if args is None else args), 0
+        args = list(sys.argv[1:] if args is None else args)
+        index = 0
         while index < len(args) and args[index].startswith("-") and args[index] not in ("-h", "--help", "--version"):
             option = _OPTION.match(args[index])
             index += 2 if option and not option.group(2) and args[index] not in _SWITCHES else 1

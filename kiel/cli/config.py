@@ -11,10 +11,12 @@ Each section holds one cluster's connection options, without the leading dashes.
     sasl-mechanism = SCRAM-SHA-512
     username = ann
 """
+
 import io
 import os
 import re
 
+import six
 from six.moves import configparser
 
 from kiel import config_files, settings
@@ -109,13 +111,14 @@ def _parse(path, lines):
     parser = configparser.RawConfigParser()
     try:
         # Python 2.7 has only readfp.
-        (parser.read_file if hasattr(parser, "read_file") else parser.readfp)(io.StringIO(u"".join(lines)))
+        (parser.read_file if hasattr(parser, "read_file") else parser.readfp)(io.StringIO(six.text_type().join(lines)))
         return parser
     except configparser.ParsingError as error:
         number = error.errors[0][0] if getattr(error, "errors", None) else error.lineno
         problem = "is malformed; expected [section] or option = value"
     except configparser.Error as error:
-        number, problem = error.lineno, "repeats a section or an option; remove the duplicate"
+        number = error.lineno
+        problem = "repeats a section or an option; remove the duplicate"
     # Raised outside the handler, because configparser's errors quote the line.
     raise ConfigurationError("%s: line %d %s" % (path, number, problem))
 

@@ -1,4 +1,5 @@
 """Rewrites the library's errors and warnings for the command line, where settings are flags."""
+
 import logging
 import re
 

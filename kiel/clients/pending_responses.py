@@ -1,4 +1,5 @@
 """Tracks the in-flight requests and the results of one ``Client.send`` call."""
+
 import functools
 import sys
 
@@ -22,7 +23,9 @@ class Dispatch(object):
     def __init__(self, client, requests, lane):
         # type: (Any, Dict[int, Any], Optional[str]) -> None
         self.ended = Future()  # type: Any
-        self.client, self.results, self.waits_for = client, dict.fromkeys(requests), len(requests)
+        self.client = client
+        self.results = dict.fromkeys(requests)
+        self.waits_for = len(requests)
         self.exc_info = None  # type: Any
         self._lane = lane
 
@@ -53,8 +56,11 @@ class PendingResponse(object):
 
     def __init__(self, dispatch, broker_id, request):
         # type: (Dispatch, int, Any) -> None
-        self._dispatch, self.broker_id, self.request = dispatch, broker_id, request
-        self._is_done, self._started_at = False, clock.now()
+        self._dispatch = dispatch
+        self.broker_id = broker_id
+        self.request = request
+        self._is_done = False
+        self._started_at = clock.now()
         self._handler = dispatch.client._handler(request)
 
     def send_when_open(self, timeout_ms, opening):
@@ -93,7 +99,9 @@ class PendingResponse(object):
     def _await_handler(self, handling):
         # type: (Any) -> Any
         """End with the result of an asynchronous handler. One that hangs does not block close()."""
-        client, name, result = self._dispatch.client, "handle_%s_response" % self.request.api, None
+        client = self._dispatch.client
+        name = "handle_%s_response" % self.request.api
+        result = None
         while not (handling.done() or client.cluster.stopped):
             pause = client._tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)
             handling.add_done_callback(functools.partial(futures.resolve, pause))

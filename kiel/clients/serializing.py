@@ -1,4 +1,5 @@
 """Serializes record values and keys."""
+
 import numbers
 
 import six

@@ -2,6 +2,7 @@
 
 All are subclasses of the built-in containers, which compare, print, pickle and serialize like those.
 """
+
 from kiel import settings
 
 if False:  # for type checkers only: Python 2.7 has no typing module
@@ -47,7 +48,9 @@ def _reporting(kind):
     return type(kind.__name__, (kind,), members)
 
 
-ReportingSet, ReportingList, ReportingDict = _reporting(set), _reporting(list), _reporting(dict)
+ReportingSet = _reporting(set)
+ReportingList = _reporting(list)
+ReportingDict = _reporting(dict)
 
 
 class Allocation(ReportingDict):  # type: ignore[misc,valid-type]
@@ -88,7 +91,8 @@ class _Offsets(_Assignable):
 
     def __init__(self, attribute, positions, missing):
         # type: (OffsetsAttribute, Mapping[str, Dict[int, int]], Optional[int]) -> None
-        self._attribute, self._missing = attribute, missing
+        self._attribute = attribute
+        self._missing = missing
         topics = {topic: _TopicOffsets(attribute, topic, offsets, missing) for topic, offsets in positions.items()}
         super(_Offsets, self).__init__(topics, attribute.report)
 
@@ -107,7 +111,9 @@ class _TopicOffsets(_Assignable):
     def __init__(self, attribute, topic, offsets, missing):
         # type: (OffsetsAttribute, str, Dict[int, int], Optional[int]) -> None
         super(_TopicOffsets, self).__init__(offsets, attribute.report)
-        self._attribute, self._topic, self._missing = attribute, topic, missing
+        self._attribute = attribute
+        self._topic = topic
+        self._missing = missing
 
     def __missing__(self, partition):
         # type: (int) -> int
@@ -126,7 +132,9 @@ class OffsetsAttribute(object):
 
     def __init__(self, consumer, assignment, source):
         # type: (BaseConsumer, Assignment, Callable[[], PartitionSource]) -> None
-        self._consumer, self._assignment, self._source = consumer, assignment, source
+        self._consumer = consumer
+        self._assignment = assignment
+        self._source = source
         self._view = None  # type: Optional[_Offsets]
         self._viewed_at = None  # type: Any
 
@@ -157,7 +165,8 @@ class OffsetsAttribute(object):
         if offset is None or offset == -1:  # a store's or Kafka's value for a missing offset
             return
         settings.offset("the offset for %s[%r]" % (topic, partition), offset)
-        assignment, reader = self._assignment, self._assignment.reader((topic, partition))
+        assignment = self._assignment
+        reader = self._assignment.reader((topic, partition))
         step = assignment.starting.steps.get(topic)
         if reader is None:
             is_applied = self._source().seek_unassigned(topic, partition, offset)

@@ -1,4 +1,5 @@
 """Cleanup and warnings for clients that the application never closes."""
+
 import atexit
 import sys
 import warnings

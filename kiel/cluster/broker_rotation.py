@@ -1,4 +1,5 @@
 """Sends a repeated request to a different broker, because the previous response did not help."""
+
 import collections
 
 from kiel import clock

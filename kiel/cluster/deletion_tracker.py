@@ -1,4 +1,5 @@
 """Distinguishes deletion from brief absence in metadata, since a broker may be stale or may have just started."""
+
 from kiel import clock
 
 if False:  # Python 2.7 has no typing module.

@@ -1,4 +1,5 @@
 """Combines concurrent topic lookups into shared Metadata requests."""
+
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -20,9 +21,12 @@ class LookupQueue(object):
 
     def __init__(self, request, interval, sleep):
         # type: (Callable[[List[str]], Any], float, Callable[[float], Any]) -> None
-        self._request, self._interval, self._sleep = request, interval, sleep
+        self._request = request
+        self._interval = interval
+        self._sleep = sleep
         # {topic: Future of its lookup}
-        self._queued, self._in_flight = {}, {}  # type: Dict[str, Any], Dict[str, Any]
+        self._queued = {}  # type: Dict[str, Any]
+        self._in_flight = {}  # type: Dict[str, Any]
         self._next_request_at = 0.0
         self.running = futures.resolved(None)
 
@@ -49,7 +53,8 @@ class LookupQueue(object):
             # Even without a pause, the lookups of one event-loop iteration share a request.
             yield self._sleep(pause) if pause > 0 else gen.moment
             self._next_request_at = clock.now() + self._interval
-            self._in_flight, self._queued = self._queued, {}
+            self._in_flight = self._queued
+            self._queued = {}
             try:
                 yield self._request(sorted(self._in_flight))
             except Exception as error:  # The callers raise it.
@@ -62,5 +67,6 @@ class LookupQueue(object):
     def _take_in_flight(self):
         # type: () -> List[Any]
         # On Python 2.7, resolving a Future may run a callback that adds the topic again.
-        lookups, self._in_flight = list(self._in_flight.values()), {}
+        lookups = list(self._in_flight.values())
+        self._in_flight = {}
         return lookups

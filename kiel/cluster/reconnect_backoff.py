@@ -1,4 +1,5 @@
 """Reconnect backoff, errors and logging for unreachable brokers."""
+
 import collections
 
 from kiel import clock, escaping
@@ -25,7 +26,8 @@ class Reachability(object):
         self._delay = delay
         self._reached = set()  # type: Set[Tuple[str, int]]  # the addresses that have worked
         self._failures = collections.Counter()  # type: Counter[int]
-        self._retry_at, self._down_since = {}, {}  # type: Dict[int, float], Dict[int, float]
+        self._retry_at = {}  # type: Dict[int, float]
+        self._down_since = {}  # type: Dict[int, float]
         self._logged = set()  # type: Set[int]
 
     def pause(self, broker_id):
@@ -77,7 +79,9 @@ def _with_hint(broker_id, error, source):
     # type: (int, Any, str) -> BrokerConnectionError
     """Return a copy of `error` that names the source of an address that has never worked."""
     reason = "%s; broker %d's address came from %s; its advertised.listeners must be reachable from here" % (
-        error.reason, broker_id, source,
+        error.reason,
+        broker_id,
+        source,
     )
     return BrokerConnectionError(error.address, error.stage, reason, error.permanent)
 

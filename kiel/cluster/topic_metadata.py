@@ -1,4 +1,5 @@
 """Caches topic metadata, and rejects stale metadata from lagging brokers."""
+
 import collections
 
 from kiel import clock
@@ -45,8 +46,10 @@ class TopicMetadataCache(object):
 
     def __init__(self):
         # type: () -> None
-        self.known, self.errors = {}, {}  # type: Dict[str, Dict[int, Partition]], Dict[str, BrokerError]
-        self.ids, self.current_ids = {}, {}  # type: Dict[str, bytes], Dict[str, bytes]
+        self.known = {}  # type: Dict[str, Dict[int, Partition]]
+        self.errors = {}  # type: Dict[str, BrokerError]
+        self.ids = {}  # type: Dict[str, bytes]
+        self.current_ids = {}  # type: Dict[str, bytes]
         self.names = {}  # type: Dict[bytes, str]
         # The last known partitions, even of a topic that a broker no longer reports.
         self._latest = {}  # type: Dict[str, Dict[int, Partition]]
@@ -77,7 +80,8 @@ class TopicMetadataCache(object):
         if topic.error_code:
             self._record_error(name, errors.exception(topic.error_code, about="topic %s" % name, api=API))
             return
-        has_id, before = topic.topic_id != NO_UUID, self.ids.get(name, NO_UUID)
+        has_id = topic.topic_id != NO_UUID
+        before = self.ids.get(name, NO_UUID)
         is_same = has_id and topic.topic_id == before
         is_other = has_id and before not in (NO_UUID, topic.topic_id)
         if is_other and topic.topic_id in self._replaced.get(name, ()):
@@ -88,7 +92,8 @@ class TopicMetadataCache(object):
         older = [number for number, each in reported.items() if number in latest and _is_older(each, latest[number])]
         regresses = bool(older) or (is_same and any(number not in reported for number in latest))
         if regresses and self._is_confirmed(name, "what was", source, is_alone, LONGEST_LAG if is_same else 0):
-            latest, older = {}, []
+            latest = {}
+            older = []
         elif not regresses:
             self._claims.pop(name, None)
         reported.update((number, latest[number]) for number in older)
@@ -101,15 +106,18 @@ class TopicMetadataCache(object):
             self._replaced[name].discard(topic.topic_id)
         if has_id:
             self.names.pop(before, None)
-            self.ids[name], self.names[topic.topic_id] = topic.topic_id, name
+            self.ids[name] = topic.topic_id
+            self.names[topic.topic_id] = name
         self.current_ids[name] = topic.topic_id
         self.errors.pop(name, None)
-        self.known[name] = self._latest[name] = reported
+        self.known[name] = reported
+        self._latest[name] = reported
 
     def take_recreated(self):
         # type: () -> Set[str]
         """Return the topics whose id has changed since the last call."""
-        recreated, self._recreated = self._recreated, set()
+        recreated = self._recreated
+        self._recreated = set()
         return recreated
 
     def miss(self, name):
@@ -138,7 +146,8 @@ class TopicMetadataCache(object):
         now = clock.now()
         known, by, since = self._claims.get(name, (None, frozenset(), now))
         if known != claim:
-            by, since = frozenset(), now
+            by = frozenset()
+            since = now
         by |= {source}
         if is_alone or (len(by) > 1 and now - since >= seconds):
             self._claims.pop(name, None)

@@ -1,4 +1,5 @@
 """Maps advertised broker addresses to reachable ones, for tunnels and port-forwards."""
+
 from kiel import callbacks, settings
 from kiel.exc import BrokerConnectionError, ConfigurationError, text_of
 

@@ -1,4 +1,5 @@
 """Builds SSL contexts from PEM files or text, and rebuilds them when the files change."""
+
 import contextlib
 import os
 import re
@@ -38,12 +39,16 @@ class CertificateLoader(object):
     def __init__(self, name, options, ask_password):
         # type: (str, Dict[str, Any], Optional[Callable[[], str]]) -> None
         self.renewed = None  # type: Optional[ssl.SSLContext]
-        self._name, self._options, self._ask_password = name, dict(options), ask_password
-        self._texts, self._paths = {}, {}  # type: Dict[str, str], Dict[str, str]
+        self._name = name
+        self._options = dict(options)
+        self._ask_password = ask_password
+        self._texts = {}  # type: Dict[str, str]
+        self._paths = {}  # type: Dict[str, str]
         for key in PEM_OPTIONS:
             if options.get(key) is not None:
                 self._add(key, options[key])
-        self._loaded_state = self._failed_state = None  # type: Optional[List[Any]]
+        self._loaded_state = None  # type: Optional[List[Any]]
+        self._failed_state = None  # type: Optional[List[Any]]
         self._lock = threading.Lock()
 
     def _add(self, key, value):
@@ -79,7 +84,8 @@ class CertificateLoader(object):
             raise ConfigurationError(
                 "%s cannot be used: %s (%s)" % (self._name, error, ", ".join(sorted(sources)) or "no files")
             )
-        self._loaded_state, self._ask_password = state, None
+        self._loaded_state = state
+        self._ask_password = None
         return context
 
     def reload(self):

@@ -1,4 +1,5 @@
 """Diagnoses a peer that closes the connection or does not speak the Kafka protocol."""
+
 import ssl
 
 from kiel.connection import handshake, tls

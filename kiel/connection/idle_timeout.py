@@ -1,4 +1,5 @@
 """Closes an idle connection before a firewall or the broker drops it."""
+
 from kiel import clock
 
 if False:  # Python 2.7 has no typing module.
@@ -10,7 +11,10 @@ class IdleTimeout(object):
 
     def __init__(self, loop, seconds, is_idle, close):
         # type: (Any, float, Callable[[], bool], Callable[[], None]) -> None
-        self._loop, self._seconds, self._is_idle, self._close = loop, seconds, is_idle, close
+        self._loop = loop
+        self._seconds = seconds
+        self._is_idle = is_idle
+        self._close = close
         self._since = clock.now()
         self._timer = None  # type: Any
 

@@ -1,4 +1,5 @@
 """A connection's in-flight and queued requests, and their deadlines."""
+
 import collections
 
 from kiel import clock, constants
@@ -17,7 +18,10 @@ class PendingRequest(object):
 
     def __init__(self, future, deadline, request, version):
         # type: (Any, float, Any, int) -> None
-        self.future, self.deadline, self.request, self.version = future, deadline, request, version
+        self.future = future
+        self.deadline = deadline
+        self.request = request
+        self.version = version
 
 
 class PendingRequests(object):
@@ -34,9 +38,11 @@ class PendingRequests(object):
         # type: (Any, Callable[[PendingRequest], None], Callable[[PendingRequest], None]) -> None
         self.sent = collections.OrderedDict()  # type: Dict[int, PendingRequest]
         self.held = collections.deque()  # type: Deque[PendingRequest]
-        self.held_until = self.unread_until = 0.0
+        self.held_until = 0.0
+        self.unread_until = 0.0
         self.is_reading = False
-        self._on_overdue, self._on_held_up = on_overdue, on_held_up
+        self._on_overdue = on_overdue
+        self._on_held_up = on_held_up
         self._alarm = clock.Alarm(loop, self._check_deadlines)
 
     def __len__(self):

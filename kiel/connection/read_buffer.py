@@ -1,4 +1,5 @@
 """The buffers that responses are read into."""
+
 from kiel.protocol import records
 
 if False:  # Python 2.7 has no typing module.
@@ -27,7 +28,8 @@ class ReadBuffer(object):
     def __init__(self, conversation):
         # type: (Conversation) -> None
         self._conversation = conversation
-        self._chunk = self._buffer = memoryview(bytearray(LARGE_BYTES))
+        self._chunk = memoryview(bytearray(LARGE_BYTES))
+        self._buffer = self._chunk
         self._frame = None  # type: Any
 
     def get_buffer(self):
@@ -57,5 +59,6 @@ class ReadBuffer(object):
             return None
         else:
             data = self._frame.data
-        self._frame, self._buffer = None, self._chunk
+        self._frame = None
+        self._buffer = self._chunk
         return data

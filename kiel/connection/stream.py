@@ -5,6 +5,7 @@ documented ``read_from_fd`` hook to pass received bytes straight to the connecti
 would cost each response an extra event-loop iteration and an extra system call. A write Future would cost each request
 another iteration, so IOStream receives only the bytes that the socket does not accept immediately.
 """
+
 import copy
 import errno
 import ssl
@@ -37,7 +38,9 @@ class BrokerStream(iostream.IOStream):
     def start_reading(self, buffer, on_data, on_close):
         # type: (ReadBuffer, Callable[[bytes], None], Callable[[Exception], None]) -> None
         """Call `on_data` with the bytes that `buffer` reads, and `on_close` once with a StreamClosedError."""
-        self._receive_buffer, self._on_data, self._on_close = buffer, on_data, on_close
+        self._receive_buffer = buffer
+        self._on_data = on_data
+        self._on_close = on_close
         # This read stays pending until the stream closes. It keeps IOStream polling, also while a write is blocked.
         reading = self.read_bytes(1)  # type: Any
         reading.add_done_callback(lambda ended: self._report_close(ended.exception()))
@@ -119,7 +122,8 @@ class BrokerStream(iostream.IOStream):
 
     def _report_close(self, error):
         # type: (Exception) -> None
-        on_close, self._on_close = self._on_close, None
+        on_close = self._on_close
+        self._on_close = None
         if on_close is not None:
             on_close(error)
 
@@ -176,7 +180,8 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
                 raise self._read_error
             return 0
         read = super(TLSBrokerStream, self)._read_into
-        total = count = read(buffer)
+        total = read(buffer)
+        count = total
         # The end of the stream or an error is reported by the next call, after these bytes are delivered.
         try:
             while count and total and _BULK_BYTES <= total < len(buffer):
@@ -185,7 +190,8 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
             self._is_at_end = count == 0
         except EnvironmentError as error:
             if not _would_block(error):
-                self._is_at_end, self._read_error = True, error
+                self._is_at_end = True
+                self._read_error = error
         return total
 
     def _has_unpolled_input(self):

@@ -1,4 +1,5 @@
 """A consumer's assigned partitions and its delivered but unacknowledged batches."""
+
 from kiel import clock
 from kiel.consuming.fetcher import Fetcher
 from kiel.consuming.overrides import Overrides
@@ -62,8 +63,12 @@ class Assignment(object):
     - ``on_topic_recreated`` (topic): the topic was deleted and recreated
     """
 
-    unacked, revoked_unacked, runs = _current("_unacked"), _current("_revoked_unacked"), _current("_runs")
-    acknowledged, taken, uncommitted = _current("_acknowledged"), _current("_taken"), _current("_uncommitted")
+    unacked = _current("_unacked")
+    revoked_unacked = _current("_revoked_unacked")
+    runs = _current("_runs")
+    acknowledged = _current("_acknowledged")
+    taken = _current("_taken")
+    uncommitted = _current("_uncommitted")
 
     def __init__(self, client, tasks):
         # type: (Consumer, Tasks) -> None
@@ -214,9 +219,11 @@ class Assignment(object):
     def mark_delivered(self, topic, unacked, runs):
         # type: (str, Dict[int, Tuple[int, int]], Any) -> None
         """Record a delivered batch in ``unacked`` and ``runs``."""
-        self._unacked[topic], self._runs[topic] = unacked, runs
+        self._unacked[topic] = unacked
+        self._runs[topic] = runs
         self.fetcher.changes += 1
-        now, readers = clock.now(), self.fetcher.readers.get(topic, {})
+        now = clock.now()
+        readers = self.fetcher.readers.get(topic, {})
         for partition in unacked:
             if partition in readers:
                 readers[partition].moved_at = now
@@ -263,8 +270,10 @@ class Assignment(object):
 
         Returns {partition: next offset} for the handled records.
         """
-        runs, held = self.runs.get(topic, ()), self.pop_unacked(topic)
-        left, done = {}, {}  # type: Dict[int, int], Dict[int, int]
+        runs = self.runs.get(topic, ())
+        held = self.pop_unacked(topic)
+        left = {}  # type: Dict[int, int]
+        done = {}  # type: Dict[int, int]
         for partition, offsets in runs:
             if partition in held and handled:
                 done[partition] = held[partition]

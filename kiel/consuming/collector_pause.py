@@ -4,6 +4,7 @@ A batch of JSON records is thousands of live containers. Python collects after e
 the survivors, so a batch would be scanned several times and soon cause a full collection. That took a third of the CPU
 time of ``consume_records()``. One collection per slice lets most records die young.
 """
+
 import gc
 import os
 

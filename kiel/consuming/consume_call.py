@@ -1,4 +1,5 @@
 """The lifecycle of one ``consume()`` call: wait for records, take them, and deliver them unless it is cancelled."""
+
 from kiel import clock, escaping
 from kiel.consuming.delivery import NEXT_ITERATION
 from kiel.consuming.wait_policy import Awaited, WaitPolicy
@@ -32,9 +33,12 @@ class ConsumeCall(object):
 
     def __init__(self, consumer, source, topic, delivery):
         # type: (Consumer, PartitionSource, Optional[str], Delivery) -> None
-        self._consumer, self._source, self._assignment = consumer, source, source.assignment
+        self._consumer = consumer
+        self._source = source
+        self._assignment = source.assignment
         self._fetcher = source.assignment.fetcher
-        self._requested, self.delivery = topic, delivery
+        self._requested = topic
+        self.delivery = delivery
         self._topic = None  # type: Optional[str]  # the topic that it takes records from
         self._future = None  # type: Any
         self._delivered = None  # type: Optional[Dict[int, Tuple[int, int]]]
@@ -44,8 +48,10 @@ class ConsumeCall(object):
         # type: (Any, Start, Optional[Future[Any]], Optional[Until]) -> None
         """Begin the call, which resolves the Handover `future`. `check` is the running ``check_topic``, if any."""
         assignment = self._assignment
-        self._future, self._topic = future, self._requested
-        future.give_back, future.on_cancel = self._redeliver, self.interrupt
+        self._future = future
+        self._topic = self._requested
+        future.give_back = self._redeliver
+        future.on_cancel = self.interrupt
         assignment.calls[self._requested] = self
         previous = assignment.last_for_any if self._requested is None else self._requested
         if previous is not None:
@@ -63,7 +69,10 @@ class ConsumeCall(object):
 
     def _run(self, start, check, until):
         # type: (Start, Optional[Future[Any]], Optional[Until]) -> Iterator[Wait]
-        requested, source, fetcher, delivery = self._requested, self._source, self._fetcher, self.delivery
+        requested = self._requested
+        source = self._source
+        fetcher = self._fetcher
+        delivery = self.delivery
         is_first = requested not in self._assignment.begun
         awaited = Awaited(self._readers, lambda: source.has_assignment) if is_first else None
         wait = WaitPolicy(self._consumer.max_wait_time, awaited)
@@ -132,7 +141,8 @@ class ConsumeCall(object):
             self._acknowledge(self._topic)
             del self._assignment.calls[self._topic]
             self.delivery.clear()
-        topic = self._topic = self._assignment.next_topic()
+        topic = self._assignment.next_topic()
+        self._topic = topic
         if topic is not None:
             self._assignment.calls[topic] = self
             self._acknowledge(topic)
@@ -155,7 +165,8 @@ class ConsumeCall(object):
         """Run until the next wait, and arrange to be called again after it."""
         if self._future is None:
             return
-        wait = error = None
+        wait = None
+        error = None
         self._is_running = True
         try:
             wait = next(self._steps, None)
@@ -197,7 +208,9 @@ class ConsumeCall(object):
     def _finish(self, error):
         # type: (Optional[Exception]) -> None
         # The Future refers to this call. A reference cycle would keep every batch alive until garbage collection.
-        future, self._future, self._steps = self._future, None, iter(())
+        future = self._future
+        self._future = None
+        self._steps = iter(())
         if future is None:
             return
         self._assignment.calls.pop(self._requested)

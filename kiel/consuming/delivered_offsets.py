@@ -4,6 +4,7 @@ A transaction leaves out the batches of other tasks, but only on evidence. Its o
 it may be a worker that a reader task feeds. And the other task must be independent, not a helper that returned the
 batch to its caller. Python 2.7 has neither tasks nor contexts, so requests are not tracked there.
 """
+
 import collections
 import sys
 import weakref
@@ -44,10 +45,13 @@ class Owner(object):
 
     def __init__(self):
         # type: () -> None
-        self.task, self.mark, self.requests = None, _NO_MARK, {}  # type: Any, _Mark, Dict[str, _Request]
+        self.task = None  # type: Any
+        self.mark = _NO_MARK  # type: _Mark
+        self.requests = {}  # type: Dict[str, _Request]
         if _context is not None:
             before, self.requests = _context.get()
-            self.task, self.mark = _current_task(), _Mark(before.series or object(), object())
+            self.task = _current_task()
+            self.mark = _Mark(before.series or object(), object())
             _context.set((self.mark, self.requests))
 
 
@@ -65,21 +69,24 @@ class BatchOwners(object):
         if _context is None or topic is None:
             self._latest.clear()
             return
-        (mark, requests), task = _context.get(), _current_task()
+        (mark, requests) = _context.get()
+        task = _current_task()
         before = requests.get(topic)
         if task is None and before is not None and before.mark is mark and before is self._latest.get(topic):
             # A record iterator repeats its task's request from a callback.
             return
         requests = dict(requests)
-        requests[topic] = self._latest[topic] = _Request(task, mark)
+        requests[topic] = _Request(task, mark)
+        self._latest[topic] = requests[topic]
         _context.set((mark, requests))
 
     def _own(self, owner):
         # type: (Owner) -> Set[str]
         return {
-            topic for topic, request in self._latest.items()
+            topic
+            for topic, request in self._latest.items()
             if request is owner.requests.get(topic) or request.mark is owner.mark
-        }  # fmt: skip
+        }
 
     def foreign(self, owner):
         # type: (Owner) -> Set[str]
@@ -144,7 +151,8 @@ class Uncommitted(object):
 
     def __init__(self):
         # type: () -> None
-        self.first, self.gone = {}, {}  # type: Dict[TP, int], Dict[TP, int]
+        self.first = {}  # type: Dict[TP, int]
+        self.gone = {}  # type: Dict[TP, int]
         self._last = {}  # type: Dict[TP, int]
         self.rewound = set()  # type: Set[str]
         self.owners = BatchOwners()

@@ -4,6 +4,7 @@ A hold keeps a partition before a record whose deserializer is still running, or
 Other partitions continue. A hold is independent of ``pause()`` and of the partitions that a consumer group withholds.
 Seeking, revocation and ``close()`` end it.
 """
+
 import random
 
 from tornado.concurrent import Future
@@ -26,7 +27,9 @@ SLOW_SECONDS = 10.0
 
 # Only a bad record may be skipped, rejected or dead-lettered. An outage holds it. So does a schema that kiel cannot
 # use, which is also raised once the preceding records are delivered.
-BAD_RECORD, OUTAGE, UNUSABLE_SCHEMA = "bad record", "outage", "unusable schema"
+BAD_RECORD = "bad record"
+OUTAGE = "outage"
+UNUSABLE_SCHEMA = "unusable schema"
 
 
 def classify(error):
@@ -42,10 +45,13 @@ class HoldStatus(object):
 
     def __init__(self, holds, tp, offset):
         # type: (Holds, Tuple[str, int], int) -> None
-        self.tp, self.offset = tp, offset
-        self.since, self.attempts = clock.now(), 0
+        self.tp = tp
+        self.offset = offset
+        self.since = clock.now()
+        self.attempts = 0
         self.last_error = None  # type: Optional[str]
-        self._holds, self._is_logged = holds, False
+        self._holds = holds
+        self._is_logged = False
 
     def failed(self, error, deserializer, upcoming):
         # type: (Exception, RecordDeserializer, Iterable[Any]) -> float
@@ -56,7 +62,8 @@ class HoldStatus(object):
         if isinstance(error, NotReady):
             self._holds.tasks.cancel_on_close(list(error.requests) + deserializer.prefetch(upcoming))
             # The registry client retries and logs for all partitions.
-            self.attempts, self.last_error = error.attempts, text_of(error) if error.attempts else None
+            self.attempts = error.attempts
+            self.last_error = text_of(error) if error.attempts else None
             return float(error.after_ms) / 1000.0
         first_ms = self._holds.client.retry_backoff_ms
         delay_ms = backoff.delay(self.attempts, first_ms, max(first_ms, MAX_BACKOFF_MS), random.random())
@@ -67,7 +74,8 @@ class HoldStatus(object):
 
     def warn(self, what):
         # type: (str) -> None
-        (topic, partition), text = self.tp, "%s[%d] is held at offset %d: the deserializer %s"
+        (topic, partition) = self.tp
+        text = "%s[%d] is held at offset %d: the deserializer %s"
         self._is_logged |= self._holds.warnings.warn(topic, text, topic, partition, self.offset, what)
 
     def ended(self):
@@ -80,7 +88,8 @@ class HoldStatus(object):
 def report(statuses):
     # type: (Iterable[HoldStatus]) -> Dict[str, Dict[int, Dict[str, Any]]]
     """Return the ``held`` entry of a consumer's ``health()``."""
-    found, now = {}, clock.now()  # type: Dict[str, Dict[int, Dict[str, Any]]], float
+    found = {}  # type: Dict[str, Dict[int, Dict[str, Any]]]
+    now = clock.now()  # type: float
     for status in statuses:
         found.setdefault(status.tp[0], {})[status.tp[1]] = {
             "offset": status.offset,
@@ -96,7 +105,9 @@ class Holds(object):
 
     def __init__(self, client, tasks, fetcher):
         # type: (Any, Any, Any) -> None
-        self.client, self.tasks, self.fetcher = client, tasks, fetcher
+        self.client = client
+        self.tasks = tasks
+        self.fetcher = fetcher
         self.active = set()  # type: Set[Hold]
         self.bytes_kept = 0
         self.warnings = TopicWarnings(log)
@@ -162,13 +173,16 @@ class Hold(object):
         # type: () -> Tuple[Any, Optional[Exception]]
         """Return (value, None) or (None, error) of the finished attempt."""
         outcome = (None, self._error) if self._running is None else self._running.outcome()
-        self._running = self._error = None
+        self._running = None
+        self._error = None
         return outcome
 
     def wait_briefly(self, seconds):
         # type: (float) -> Future[None]
         """Return a Future of the attempt's end. After `seconds` it resolves anyway, and the partition is held."""
-        loop, pending, wait = self._holds.client.loop, self.pending, Future()  # type: Any, Any, Future[None]
+        loop = self._holds.client.loop  # type: Any
+        pending = self.pending  # type: Any
+        wait = Future()  # type: Future[None]
 
         def move_on():
             # type: () -> None
@@ -199,13 +213,16 @@ class Hold(object):
         self._unblock()
         if self._running is not None:
             self._running.abandon()
-        self.reader.hold = self._running = self._error = None
+        self.reader.hold = None
+        self._running = None
+        self._error = None
         self._holds.active.discard(self)
         self.status.ended()
 
     def _block(self, seconds, callback):
         # type: (float, Callable[[], None]) -> None
-        holds, reader = self._holds, self.reader
+        holds = self._holds
+        reader = self.reader
         self._timer = holds.client.loop.call_later(seconds, callback)
         reader.held = True
         if holds.bytes_kept + reader.buffered > holds.client.prefetch_bytes // 2:
@@ -221,6 +238,7 @@ class Hold(object):
         holds = self._holds
         holds.client.loop.remove_timeout(self._timer)
         holds.bytes_kept -= self._bytes_kept
-        self._timer, self.reader.held = None, False
+        self._timer = None
+        self.reader.held = False
         holds.fetcher.wake()
         holds.fetcher.bells.ring(self.reader.topic)

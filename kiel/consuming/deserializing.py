@@ -1,10 +1,12 @@
 """Calls the application's deserializer and classifies its results and errors."""
+
 import concurrent.futures
 import errno
 import itertools
 import socket
 import sys
 
+import six
 from tornado import gen
 from tornado.concurrent import Future
 from tornado.iostream import StreamClosedError
@@ -40,7 +42,7 @@ _NO_HTTP_RESPONSE = 599
 # While one record waits for its schema, those of this many following records are requested.
 PREFETCH_RECORDS = 256
 
-_PLAIN_TYPES = frozenset((dict, list, tuple, bytes, type(u""), int, float, bool, type(None)))
+_PLAIN_TYPES = frozenset((dict, list, tuple, bytes, six.text_type, int, float, bool, type(None)))
 
 
 def is_transient(error):
@@ -77,7 +79,8 @@ class RecordDeserializer(object):
 
     def __init__(self, deserializer, key_deserializer=None):
         # type: (Any, Any) -> None
-        self.deserializer, self.key_deserializer = deserializer, key_deserializer
+        self.deserializer = deserializer
+        self.key_deserializer = key_deserializer
         self.is_plain = key_deserializer is None and not isinstance(deserializer, Serde)
         self._by_topic = {}  # type: Dict[str, Tuple[Any, Any]]
 
@@ -117,7 +120,8 @@ class RecordDeserializer(object):
     def prefetch(self, upcoming):
         # type: (Iterable[Any]) -> List[Any]
         """Request the schemas of a partition's next raw Records, and return the new Tasks."""
-        records, requests = list(itertools.islice(upcoming, PREFETCH_RECORDS)), []  # type: List[Any], List[Any]
+        records = list(itertools.islice(upcoming, PREFETCH_RECORDS))  # type: List[Any]
+        requests = []  # type: List[Any]
         topic = records[0].topic if records else None
         if isinstance(self.key_deserializer, Serde):
             requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True, topic)

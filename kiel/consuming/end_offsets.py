@@ -1,4 +1,5 @@
 """Looks up the end offsets of partitions that are not being fetched, for lag reporting."""
+
 from tornado import gen
 
 from kiel import clock, futures
@@ -10,7 +11,8 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Iterator  # noqa: F401
 
 # The lookup interval, and how long lookups continue after lag was last requested.
-INTERVAL_SECONDS, KEEP_SECONDS = 1.0, 60.0
+INTERVAL_SECONDS = 1.0
+KEEP_SECONDS = 60.0
 
 # Partitions per request.
 MAX_PARTITIONS = 500
@@ -27,8 +29,11 @@ class EndOffsets(object):
 
     def __init__(self, client, tasks, fetcher):
         # type: (Any, Any, Any) -> None
-        self._client, self._tasks, self._fetcher = client, tasks, fetcher
-        self._wanted_until, self._is_running = float("-inf"), False
+        self._client = client
+        self._tasks = tasks
+        self._fetcher = fetcher
+        self._wanted_until = float("-inf")
+        self._is_running = False
         self._refreshing = None  # type: Any
 
     def keep_refreshing(self):
@@ -92,5 +97,6 @@ class EndOffsets(object):
             return
         for tp, result in found.items():
             if not isinstance(result, KielError) and readers[tp].loop is not None:
-                readers[tp].high_watermark = readers[tp].last_stable_offset = result.offset
+                readers[tp].high_watermark = result.offset
+                readers[tp].last_stable_offset = result.offset
                 readers[tp].end_known_at = requested_at

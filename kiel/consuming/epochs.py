@@ -1,4 +1,5 @@
 """Tracks the leader epochs of consumed records (KIP-320)."""
+
 import collections
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -27,13 +28,15 @@ class Epochs(object):
         # type: () -> None
         self.last = UNKNOWN
         self._after = None  # type: Optional[int]
-        self._runs = self._truncated = ()  # type: Tuple[_Run, ...]
+        self._runs = ()  # type: Tuple[_Run, ...]
+        self._truncated = self._runs  # type: Tuple[_Run, ...]
 
     def advance(self, position, epoch):
         # type: (int, int) -> None
         """Start a new epoch at `position`."""
         self._close(position)
-        self._after, self.last = position, epoch
+        self._after = position
+        self.last = epoch
 
     def move(self, position, to, epoch=None):
         # type: (Optional[int], Optional[int], Optional[int]) -> None
@@ -69,7 +72,8 @@ class Epochs(object):
         """End the current run at `position`."""
         if self._after is None or position is None or position <= self._after:
             return
-        run, runs = _Run(self._after, position, self.last), self._runs
+        run = _Run(self._after, position, self.last)
+        runs = self._runs
         if runs and runs[-1].epoch == run.epoch and runs[-1].after <= run.end and run.after <= runs[-1].end:
             # Merge overlapping or adjacent runs.
             run = _Run(min(runs[-1].after, run.after), max(runs[-1].end, run.end), run.epoch)

@@ -1,4 +1,5 @@
 """Builds the Fetch requests of one BrokerLoop, with or without a fetch session."""
+
 import collections
 
 from kiel.consuming.fetch_session import FetchSession
@@ -26,7 +27,8 @@ DISTANT_SECONDS = 0.005
 MAX_PARTITIONS = 250
 
 # The first Fetch versions with a total response limit (KIP-74) and with sessions (KIP-227)
-BOUNDED, IN_SESSIONS = 3, 7
+BOUNDED = 3
+IN_SESSIONS = 7
 
 # The session id and epoch of a fetch outside of any session
 NO_SESSION = (0, -1)
@@ -47,12 +49,14 @@ class FetchRequests(object):
         # type: (Any, int) -> None
         self.asked = {}  # type: Dict[TP, FetchEntry]
         self.session = FetchSession()
-        self._client, self._broker_id = client, broker_id
+        self._client = client
+        self._broker_id = broker_id
         self._pending_changes = collections.OrderedDict()  # type: OrderedDict[TP, Optional[PartitionReader]]
         self.are_more = False
         self._turn = 0
         # {topic id: name} for the session, and for the last sessionless request
-        self._names, self._names_outside = {}, {}  # type: Dict[bytes, str], Dict[bytes, str]
+        self._names = {}  # type: Dict[bytes, str]
+        self._names_outside = {}  # type: Dict[bytes, str]
 
     def changed(self, reader, is_ready):
         # type: (PartitionReader, bool) -> None
@@ -62,13 +66,14 @@ class FetchRequests(object):
     def over(self):
         # type: () -> Dict[TP, FetchEntry]
         """End the request in flight and return the partitions that it covered."""
-        asked, self.asked = self.asked, {}
+        asked = self.asked
+        self.asked = {}
         return asked
 
     def name_of(self, topic_id):
         # type: (bytes) -> str
         """Return the name of a topic that was requested by id, or an empty string."""
-        return self._names_outside.get(topic_id) or self._names.get(topic_id, u"")
+        return self._names_outside.get(topic_id) or self._names.get(topic_id, "")
 
     def next(self, readers, is_complete, any_full, free):
         # type: (Collection[PartitionReader], bool, bool, int) -> FetchRequest
@@ -77,16 +82,23 @@ class FetchRequests(object):
         `is_complete`: these are all the fetchable readers. `any_full`: others are waiting for buffer space. `free`:
         the total free buffer space in bytes.
         """
-        client, session = self._client, self.session
+        client = self._client
+        session = self.session
         forgotten = {}  # type: Dict[TP, FetchEntry]
         self._names_outside = {}
         if is_complete and self._has_sessions():
             listed, forgotten = self._session_changes(readers)
-            self.asked, names = session.wishes, self._names
-            (session_id, epoch), has_topic_ids = (session.id, session.epoch), session.has_topic_ids
+            self.asked = session.wishes
+            names = self._names
+            session_id = session.id
+            epoch = session.epoch
+            has_topic_ids = session.has_topic_ids
         else:
-            listed = self.asked = self._entries(readers)
-            (session_id, epoch), has_topic_ids, names = NO_SESSION, _have_topic_ids(listed), self._names_outside
+            listed = self._entries(readers)
+            self.asked = listed
+            (session_id, epoch) = NO_SESSION
+            has_topic_ids = _have_topic_ids(listed)
+            names = self._names_outside
         most = max(client.max_bytes, self._response_bytes())
         request = FetchRequest(
             max_wait_ms=0 if any_full or not is_complete else self._wait_ms(len(readers)),
@@ -197,7 +209,8 @@ class FetchRequests(object):
 
         Before Kafka 0.10.1 (Fetch 3), this is the only limit on a response, and larger batches are truncated.
         """
-        cluster, most = self._client.cluster, self._client.max_bytes
+        cluster = self._client.cluster
+        most = self._client.max_bytes
         own = cluster.api_versions(self._broker_id, FetchRequest.key)
         supported = own[1] if own else cluster.spoken_by_all(FetchRequest.key)
         return most if supported is None or supported >= BOUNDED else min(most, max(most, RESPONSE_BYTES) // count)

@@ -10,6 +10,7 @@ the first record with a timestamp after the consumer started.
 - Without timestamp lookups (before Kafka 0.10.1, or with an older message format), the partition starts at the
   beginning: an application can skip old records but cannot recover lost ones.
 """
+
 import functools
 import time
 

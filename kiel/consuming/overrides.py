@@ -1,4 +1,5 @@
 """Calls a subclass's overrides of the consumer's steps, and reports the customizations that kiel cannot honour."""
+
 import functools
 
 from tornado import gen
@@ -36,7 +37,8 @@ class Overrides(object):
 
     def __init__(self, consumer, tasks):
         # type: (Consumer, Tasks) -> None
-        self._consumer, self._tasks = consumer, tasks
+        self._consumer = consumer
+        self._tasks = tasks
         self.warnings = TopicWarnings(log)
         self._warned = set()  # type: Set[str]
 
@@ -71,7 +73,8 @@ class Overrides(object):
         """Await what a step returned. One that hangs does not block close(), which cancels a native coroutine."""
         if not callbacks.is_awaitable(callbacks.refuse_generator(name, result)):
             raise gen.Return(result)
-        running, began = RunningCallback(result, self._tasks), clock.now()
+        running = RunningCallback(result, self._tasks)
+        began = clock.now()
         while not running.future.done():
             if self._tasks.has_closed:
                 running.abandon()

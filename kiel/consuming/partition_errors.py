@@ -2,6 +2,7 @@
 
 The error table applies, except for two codes that mean something different to a producer.
 """
+
 from kiel.exc import BrokerConnectionError, BrokerError
 from kiel.protocol import errors
 

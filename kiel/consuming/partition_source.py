@@ -1,4 +1,5 @@
 """The interface through which a consume call reaches the consumer group, or whatever else assigns the partitions."""
+
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Dict, List, Optional  # noqa: F401
 

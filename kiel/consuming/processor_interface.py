@@ -1,4 +1,5 @@
 """The interface through which ``process()`` drives a consumer without changing its settings."""
+
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Set, Tuple  # noqa: F401
 

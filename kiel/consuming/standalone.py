@@ -1,4 +1,5 @@
 """The partitions of a consumer without a group: those that its ``allocation`` lists, for the topics it consumes."""
+
 import six
 from tornado import gen
 
@@ -37,7 +38,9 @@ class Standalone(PartitionSource):
     def __init__(self, consumer, tasks, assignment):
         # type: (Consumer, Tasks, Assignment) -> None
         super(Standalone, self).__init__(assignment)
-        self._consumer, self._tasks, self._fetcher = consumer, tasks, assignment.fetcher
+        self._consumer = consumer
+        self._tasks = tasks
+        self._fetcher = assignment.fetcher
         self.since = {}  # type: Dict[str, Optional[int]]
         self.step_since = {}  # type: Dict[str, int]
         self._requested = set()  # type: Set[str]
@@ -69,7 +72,8 @@ class Standalone(PartitionSource):
     def allocation(self):
         # type: () -> Dict[str, List[int]]
         # Partitions stay while their topic is briefly missing from the metadata.
-        found, cluster = self.assignment.partitions(), self._consumer.cluster
+        found = self.assignment.partitions()
+        cluster = self._consumer.cluster
         for topic in self._requested:
             if topic in cluster.topics:
                 found[topic] = self.choose(topic, set(cluster.topics[topic]).union(found.get(topic, ())))
@@ -193,7 +197,8 @@ class Standalone(PartitionSource):
     def _begin(self, topic, start, deadline):
         # type: (str, Start, float) -> Any
         """Make one attempt to start a topic."""
-        refused_until, starting = self._refused_until.get(topic, 0.0), self.assignment.starting
+        refused_until = self._refused_until.get(topic, 0.0)
+        starting = self.assignment.starting
         if clock.now() < refused_until:
             yield self._tasks.sleep_unless_closing(min(refused_until, deadline) - clock.now())
             if deadline < refused_until:

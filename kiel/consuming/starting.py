@@ -1,4 +1,5 @@
 """Holds newly assigned partitions until the consumer's ``determine_offsets`` has chosen their positions."""
+
 import functools
 import itertools
 
@@ -32,7 +33,9 @@ class StartingPartitions(object):
 
     def __init__(self, consumer, tasks, assignment):
         # type: (Consumer, Tasks, Assignment) -> None
-        self._consumer, self._tasks, self._assignment = consumer, tasks, assignment
+        self._consumer = consumer
+        self._tasks = tasks
+        self._assignment = assignment
         self.steps = {}  # type: Dict[str, Set[PartitionReader]]
         self.running_commit = None  # type: Any
         self._queued = {}  # type: Dict[str, Set[PartitionReader]]
@@ -102,7 +105,8 @@ class StartingPartitions(object):
     @gen.coroutine
     def _attempt(self, topic, start, then):
         # type: (str, Start, Callable[[List[PartitionReader]], None]) -> Any
-        readers = self.steps[topic] = set(self.live(self._queued.pop(topic, ())))
+        readers = set(self.live(self._queued.pop(topic, ())))
+        self.steps[topic] = readers
         try:
             if self.running_commit is not None:
                 yield self.running_commit

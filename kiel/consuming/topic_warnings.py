@@ -1,4 +1,5 @@
 """Rate-limits a warning that could otherwise be logged for every record."""
+
 from kiel import clock
 
 if False:  # for type checkers alone: Python 2.7 has no such module
@@ -12,7 +13,8 @@ class TopicWarnings(object):
 
     def __init__(self, log, now=clock.now):
         # type: (Any, Callable[[], float]) -> None
-        self._log, self._now = log, now
+        self._log = log
+        self._now = now
         self._topics = {}  # type: Dict[str, Tuple[float, int]]  # {topic: (quiet until, warnings suppressed)}
 
     def warn(self, topic, message, *args):

@@ -1,4 +1,5 @@
 """Ends a call, and bounds what it delivers, by the positions of its topic's partitions."""
+
 from kiel import escaping, futures
 from kiel.exc import UsageError
 
@@ -43,7 +44,9 @@ class UntilOffsets(Until):
 
     def __init__(self, consumer, topic, ends):
         # type: (Any, str, Optional[Dict[int, int]]) -> None
-        self._consumer, self._topic, self._ends = consumer, topic, ends
+        self._consumer = consumer
+        self._topic = topic
+        self._ends = ends
         self._lookup = None  # type: Any
         self._pending = []  # type: List[int]
 

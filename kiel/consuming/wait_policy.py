@@ -1,4 +1,5 @@
 """How long a call waits for records."""
+
 import collections
 
 from kiel import clock
@@ -16,7 +17,8 @@ FETCH_SECONDS = 1.0
 POLL_SECONDS = 0.05
 
 # What the first call for a topic may be waiting for
-POSITIONS, FETCHES = "positions", "fetches"
+POSITIONS = "positions"
+FETCHES = "fetches"
 
 # The maximum number of readers examined per check.
 MAX_READERS_PER_CHECK = 1000
@@ -30,7 +32,8 @@ class WaitPolicy(object):
 
     def __init__(self, max_wait_ms, awaits=None):
         # type: (float, Optional[Callable[[], Optional[str]]]) -> None
-        self._seconds, self._awaits = max_wait_ms / 1000.0, awaits
+        self._seconds = max_wait_ms / 1000.0
+        self._awaits = awaits
         self._began = clock.now()
         self._latest = self._began + FIRST_SECONDS
 
@@ -48,7 +51,8 @@ class WaitPolicy(object):
     def remaining(self):
         # type: () -> float
         """Return the seconds until the next check, or 0 if the call has timed out."""
-        now, awaited = clock.now(), self._awaits() if self._awaits is not None else None
+        now = clock.now()
+        awaited = self._awaits() if self._awaits is not None else None
         if awaited == POSITIONS and now < self._latest:
             self._began = now
             return min(POLL_SECONDS, self._seconds)
@@ -68,8 +72,10 @@ class Awaited(object):
 
     def __init__(self, readers, has_assignment=lambda: True):
         # type: (Callable[[], Iterable[Any]], Callable[[], bool]) -> None
-        self._readers, self._has_assignment = readers, has_assignment
-        self._unpositioned, self._unfetched = None, collections.deque()  # type: Optional[Deque[Any]], Deque[Any]
+        self._readers = readers
+        self._has_assignment = has_assignment
+        self._unpositioned = None  # type: Optional[Deque[Any]]
+        self._unfetched = collections.deque()  # type: Deque[Any]
 
     def __call__(self):
         # type: () -> Optional[str]
@@ -77,7 +83,8 @@ class Awaited(object):
             self._unpositioned = None
             return POSITIONS
         if self._unpositioned is None:
-            self._unpositioned, self._unfetched = collections.deque(self._readers()), collections.deque()
+            self._unpositioned = collections.deque(self._readers())
+            self._unfetched = collections.deque()
         for _ in range(MAX_READERS_PER_CHECK):
             if self._unpositioned:
                 if self._unpositioned[0].awaits == POSITIONS:

@@ -1,4 +1,5 @@
 """Wakes the call that waits for a topic's state to change."""
+
 from tornado.ioloop import IOLoop
 
 from kiel import clock
@@ -15,7 +16,8 @@ class TopicWakeups(object):
     def __init__(self):
         # type: () -> None
         self._callbacks = {}  # type: Dict[Topic, Tuple[float, Callable[[], None]]]
-        self._loop = self._alarm = None  # type: Any
+        self._loop = None  # type: Any
+        self._alarm = None  # type: Any
 
     def set_callback(self, topic, seconds, callback):
         # type: (Topic, float, Callable[[], None]) -> None

@@ -1,4 +1,5 @@
 """Drives a membership state machine: queues its events, runs its timer, and sends its requests to the coordinator."""
+
 import collections
 import random
 
@@ -25,10 +26,11 @@ LANE = "group"
 # A timer this late means that the event loop was blocked, and that responses may be unread.
 BLOCKED_SECONDS = 0.25
 # The number of event-loop iterations that bring a response from the socket to the state machine
-MOST_ITERATIONS, LEAST_ITERATIONS = 30, 3
+MOST_ITERATIONS = 30
+LEAST_ITERATIONS = 3
 
 # The longest timeout that a request can carry
-MOST_MS = 2 ** 31 - 1
+MOST_MS = 2**31 - 1
 
 
 def machine_settings(group, cooperative):
@@ -70,7 +72,10 @@ class BrokerMember(Member):
 
     def __init__(self, group, machine):
         # type: (Any, Any) -> None
-        self._group, self._client, self._tasks, self.machine = group, group.client, group.tasks, machine
+        self._group = group
+        self._client = group.client
+        self._tasks = group.tasks
+        self.machine = machine
         self._session_timeout_ms = int(round(1000 * machine.settings.session_timeout))
         # The timeout for a request that the coordinator answers immediately
         self._answer_ms = min(
@@ -80,9 +85,11 @@ class BrokerMember(Member):
         self._changed = futures.Bell()
         self._inbox = collections.deque()  # type: Deque[Any]
         self._is_handling = False
-        self._catching_up = self._timer = None  # type: Any
+        self._catching_up = None  # type: Any
+        self._timer = None  # type: Any
         # When the timer fires, and from when on that would be too late
-        self._tick_at = self._late_at = float("inf")
+        self._tick_at = float("inf")
+        self._late_at = self._tick_at
         self._postponed = []  # type: List[Any]
         self._in_flight = {}  # type: Dict[int, int]  # {attempt: broker id}
         self._asked = {}  # type: Dict[int, Any]  # {id(request): action}
@@ -149,7 +156,8 @@ class BrokerMember(Member):
 
     def health(self):
         # type: () -> Dict[str, Any]
-        machine, answered_at = self.machine, self._answered_at()
+        machine = self.machine
+        answered_at = self._answered_at()
         return {
             "state": machine.state,
             "group_protocol": self.group_protocol,
@@ -263,7 +271,8 @@ class BrokerMember(Member):
     def _set_timer(self):
         # type: () -> None
         self._stop_timer()
-        deadline, session_ends = self.machine.deadline, self.machine.session_ends
+        deadline = self.machine.deadline
+        session_ends = self.machine.session_ends
         self._tick_at = float("inf") if deadline is None else deadline
         self._late_at = min(self._tick_at + BLOCKED_SECONDS, float("inf") if session_ends is None else session_ends)
         if deadline is not None and self._catching_up is None and not self._client.cluster.stopped:
@@ -285,7 +294,8 @@ class BrokerMember(Member):
                 # Iterations are slow, and the next heartbeat is due.
                 break
         self._catching_up = None
-        postponed, self._postponed = self._postponed, []
+        postponed = self._postponed
+        self._postponed = []
         for event in [events.Tick()] + postponed:
             self.post(event)
 

@@ -2,6 +2,7 @@
 
 `group` is the group id, `instance` the group_instance_id or None, and `action` one of kiel.groups.actions.
 """
+
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
@@ -13,7 +14,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     from kiel.groups.actions import SendHeartbeat, SendJoin, SendLeave, SendSync  # noqa: F401
 
-PROTOCOL_TYPE = u"consumer"
+PROTOCOL_TYPE = "consumer"
 
 
 def join(group, instance, action, protocols, session_timeout_ms, rebalance_timeout_ms):
@@ -57,7 +58,7 @@ def heartbeat(group, instance, action):
 def leave(group, instance, action):
     # type: (str, Optional[str], SendLeave) -> LeaveGroupRequest
     member = MemberIdentity(
-        member_id=action.member_id, group_instance_id=instance, reason=u"the consumer is leaving the group"
+        member_id=action.member_id, group_instance_id=instance, reason="the consumer is leaving the group"
     )
     return LeaveGroupRequest(group_id=group, members=[member])
 

@@ -1,4 +1,5 @@
 """Makes automatic commits through a subclass's ``commit_offsets``."""
+
 from tornado import gen, locks
 from tornado.concurrent import Future
 
@@ -26,8 +27,11 @@ class CommitStep(object):
 
     def __init__(self, group, commits):
         # type: (GroupContext, Commits) -> None
-        self._group, self._commits, self._overrides = group, commits, group.assignment.overrides
-        self.lock, self._is_calling = locks.Lock(), False
+        self._group = group
+        self._commits = commits
+        self._overrides = group.assignment.overrides
+        self.lock = locks.Lock()
+        self._is_calling = False
 
     @property
     def is_running(self):
@@ -48,7 +52,8 @@ class CommitStep(object):
 
     def _call(self, running):
         # type: (Any) -> Any
-        token, self._is_calling = _run and _run.set(running), True
+        token = _run and _run.set(running)
+        self._is_calling = True
         try:
             return self._overrides.call("commit_offsets")
         finally:
@@ -89,8 +94,10 @@ class CommitStep(object):
     def positions(self):
         # type: () -> Dict[str, Dict[int, int]]
         """Return {topic: {partition: offset of the first unacknowledged record}}, for an override that stores them."""
-        assignment, found = self._group.assignment, {}  # type: Any, Dict[str, Dict[int, int]]
-        acknowledged, offsets = assignment.acknowledged, self.offsets()
+        assignment = self._group.assignment  # type: Any
+        found = {}  # type: Dict[str, Dict[int, int]]
+        acknowledged = assignment.acknowledged
+        offsets = self.offsets()
         for topic, held in assignment.fetcher.readers.items():
             found[topic] = {}
             for partition, reader in held.items():

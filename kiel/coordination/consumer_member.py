@@ -1,4 +1,5 @@
 """A member of a consumer group that uses the consumer protocol (KIP-848)."""
+
 from kiel.coordination.broker_member import machine_settings, rebalance_timeout_ms
 from kiel.coordination.heartbeat_member import HeartbeatMember
 from kiel.exc import BrokerError, UnsupportedVersionError

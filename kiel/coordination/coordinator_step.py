@@ -1,4 +1,5 @@
 """Includes a subclass's ``determine_coordinator`` in a member's coordinator lookups."""
+
 import functools
 
 import six
@@ -22,7 +23,8 @@ class CoordinatorStep(object):
 
     def __init__(self, group):
         # type: (GroupContext) -> None
-        self._group, self._overrides = group, group.assignment.overrides
+        self._group = group
+        self._overrides = group.assignment.overrides
         self._is_running = False
         self._choice = None  # type: Any  # while a lookup waits for the override, the Future of its broker id
 
@@ -32,7 +34,8 @@ class CoordinatorStep(object):
         """Like ``coordinator.find``."""
         if self._overrides.has("determine_coordinator") and not self._is_running:
             self._is_running = True
-            choice = self._choice = self._group.tasks.sleep_unless_closed(timeout_ms / 1000.0)
+            choice = self._group.tasks.sleep_unless_closed(timeout_ms / 1000.0)
+            self._choice = choice
             # The member must finish the transition that asked for this lookup first.
             yield gen.moment
             step = self._overrides.call("determine_coordinator")
@@ -45,7 +48,8 @@ class CoordinatorStep(object):
 
     def _ended(self, choice, step):
         # type: (Any, Any) -> None
-        self._is_running, error = False, step.exception()
+        self._is_running = False
+        error = step.exception()
         futures.resolve(choice, step.result() if error is None else None)
         if error is not None and not self._group.client.closing:
             self._overrides.warn("determine_coordinator", "group %s" % self._group.name, error)
@@ -79,7 +83,8 @@ class CoordinatorStep(object):
 
     def _use(self, broker_id):
         # type: (Optional[int]) -> bool
-        member, is_awaited = self._group.member, self._choice is not None and not self._choice.done()
+        member = self._group.member
+        is_awaited = self._choice is not None and not self._choice.done()
         if is_awaited and broker_id is not None:
             futures.resolve(self._choice, broker_id)
         return (broker_id is None if member is None else member.set_coordinator(broker_id)) or is_awaited

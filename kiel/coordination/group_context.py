@@ -1,4 +1,5 @@
 """Connects the components of a consumer group member, and queues their errors for the application."""
+
 import six
 from tornado import gen
 
@@ -40,14 +41,20 @@ class GroupContext(PartitionSource):
     def __init__(self, client, tasks, assignment, subscription):
         # type: (GroupMember, Tasks, Assignment, Subscription) -> None
         super(GroupContext, self).__init__(assignment)
-        self.client, self.tasks, self.subscription = client, tasks, subscription
+        self.client = client
+        self.tasks = tasks
+        self.subscription = subscription
         self.name = client.group_name
         # None until the consumer is connected.
-        self.member = self.offsets = self.ownership = self.polling = None  # type: Any
+        self.member = None  # type: Any
+        self.offsets = None  # type: Any
+        self.ownership = None  # type: Any
+        self.polling = None  # type: Any
         self.stranded_retries = StrandedRetries(self)
         self.coordinator = CoordinatorStep(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
-        self._errors, self._idle_check = ErrorPacing(), IdleCheck(self)
+        self._errors = ErrorPacing()
+        self._idle_check = IdleCheck(self)
         self._refusals_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
         assignment.on_acknowledged.append(self._commit_acknowledged)
 
@@ -55,7 +62,8 @@ class GroupContext(PartitionSource):
         # type: (Member, float, float, bool) -> None
         """Create the components. See Ownership for `callback_seconds` and `commit_seconds`."""
         client = self.client
-        self.member, member.look_up = member, self.coordinator.find
+        self.member = member
+        member.look_up = self.coordinator.find
         self.offsets = GroupOffsets(self, keeps_offsets_in_zookeeper)
         self.ownership = Ownership(self, callback_seconds, commit_seconds)
         self.polling = Polling(
@@ -77,7 +85,8 @@ class GroupContext(PartitionSource):
         # type: (Any) -> None
         """Replace a member that owns no partitions with one of another group protocol, and start it."""
         self.member.stop()
-        self.member, member.look_up = member, self.coordinator.find
+        self.member = member
+        member.look_up = self.coordinator.find
         member.start()
         if self.polling.is_here:
             member.poll_started()
@@ -272,12 +281,12 @@ class GroupContext(PartitionSource):
 
         A topic with readers is left out, because these report their own errors.
         """
-        readers, now = self.assignment.fetcher.readers, clock.now()
+        readers = self.assignment.fetcher.readers
+        now = clock.now()
         unread = [topic for topic in self.client.cluster.topic_errors if not readers.get(topic)]
         refusals = {topic: self.refusal(topic) for topic in unread if topic in self.subscription.topics}
-        raised = self._refusals_raised = {
-            topic: when for topic, when in self._refusals_raised.items() if refusals.get(topic) is not None
-        }
+        raised = {topic: when for topic, when in self._refusals_raised.items() if refusals.get(topic) is not None}
+        self._refusals_raised = raised
         for topic, error in sorted(refusals.items()):
             if error is not None and (topic not in raised or now >= raised[topic] + seconds):
                 raised[topic] = now

@@ -2,6 +2,7 @@
 
 Such a handler expects the layout of version 0, and returns flags instead of calling the inherited handler.
 """
+
 from tornado import gen
 
 from kiel.exc import KielError
@@ -18,7 +19,8 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 def call(group, name, default, response):
     # type: (GroupContext, str, Callable[[Any, Any], Any], Any) -> Any
     """Call the override `name`. Unless it returns what `default` would, `default` reads the response afterwards."""
-    overrides, result = group.assignment.overrides, None
+    overrides = group.assignment.overrides
+    result = None
     _fill_original_fields(response, group.name)
     try:
         result = yield overrides.call(name, response)
@@ -33,8 +35,10 @@ def _fill_original_fields(response, group_name):
         response.named_topics()
     elif response.api == "group_coordinator":
         found = response.coordinator(group_name)
-        response.error_code, response.node_id = found.error_code, found.node_id
-        response.host, response.port = found.host, found.port
+        response.error_code = found.error_code
+        response.node_id = found.node_id
+        response.host = found.host
+        response.port = found.port
     else:
         found = response.group(group_name)
         # Version 0 reports the group's error for each partition.

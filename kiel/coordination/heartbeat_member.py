@@ -1,4 +1,5 @@
 """Drives the heartbeat state machine, for consumer groups (KIP-848) and share groups (KIP-932)."""
+
 import base64
 import uuid
 
@@ -18,7 +19,8 @@ if False:  # Python 2.7 has no typing module.
 
 log = escaping.logger(__name__)
 
-LEAVE_EPOCH, STATIC_LEAVE_EPOCH = -1, -2
+LEAVE_EPOCH = -1
+STATIC_LEAVE_EPOCH = -2
 
 # The number of metadata refreshes after which an unknown topic id is logged
 WARN_AFTER_REFRESHES = 10
@@ -85,7 +87,8 @@ class HeartbeatMember(BrokerMember):
         elif isinstance(action, actions.SendLeave):
             self.post(events.Left(action.attempt))
         else:
-            assignment, interval = response.assignment, response.heartbeat_interval_ms / 1000.0
+            assignment = response.assignment
+            interval = response.heartbeat_interval_ms / 1000.0
             if assignment is not None:
                 assignment = {each.topic_id: frozenset(each.partitions) for each in assignment.topic_partitions}
             self.post(events.GroupHeartbeatAnswered(action.attempt, response.member_epoch, interval, assignment))
@@ -95,7 +98,8 @@ class HeartbeatMember(BrokerMember):
     def _describe_denied_topics(self):
         # type: () -> str
         """The coordinator does not say which topic it denied. Name those that metadata reports, or all candidates."""
-        topics, topic_errors = self._group.subscription.topics, self._client.cluster.topic_errors
+        topics = self._group.subscription.topics
+        topic_errors = self._client.cluster.topic_errors
         denied = [topic for topic in topics if isinstance(topic_errors.get(topic), AuthorizationError)] or topics
         return "topic " + " or ".join(denied[:MAX_NAMED_TOPICS] + ["another"] * (len(denied) > MAX_NAMED_TOPICS))
 
@@ -103,7 +107,8 @@ class HeartbeatMember(BrokerMember):
     def _resolve_topics(self):
         # type: () -> Any
         """Refresh metadata until every assigned topic id has a name."""
-        self._is_resolving, attempt = True, 0
+        self._is_resolving = True
+        attempt = 0
         try:
             while self.machine.unresolved and not self._client.closing:
                 if attempt == WARN_AFTER_REFRESHES:

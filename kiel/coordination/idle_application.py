@@ -1,4 +1,5 @@
 """Lets a rebalance proceed without an application that has nothing unfinished, and logs a wait for one that has."""
+
 import logging
 
 from kiel import clock, escaping
@@ -21,14 +22,16 @@ class IdleCheck(object):
         # type: (GroupContext) -> None
         self._group = group
         self._timer = None  # type: Any
-        self._since, self._level = 0.0, logging.NOTSET
+        self._since = 0.0
+        self._level = logging.NOTSET
 
     def follow(self, is_awaited):
         # type: (bool) -> None
         """Start or stop the checks."""
         loop = self._group.client.loop
         if is_awaited and self._timer is None:
-            self._since, self._level = clock.now(), logging.NOTSET
+            self._since = clock.now()
+            self._level = logging.NOTSET
             self._timer = loop.call_later(GRACE_SECONDS, self._check)
         elif not is_awaited and self._timer is not None:
             loop.remove_timeout(self._timer)
@@ -36,7 +39,8 @@ class IdleCheck(object):
 
     def _check(self):
         # type: () -> None
-        group, work = self._group, self._unfinished()
+        group = self._group
+        work = self._unfinished()
         self._timer = group.client.loop.call_later(GRACE_SECONDS, self._check)
         if work is None:
             group.member.application_idle()

@@ -1,4 +1,5 @@
 """The group leader's duties: run the assignor, and detect metadata changes that require a rebalance."""
+
 from tornado import gen
 
 from kiel import futures
@@ -23,7 +24,9 @@ class Leader(object):
 
     def __init__(self, group, protocols):
         # type: (Any, Dict[str, CheckedAssignor]) -> None
-        self._client, self._tasks, self._protocols = group.client, group.tasks, protocols
+        self._client = group.client
+        self._tasks = group.tasks
+        self._protocols = protocols
         self._partitions = {}  # type: Dict[str, List[int]]  # {topic: partitions} that the assignment is based on
         self._deletions = DeletionTracker()  # of these topics
 

@@ -4,6 +4,7 @@ Committed offsets expire after ``offsets.retention.minutes``. Since Kafka 2.1, t
 members known to Kafka. On older brokers, or with membership in ZooKeeper, an idle partition loses its committed offset
 even while it is assigned.
 """
+
 import collections
 import itertools
 
@@ -48,7 +49,8 @@ class RefreshSchedule(object):
         before = self._unsure.pop(tp, None) or self._known.pop(tp, None)
         offsets = {offset}
         if before is not None and not is_certain:
-            now, offsets = before.since, before.offsets | offsets
+            now = before.since
+            offsets = before.offsets | offsets
         kept = self._known if is_certain and now is not None else self._unsure
         kept[tp] = _Known(now, offsets)
 
@@ -95,7 +97,10 @@ class OffsetRefresher(object):
 
     def __init__(self, client, tasks, group_offsets, seconds):
         # type: (Any, Any, Any, float) -> None
-        self._client, self._tasks, self._group_offsets, self._seconds = client, tasks, group_offsets, seconds
+        self._client = client
+        self._tasks = tasks
+        self._group_offsets = group_offsets
+        self._seconds = seconds
         self._due = RefreshSchedule(seconds)
         self._logged = set()  # type: Set[str]
 
@@ -133,9 +138,7 @@ class OffsetRefresher(object):
             self._due.forget(tp)
         if not held:
             return
-        results = yield self._group_offsets.commit_again(
-            held, lambda tp, found: self._due.is_same(tp, found.offset)
-        )
+        results = yield self._group_offsets.commit_again(held, lambda tp, found: self._due.is_same(tp, found.offset))
         for tp, result in results.items():
             if result is False:
                 # The offset was changed externally or removed. Leave it alone until this member commits again.
@@ -151,6 +154,7 @@ class OffsetRefresher(object):
         for text in sorted(texts - self._logged):
             log.warning(
                 "group %s: cannot refresh a committed offset, so it may expire (offsets.retention.minutes): %s",
-                self._client.group_name, text,
+                self._client.group_name,
+                text,
             )
         self._logged = texts

@@ -3,6 +3,7 @@
 Their source offsets are committed, so ``consume()`` never delivers them. The check costs no request unless
 ``process()`` made the last commit of an assigned partition.
 """
+
 import re
 
 from tornado import gen
@@ -44,7 +45,8 @@ class StrandedRetries(object):
 
     def __init__(self, group):
         # type: (Any) -> None
-        self._group, self._is_checked = group, False
+        self._group = group
+        self._is_checked = False
 
     def note_commit(self, metadata):
         # type: (Optional[str]) -> None
@@ -56,7 +58,8 @@ class StrandedRetries(object):
     @gen.coroutine
     def _check(self):
         # type: () -> Any
-        group, attempt = self._group, 0
+        group = self._group
+        attempt = 0
         while not group.client.closing:
             try:
                 lags = yield self._lags()

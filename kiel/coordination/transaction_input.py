@@ -1,4 +1,5 @@
 """A consumer's part in a transaction: its offsets commit with the transaction, or its records are redelivered."""
+
 from kiel import escaping
 from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
@@ -29,15 +30,20 @@ class TransactionInput(object):
     def __init__(self, group, needed=()):
         # type: (Any, Collection[TP]) -> None
         self.group_name = group.name
-        self._group, self._consumer, self._assignment = group, group.client, group.assignment
+        self._group = group
+        self._consumer = group.client
+        self._assignment = group.assignment
         self.sent = {}  # type: Dict[TP, int]
         self._needed = needed
-        self._number, self._tenures = None, {}  # type: Optional[int], Dict[TP, int]
+        self._number = None  # type: Optional[int]
+        self._tenures = {}  # type: Dict[TP, int]
         self._generation = None  # type: Any
         self._asked = set()  # type: Set[TP]
         self._taken = None  # type: Optional[DeliveredOffsets]
-        self._owner, self._topics = None, None  # type: Optional[Owner], Optional[Collection[str]]
-        self._is_late, self._rewound = False, set()  # type: bool, Set[str]
+        self._owner = None  # type: Optional[Owner]
+        self._topics = None  # type: Optional[Collection[str]]
+        self._is_late = False  # type: bool
+        self._rewound = set()  # type: Set[str]
         # The topics whose batches the transaction has claimed; no more are added once it is sealed
         self._claimed = set()  # type: Set[str]
         self._is_sealed = False
@@ -45,7 +51,8 @@ class TransactionInput(object):
     def limit(self, owner, topics):
         # type: (Optional[Owner], Optional[Collection[str]]) -> None
         """Cover only `topics` or, if that is None, all topics except those that other tasks than `owner` consume."""
-        self._owner, self._topics = owner, topics
+        self._owner = owner
+        self._topics = topics
 
     def _covered(self, topics):
         # type: (Collection[str]) -> Set[str]
@@ -94,9 +101,12 @@ class TransactionInput(object):
         if self._assignment.taken is not None:
             text = "group %s: the consumer is already in another transaction; commit or abort that one first"
             raise UsageError(text % self.group_name)
-        taken, uncommitted = DeliveredOffsets(), self._assignment.uncommitted
-        self._taken = self._assignment.taken = taken
-        self._is_late, self._rewound = is_late, set(uncommitted.rewound)
+        taken = DeliveredOffsets()
+        uncommitted = self._assignment.uncommitted
+        self._taken = taken
+        self._assignment.taken = taken
+        self._is_late = is_late
+        self._rewound = set(uncommitted.rewound)
         if is_late:
             taken.first.update(uncommitted.first)
             taken.gone.update(uncommitted.gone)
@@ -122,8 +132,9 @@ class TransactionInput(object):
             log.warning(
                 "group %s: a transaction includes batches of %s that different coroutines requested; pass "
                 "transaction(consumer, topics=[...]) to name the topics that it processes (logged once)",
-                self.group_name, ", ".join(sorted(covered)),
-            )  # fmt: skip
+                self.group_name,
+                ", ".join(sorted(covered)),
+            )
 
     def offsets(self):
         # type: () -> Dict[TP, int]
@@ -218,7 +229,8 @@ class TransactionInput(object):
     def _end_uncommitted(self):
         # type: () -> Dict[TP, int]
         """Return the offsets to rewind to, and invalidate the batches that were read beyond them."""
-        taken, assignment = self._end(), self._assignment
+        taken = self._end()
+        assignment = self._assignment
         if taken is None or self._consumer.closing:
             return {}
         first = {tp: offset for tp, offset in taken.first.items() if tp[0] in self._claimed}
@@ -237,9 +249,11 @@ class TransactionInput(object):
     def _end(self):
         # type: () -> Optional[DeliveredOffsets]
         self.seal()
-        taken, self._taken = self._taken, None
+        taken = self._taken
+        self._taken = None
         if taken is not None:
-            assignment, finished = self._assignment, self._claimed - taken.delivered
+            assignment = self._assignment
+            finished = self._claimed - taken.delivered
             assignment.taken = None
             assignment.revoked_unacked = {tp for tp in assignment.revoked_unacked if tp[0] not in finished}
         return taken

@@ -4,6 +4,7 @@ A machine performs no I/O. Its driver passes it events with the current time, pe
 and sends a Tick at ``deadline``. Each request has an attempt number; the result of an abandoned attempt is ignored.
 Times are in seconds on a monotonic clock.
 """
+
 import collections
 
 from kiel.exc import BrokerConnectionError, RebalanceError, text_of
@@ -57,17 +58,25 @@ class MembershipMachine(object):
         self.member_id = ""
         self.generation = -1
         self.owned = frozenset()  # type: FrozenSet[Tuple[str, int]]
-        self.is_in_doubt = self.has_joined = False
+        self.is_in_doubt = False
+        self.has_joined = False
         self.heartbeat_answered_at = None  # type: Optional[float]
         self.error = None  # type: Optional[Exception]
         self.now = float("-inf")
         self._topics = frozenset(settings.topics)
-        self._tries = self._failures = 0  # consecutive; not every failed try counts as a failure
+        # consecutive; not every failed try counts as a failure
+        self._tries = 0
+        self._failures = 0
         self._attempt = 0
-        self._request = self._task = None  # type: Any  # the outstanding request, and Assign or Revoke
+        self._request = None  # type: Any  # the outstanding request
+        self._task = None  # type: Any  # the outstanding Assign or Revoke
         self._sent_at = {}  # type: Dict[type, float]
-        self._send_at = self._restart_at = self._leave_by = self._failing_since = float("-inf")
-        self._renewed_until = self._rebalanced_at = float("-inf")
+        self._send_at = float("-inf")
+        self._restart_at = self._send_at
+        self._leave_by = self._send_at
+        self._failing_since = self._send_at
+        self._renewed_until = float("-inf")
+        self._rebalanced_at = self._renewed_until
         self._back_by = None  # type: Optional[float]  # None while the application waits for records
         self._is_idle = False  # only while ApplicationIdle is handled
         self._departure = None  # type: Optional[str]  # the trigger of a pending departure
@@ -76,7 +85,9 @@ class MembershipMachine(object):
     def handle(self, now, event):
         # type: (float, Any) -> List[Any]
         """Apply `event` and return the actions to perform."""
-        self.now, self._actions, self._is_idle = now, [], False
+        self.now = now
+        self._actions = []
+        self._is_idle = False
         attempt = getattr(event, "attempt", None)
         if attempt is None or attempt in [action.attempt for action in self.outstanding]:
             self._apply(event)
@@ -304,7 +315,9 @@ class MembershipMachine(object):
         """Stop owning all partitions immediately, without a commit."""
         if self.owned:
             self._act(Revoke, self.owned, True)
-        self.owned, self.generation, self._task = frozenset(), -1, None
+        self.owned = frozenset()
+        self.generation = -1
+        self._task = None
 
     # -- leaving
 
@@ -314,15 +327,18 @@ class MembershipMachine(object):
 
     def _depart(self):
         # type: () -> None
-        trigger, self._departure = self._departure, None
+        trigger = self._departure
+        self._departure = None
         if trigger is not None and (self.state, trigger) in self.transitions:
             self._move(trigger)
 
     def _enter_leaving(self, before):
         # type: (str) -> None
         self._drop()
-        self._tries = self._failures = 0
-        self._send_at, self._leave_by = self.now, self.now + LEAVING_SECONDS
+        self._tries = 0
+        self._failures = 0
+        self._send_at = self.now
+        self._leave_by = self.now + LEAVING_SECONDS
 
     def _left(self, event):
         # type: (Any) -> None

@@ -1,4 +1,5 @@
 """Cumulative latency histograms for ``metrics()``."""
+
 import bisect
 
 from kiel.exc import error_name
@@ -10,7 +11,9 @@ if False:  # type checking only: Python 2.7 has no typing module
 BOUNDS = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1.0, 2.5, 5.0, 7.5, 10.0)
 
 # Timed operations: requests by (broker id, API), process() handlers by topic, and commits by group
-REQUEST, HANDLER, COMMIT = "request", "handler", "commit"
+REQUEST = "request"
+HANDLER = "handler"
+COMMIT = "commit"
 
 
 class Histogram(object):
@@ -20,7 +23,8 @@ class Histogram(object):
 
     def __init__(self):
         # type: () -> None
-        self.counts, self.seconds = [0] * (len(BOUNDS) + 1), 0.0
+        self.counts = [0] * (len(BOUNDS) + 1)
+        self.seconds = 0.0
 
     def add(self, seconds):
         # type: (float) -> None
@@ -30,7 +34,8 @@ class Histogram(object):
     def snapshot(self):
         # type: () -> Dict[str, Any]
         """Return {"count", "seconds": the sum, "buckets": {upper bound: cumulative count}}."""
-        buckets, count = {}, 0  # type: Dict[float, int], int
+        buckets = {}  # type: Dict[float, int]
+        count = 0  # type: int
         for bound, more in zip(BOUNDS, self.counts):
             count += more
             buckets[bound] = count
@@ -54,7 +59,8 @@ class Durations(object):
         name = None if error is None else error_name(error)
         histogram = self._found.get((what, which, name))
         if histogram is None:
-            histogram = self._found[what, which, name] = Histogram()
+            histogram = Histogram()
+            self._found[what, which, name] = histogram
         histogram.add(seconds)
         for listener in self.listeners:
             listener(what, which, name, seconds)

@@ -1,4 +1,5 @@
 """Measures event-loop lag, which delays every request and record."""
+
 import weakref
 
 from kiel import clock
@@ -18,9 +19,11 @@ class LoopDelay(object):
     def __init__(self, loop):
         # type: (Any) -> None
         # The loop's timer keeps this object alive. The weak reference lets the loop be garbage collected.
-        self._loop, self._delays = weakref.ref(loop), Histogram()
+        self._loop = weakref.ref(loop)
+        self._delays = Histogram()
         self._listeners = []  # type: List[Callable[[float], None]]
-        self._due, self._asked_at = None, 0.0  # type: Any, float
+        self._due = None  # type: Any
+        self._asked_at = 0.0  # type: float
 
     def snapshot(self):
         # type: () -> Dict[str, Any]
@@ -63,5 +66,6 @@ def of(loop):
     """Return the LoopDelay of an IOLoop. Use it only on that loop."""
     found = _delays.get(loop)
     if found is None:
-        found = _delays[loop] = LoopDelay(loop)
+        found = LoopDelay(loop)
+        _delays[loop] = found
     return found

@@ -1,4 +1,5 @@
 """Per-partition record and batch counters for the producer's ``metrics()``."""
+
 import collections
 
 if False:  # type checking only: Python 2.7 has no typing module
@@ -10,7 +11,10 @@ class _Partition(object):
 
     def __init__(self):
         # type: () -> None
-        self.records = self.bytes = self.batches = self.retries = 0
+        self.records = 0
+        self.bytes = 0
+        self.batches = 0
+        self.retries = 0
         self.queued_seconds = 0.0
         self.errors = collections.Counter()  # type: Counter[str]
 
@@ -41,7 +45,8 @@ class ProducerCounts(object):
         # type: (str, int) -> _Partition
         found = self._partitions.get((topic, partition))
         if found is None:
-            found = self._partitions[topic, partition] = _Partition()
+            found = _Partition()
+            self._partitions[topic, partition] = found
         return found
 
     def sent(self, batches, now):

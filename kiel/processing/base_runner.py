@@ -1,4 +1,5 @@
 """Starts the handlers that the OffsetTracker allows, and routes their outcomes, for every kind of group."""
+
 from __future__ import annotations
 
 import asyncio
@@ -50,11 +51,21 @@ class BaseRunner:
     """
 
     def __init__(
-        self, consumer: Any, tracker: OffsetTracker, deserialize: RecordDeserializer, holds: Holds,
-        handler: Callable[..., Any], options: Options, dead_letters: Optional[DeadLetters], retries: RetryTopics,
+        self,
+        consumer: Any,
+        tracker: OffsetTracker,
+        deserialize: RecordDeserializer,
+        holds: Holds,
+        handler: Callable[..., Any],
+        options: Options,
+        dead_letters: Optional[DeadLetters],
+        retries: RetryTopics,
         send: Optional[Callable[[List[Task], Any], Any]] = None,
-    ) -> None:  # fmt: skip
-        self._consumer, self._tracker, self._options, self._retries = consumer, tracker, options, retries
+    ) -> None:
+        self._consumer = consumer
+        self._tracker = tracker
+        self._options = options
+        self._retries = retries
         self._group_name = consumer.group_name
         self._breaker_log = events.BreakerLog(self._group_name, tracker.breaker)
         self._batches = None
@@ -64,20 +75,37 @@ class BaseRunner:
         self._reporter = events.Reporter(options.on_event, consumer._durations, self._start_soon)
         self._deserialization = Deserialization(deserialize, holds, tracker, self._start_soon)
         self._handlers = Handlers(
-            handler, self._batches is not None, self._deserialization, options.timeout,
-            Spans(self._group_name, consumer.client_id, self._batches is not None), self._succeeded, self._ended,
-            tracker.breaker, send, options.executor, options.rate,
-        )  # fmt: skip
+            handler,
+            self._batches is not None,
+            self._deserialization,
+            options.timeout,
+            Spans(self._group_name, consumer.client_id, self._batches is not None),
+            self._succeeded,
+            self._ended,
+            tracker.breaker,
+            send,
+            options.executor,
+            options.rate,
+        )
         self._failure_policy = FailurePolicy(
-            self._group_name, options.on_failure, dead_letters, retries, options.backoff, self._reporter,
-            self._failure_handled, self._note_retry, self._stop,
-        )  # fmt: skip
-        self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
+            self._group_name,
+            options.on_failure,
+            dead_letters,
+            retries,
+            options.backoff,
+            self._reporter,
+            self._failure_handled,
+            self._note_retry,
+            self._stop,
+        )
+        self._loop = asyncio.get_running_loop()
+        self._context = contextvars.copy_context()
         # It may fail before `run` awaits it.
         self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
         self._timer: Optional[asyncio.TimerHandle] = None
         self._due: Optional[float] = None  # when the timer fires
-        self._is_start_scheduled = self._is_over = False
+        self._is_start_scheduled = False
+        self._is_over = False
 
     async def _until_stopped(self, jobs: List[asyncio.Future[None]]) -> None:
         """Wait until a background job ends or processing is stopped, and raise its error."""
@@ -113,7 +141,8 @@ class BaseRunner:
             self._start_runnable()
 
     def _start_runnable(self) -> None:
-        now, calls = clock.now(), []
+        now = clock.now()
+        calls = []
         for task in self._tracker.take(now):
             if task.state != RUNNING:
                 self._bypass_handler(task)
@@ -135,7 +164,8 @@ class BaseRunner:
             return
         if self._timer is not None:
             self._timer.cancel()
-        self._due, self._timer = due, None if due is None else self._loop.call_later(max(0, due - now), self._start)
+        self._due = due
+        self._timer = None if due is None else self._loop.call_later(max(0, due - now), self._start)
 
     def _bypass_handler(self, task: Task) -> None:
         """Pass a record directly to the failure policy."""
@@ -143,7 +173,8 @@ class BaseRunner:
             delay = task.partition.queues.delay_to_follow(task)
             in_trace_of(task.record, self._failure_policy.begin, task, None, delay)
         elif task.on_exhausted is not None:
-            on_exhausted, task.on_exhausted = task.on_exhausted, None
+            on_exhausted = task.on_exhausted
+            task.on_exhausted = None
             on_exhausted()
         else:
             error = KielError("retries exhausted: the record failed %d times before this assignment" % task.attempts)
@@ -181,7 +212,8 @@ class BaseRunner:
         if task.partition.is_over:
             return
         is_final = isinstance(error, (Reject, DeserializationError) + self._options.dont_retry)
-        record, task.error = task.record, summarize(error)
+        record = task.record
+        task.error = summarize(error)
         is_exhausted = self._tracker.failed(task, clock.now(), _retry_delay(error), is_final)
         self._reporter.emit(
             events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
@@ -246,8 +278,12 @@ class BaseRunner:
 # The status before processing has started
 INITIAL_HEALTH = dict(
     dict.fromkeys(("running", "waiting", "retrying", "stuck", "given_up"), 0),
-    stuck_at=[], is_outage=False, held={}, events=dict.fromkeys(events.KINDS, 0), partitions={},
-)  # fmt: skip
+    stuck_at=[],
+    is_outage=False,
+    held={},
+    events=dict.fromkeys(events.KINDS, 0),
+    partitions={},
+)
 
 
 def _retry_delay(error: BaseException) -> float:

@@ -2,6 +2,7 @@
 
 Like the OffsetTracker, it has no clock: callers pass `now` in seconds.
 """
+
 from __future__ import annotations
 
 import collections
@@ -20,7 +21,9 @@ class Batches:
     """
 
     def __init__(self, tracker: OffsetTracker, size: int, wait: float, is_by_partition: bool) -> None:
-        self._tracker, self._size, self._wait = tracker, size, wait
+        self._tracker = tracker
+        self._size = size
+        self._wait = wait
         self._gather: Callable[[float], List[Task]] = self._of_one if is_by_partition else self._of_all
         self._alone: Deque[Task] = collections.deque()
         self._waiting: Deque[Tuple[float, Task]] = collections.deque()

@@ -3,6 +3,7 @@
 The Schedule already admits records at that rate. But admitted records can pile up behind a busy executor, a slow
 deserializer or a full set of batches, and would then start all at once.
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -22,7 +23,8 @@ class CallPacer:
     """Lets calls pass in order, at `rate` records per second. Use either ``wait`` or ``wait_in_thread``."""
 
     def __init__(self, rate: float) -> None:
-        self._limit, self._loop = RateLimit(rate), asyncio.get_running_loop()
+        self._limit = RateLimit(rate)
+        self._loop = asyncio.get_running_loop()
         self._waiting: Deque[Tuple[asyncio.Future[None], int]] = collections.deque()
         self._timer: Optional[asyncio.TimerHandle] = None
         self._thread_turn = threading.Lock()
@@ -40,7 +42,8 @@ class CallPacer:
             raise
 
     def _release(self) -> None:
-        now, waiting = clock.now(), self._waiting
+        now = clock.now()
+        waiting = self._waiting
         while waiting and (waiting[0][0].cancelled() or now >= self._limit.next_start):
             turn, count = waiting.popleft()
             if not turn.cancelled():

@@ -1,4 +1,5 @@
 """Awaits the work that an application callback returns, so that it never counts as finished too early."""
+
 from __future__ import annotations
 
 import asyncio

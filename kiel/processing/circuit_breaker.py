@@ -13,6 +13,7 @@ suspended records mean:
 - A new record: the others may be bad. Their failures count, and cannot open the breaker again.
 - A suspended record: it was an outage. If the others fail again, the outage is back and they reopen the breaker.
 """
+
 from __future__ import annotations
 
 import collections
@@ -50,21 +51,28 @@ class CircuitBreaker:
     def __init__(
         self, backoff: Callable[[int], float], threshold: Optional[int] = 20, max_open: Optional[float] = None
     ) -> None:
-        self._backoff, self._threshold = backoff, math.inf if threshold is None else threshold
+        self._backoff = backoff
+        self._threshold = math.inf if threshold is None else threshold
         self._max_open = math.inf if max_open is None else max_open
-        self.is_open = self.is_expired = False
+        self.is_open = False
+        self.is_expired = False
         self.opened_at = 0.0
         self.suspended: Deque[Task] = collections.deque()
-        self.sequence = self.successes = self._opened = self._closed = 0
+        self.sequence = 0
+        self.successes = 0
+        self._opened = 0
+        self._closed = 0
         self._proven = 0  # the latest beginning of a successful call
         # Records are identified by source partition and offset. `_unproven` is in the order of their last failures.
         self._unproven: collections.OrderedDict[Tuple[TP, int], _Unproven] = collections.OrderedDict()
         self._suspected: Set[Tuple[TP, int]] = set()  # those of them that indicate an outage
         self._in_a_row: Set[Tuple[TP, int]] = set()  # those of these that failed since the last success
         # Open periods are numbered from 1: the current one, and the last one that proved to be an outage.
-        self._period = self._last_outage = 0
+        self._period = 0
+        self._last_outage = 0
         self._probe: Optional[Task] = None
-        self._probes, self._next_probe = 0, 0.0
+        self._probes = 0
+        self._next_probe = 0.0
 
     def failed(self, task: Task, now: float) -> bool:
         """Record a retriable failure, and return whether it counts as an attempt."""
@@ -83,7 +91,8 @@ class CircuitBreaker:
                 self._suspected.add(record)
                 self._in_a_row.add(record)
         self.end_probe(task, now)
-        task.has_failed, task.open_period = True, self._period if is_outage else 0
+        task.has_failed = True
+        task.open_period = self._period if is_outage else 0
         return not is_outage
 
     def _is_new(self, task: Task) -> bool:
@@ -99,12 +108,16 @@ class CircuitBreaker:
         """
         if len(self._suspected if is_idle else self._in_a_row) < self._threshold:
             return []
-        self.is_open, self.opened_at, self._opened, self._probes = True, now, self.sequence, 0
+        self.is_open = True
+        self.opened_at = now
+        self._opened = self.sequence
+        self._probes = 0
         self._period += 1
         self._back_off(now)
         refunded = [each for each in self._unproven.values() if each.task.state not in (DONE, EXHAUSTED)]
         for task, _, attempts in refunded:
-            task.attempts, task.open_period = task.attempts - attempts, self._period
+            task.attempts = task.attempts - attempts
+            task.open_period = self._period
         self._unproven.clear()
         self._suspected.clear()
         self._in_a_row.clear()
@@ -127,7 +140,8 @@ class CircuitBreaker:
             self.sequence += 1
             if self.is_open:
                 self._closed = self.sequence
-            self.is_open = self.is_expired = False
+            self.is_open = False
+            self.is_expired = False
         if task.open_period > self._last_outage:
             self._last_outage = task.open_period
         if task.began > self._proven:
@@ -148,7 +162,8 @@ class CircuitBreaker:
     def release(self, now: float, slots: int) -> List[Task]:
         """Return the suspended records to retry now, given the number of free concurrency slots."""
         if self.is_open and now >= self.opened_at + self._max_open:
-            self.is_open, self.is_expired = False, True
+            self.is_open = False
+            self.is_expired = True
         suspended = self.suspended
         if not self.is_open:
             # A few at a time, so that new records do not queue behind all of them
@@ -179,4 +194,5 @@ class CircuitBreaker:
         return self._probe is not None and self._probe.state == RUNNING and not self._probe.partition.is_over
 
     def _back_off(self, now: float) -> None:
-        self._probe, self._next_probe = None, now + min(MAX_PROBE_SECONDS, self._backoff(self._probes + 1))
+        self._probe = None
+        self._next_probe = now + min(MAX_PROBE_SECONDS, self._backoff(self._probes + 1))

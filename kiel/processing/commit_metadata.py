@@ -15,6 +15,7 @@ varints, deflated and base64-encoded:
 
 The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered.
 """
+
 from __future__ import annotations
 
 import base64
@@ -31,7 +32,8 @@ from kiel.protocol.records import varints
 MAX_CHARACTERS = 4096
 
 # The length of the zlib header, and an empty deflate block that may follow it
-_HEADER, _EMPTY_BLOCK = 2, b"\x00\x00\x00\xff\xff"
+_HEADER = 2
+_EMPTY_BLOCK = b"\x00\x00\x00\xff\xff"
 
 # Valid metadata never inflates to more than this.
 _MAX_BYTES = 1024 * 1024
@@ -95,7 +97,8 @@ def _truncated(metadata: CommitMetadata, end: int, is_exact: bool) -> CommitMeta
 
 
 def _write(metadata: CommitMetadata) -> str:
-    runs, at = [], metadata.offset
+    runs = []
+    at = metadata.offset
     for first, behind in metadata.done:
         runs += [first - at, behind - first]
         at = behind
@@ -177,14 +180,17 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
 
 
 def _read(numbers: Iterator[int], offset: int) -> CommitMetadata:
-    at, begun = next(numbers), next(numbers)
+    at = next(numbers)
+    begun = next(numbers)
     runs = [next(numbers) for _ in range(next(numbers))]
-    done, behind = [], at
+    done = []
+    behind = at
     for undone, length in zip(runs[::2], runs[1::2]):
         done.append((behind + undone, behind + undone + length))
         behind += undone + length
     attempts = _read_pairs(numbers, next(numbers), at)
-    count, earliest = next(numbers, 0), next(numbers, 0)
+    count = next(numbers, 0)
+    earliest = next(numbers, 0)
     not_before = {offset: (earliest + ticks) / _TICKS for offset, ticks in _read_pairs(numbers, count, at).items()}
     backoffs = {offset: ticks / _TICKS for offset, ticks in zip(not_before, numbers) if ticks}
     return CommitMetadata(at, begun, done, attempts, not_before, backoffs)

@@ -1,4 +1,5 @@
 """Commits the OffsetTracker's offsets and metadata when they change."""
+
 from __future__ import annotations
 
 import asyncio
@@ -36,7 +37,9 @@ class Committer:
     """
 
     def __init__(self, consumer: Any, group: Any, tracker: OffsetTracker) -> None:
-        self._consumer, self._group, self._tracker = consumer, group, tracker
+        self._consumer = consumer
+        self._group = group
+        self._tracker = tracker
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
 
@@ -84,7 +87,8 @@ class Committer:
             await self._commit_now()
 
     async def _commit_now(self) -> None:
-        offsets, pending = self._group.offsets, self._tracker.commits()
+        offsets = self._group.offsets
+        pending = self._tracker.commits()
         if not pending:
             return
         done: Set[TP] = set()
@@ -162,7 +166,8 @@ class TransactionalCommitter(Committer):
                 if not self._lower_limit(max(len(commit.text) for commit in pending.values())):
                     raise
         if pending:
-            self._is_known, self._refused_since = True, None
+            self._is_known = True
+            self._refused_since = None
         for tp, commit in pending.items():
             self._tracker.confirm(tp, commit)
 

@@ -1,4 +1,5 @@
 """Tells a running handler which attempt it is making."""
+
 from __future__ import annotations
 
 import contextvars

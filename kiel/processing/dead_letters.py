@@ -1,4 +1,5 @@
 """Writes permanently failed records to the dead-letter topic, by default ``dlq.GROUP.TOPIC``."""
+
 from __future__ import annotations
 
 import time
@@ -20,11 +21,14 @@ ERROR_CHARACTERS = 4096
 SHORT_ERROR_CHARACTERS = 200
 
 # Header prefixes: Kafka's standard dead-letter headers (KIP-1191), and kiel's own
-KAFKA, KIEL = "__dlq.errors.", "kiel."
+KAFKA = "__dlq.errors."
+KIEL = "kiel."
 # The headers that describe the error
-ERROR_TYPE, ERROR_MESSAGE = KIEL + "error.type", KAFKA + "message"
+ERROR_TYPE = KIEL + "error.type"
+ERROR_MESSAGE = KAFKA + "message"
 # The headers from which `kiel replay` derives the retry topic. The template is present if the group has its own.
-GROUP, RETRY_TEMPLATE = KAFKA + "group", KIEL + "retry.topic"
+GROUP = KAFKA + "group"
+RETRY_TEMPLATE = KIEL + "retry.topic"
 # Present if the record came from a share group
 SHARE_DELIVERIES = KIEL + "share.delivery.count"
 
@@ -58,16 +62,20 @@ def for_replay(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
     fields = {name: value for name, value in dead.headers if name.startswith((KAFKA, KIEL))}
     try:
         topic = (fields[KAFKA + "topic"] or b"").decode("ascii")
-        partition, offset = _number(fields[KAFKA + "partition"], 2**31), _number(fields[KAFKA + "offset"], 2**63)
+        partition = _number(fields[KAFKA + "partition"], 2**31)
+        offset = _number(fields[KAFKA + "offset"], 2**63)
         group = (fields.get(GROUP) or b"").decode("utf-8") or None
     except (KeyError, ValueError):
         text = "%s[%d] at offset %d is not a dead letter: its __dlq.errors headers are missing or invalid"
         raise ValueError(text % (dead.topic, dead.partition, dead.offset)) from None
     timestamp = retry_topics.header_number(fields.get(retry_topics.TIMESTAMP))
     record = dead._replace(
-        topic=topic, partition=partition, offset=offset, timestamp=dead.timestamp if timestamp is None else timestamp,
+        topic=topic,
+        partition=partition,
+        offset=offset,
+        timestamp=dead.timestamp if timestamp is None else timestamp,
         headers=[(name, value) for name, value in dead.headers if name not in fields],
-    )  # fmt: skip
+    )
     sent_from = b"%d:%d:%d" % (dead.partition, dead.offset, dead.timestamp)
     return record, retry_topics.headers_of(record, 0, group) + [(retry_topics.SENT_FROM, sent_from)]
 
@@ -83,7 +91,8 @@ class DeadLetters:
     """The dead-letter topics of a consumer group."""
 
     def __init__(self, names: TopicNames, topics: FailureTopics) -> None:
-        self._names, self._topics = names, topics
+        self._names = names
+        self._topics = topics
 
     def check_names(self, topics: List[str]) -> None:
         """Raise ConfigurationError if the names for these source topics collide. A custom name may be shared."""

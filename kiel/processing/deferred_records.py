@@ -6,6 +6,7 @@ finished, the consumer seeks back to its first deferred record and rereads the p
 A reread skips the stretches in which no record can be taken. Otherwise each failure would cost a pass over the whole
 backlog.
 """
+
 from __future__ import annotations
 
 import array
@@ -23,12 +24,14 @@ class DeferredRecords:
 
     def __init__(self, cursor: int) -> None:
         self.keys: Dict[Hashable, int] = {}
-        self.cursor, self.weight = cursor, 0.0
+        self.cursor = cursor
+        self.weight = 0.0
         self._last: Dict[Hashable, int] = {}  # each key's last deferred offset
         # {key: offset from which its records are deferred} for the keys that the current reread takes back
         self._resumed: Dict[Hashable, int] = {}
         # The bounds of half-open ranges: those before the cursor ascending, and those after it descending
-        self._before, self._after = array.array("q"), array.array("q")
+        self._before = array.array("q")
+        self._after = array.array("q")
 
     def __len__(self) -> int:
         return (len(self._before) + len(self._after)) // 2
@@ -57,7 +60,8 @@ class DeferredRecords:
 
     def advance(self, cursor: int) -> None:
         """Move forward. Deferred offsets on the way were removed by compaction or retention."""
-        after, self.cursor = self._after, max(cursor, self.cursor)
+        after = self._after
+        self.cursor = max(cursor, self.cursor)
         while after and after[-2] <= cursor:
             del after[-2:]
         if after and after[-1] < cursor:
@@ -83,7 +87,9 @@ class DeferredRecords:
         """Move back, or forward to at most ``next_wanted``. The records on the way stay deferred."""
         bounds = self._before + self._after[::-1]
         index = bisect.bisect_right(bounds, offset)
-        self._before, self._after, self.cursor = bounds[:index], bounds[index:][::-1], offset
+        self._before = bounds[:index]
+        self._after = bounds[index:][::-1]
+        self.cursor = offset
         if index % 2:
             # It is inside a range.
             self._after.append(offset)

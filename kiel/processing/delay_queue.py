@@ -2,6 +2,7 @@
 
 Times are seconds of kiel's monotonic clock, which callers pass.
 """
+
 from __future__ import annotations
 
 import collections
@@ -63,7 +64,9 @@ class DelayQueue:
 
     def take(self, now: float, has_space: Callable[[TP], bool], put: Callable[[TP, Any], Any]) -> List[TP]:
         """Call `put` for each due record that has buffer space. Return the partitions that became empty."""
-        ready, self._held, emptied = self._held, set(), []
+        ready = self._held
+        self._held = set()
+        emptied = []
         while self._next and self._next[0][0] <= now:
             ready.add(heapq.heappop(self._next)[1])
         for tp in ready:

@@ -3,6 +3,7 @@
 Records stay raw until then, so every attempt gets a fresh value and dead letters keep the original bytes. The
 deserializer call, the classification of its errors and the status of a hold are those of consume().
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -31,7 +32,10 @@ class Deserialization:
     def __init__(
         self, deserializer: RecordDeserializer, holds: Holds, tracker: OffsetTracker, changed: Callable[[], None]
     ) -> None:
-        self._deserializer, self._holds, self._tracker, self._changed = deserializer, holds, tracker, changed
+        self._deserializer = deserializer
+        self._holds = holds
+        self._tracker = tracker
+        self._changed = changed
         self._function = deserializer.deserializer if deserializer.is_plain else deserializer.record
 
     def decode(self, tasks: List[Task], records: List[Any]) -> Any:
@@ -39,10 +43,12 @@ class Deserialization:
 
         Returns None at the end, or else the next record's exception or awaitable, which the caller passes to `settle`.
         """
-        index, is_plain = len(records), self._deserializer.is_plain
+        index = len(records)
+        is_plain = self._deserializer.is_plain
         while index < len(tasks):
             task = tasks[index]
-            raw, hold = task.record, task.partition.hold
+            raw = task.record
+            hold = task.partition.hold
             if hold is not None and hold.is_blocking and hold.task not in tasks:
                 self._tracker.cancelled(self._remove_rest(tasks, index))
                 continue
@@ -61,7 +67,8 @@ class Deserialization:
         """Finish what `decode` began. Undecodable records are removed from `tasks` and passed to `reject`."""
         while obstacle is not None:
             task = tasks[len(records)]
-            raw, hold = task.record, task.partition.hold
+            raw = task.record
+            hold = task.partition.hold
             value, cause = await self._outcome(obstacle)
             if cause is not None:
                 self._failed(tasks, len(records), cause, reject)
@@ -89,7 +96,8 @@ class Deserialization:
     def _failed(
         self, tasks: List[Task], index: int, cause: Exception, reject: Callable[[Task, DeserializationError], None]
     ) -> None:
-        task, kind = tasks[index], classify(cause)
+        task = tasks[index]
+        kind = classify(cause)
         if kind == UNUSABLE_SCHEMA:
             raise cause
         if kind == OUTAGE:
@@ -105,7 +113,9 @@ class Deserialization:
 
     def _remove_rest(self, tasks: List[Task], index: int) -> List[Task]:
         """Remove and return the task at `index` and the later ones that must not overtake it."""
-        partition, rest, removed = tasks[index].partition, tasks[index:], []
+        partition = tasks[index].partition
+        rest = tasks[index:]
+        removed = []
         del tasks[index:]
         for task in rest:
             if task.partition is partition or task.is_following:
@@ -116,7 +126,8 @@ class Deserialization:
         return removed
 
     def _hold(self, tasks: List[Task], cause: Exception) -> None:
-        task, now = tasks[0], clock.now()
+        task = tasks[0]
+        now = clock.now()
         before = task.partition.hold
         if before is not None and before.is_blocking and before.task not in tasks:
             # A concurrent call has failed first.

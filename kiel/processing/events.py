@@ -1,4 +1,5 @@
 """Reports record outcomes: counters, ``on_event`` calls, log text and partition status."""
+
 from __future__ import annotations
 
 import asyncio
@@ -18,8 +19,12 @@ from kiel.processing.partition import Task
 
 log = escaping.logger(__name__)
 
-DONE, FAILED, TIMED_OUT = "done", "failed", "timed_out"
-PUT_OFF, DEAD_LETTERED, SKIPPED = "put_off", "dead_lettered", "skipped"
+DONE = "done"
+FAILED = "failed"
+TIMED_OUT = "timed_out"
+PUT_OFF = "put_off"
+DEAD_LETTERED = "dead_lettered"
+SKIPPED = "skipped"
 KINDS = DONE, FAILED, TIMED_OUT, PUT_OFF, DEAD_LETTERED, SKIPPED
 
 # No handler starts while this many on_event coroutines are running.
@@ -66,7 +71,9 @@ class Reporter:
     def __init__(
         self, on_event: Optional[Callable[[ProcessingEvent], Any]], durations: Durations, resume: Callable[[], None]
     ) -> None:
-        self._on_event, self._durations, self._resume = on_event, durations, resume
+        self._on_event = on_event
+        self._durations = durations
+        self._resume = resume
         self._pending: Set[asyncio.Future[Any]] = set()
         self._counts = dict.fromkeys(KINDS, 0)
         self._has_failed = False
@@ -87,9 +94,7 @@ class Reporter:
         if self._on_event is None:
             return
         record = task.record
-        event = ProcessingEvent(
-            kind, record.topic, record.partition, record.offset, task.all_attempts, seconds, error
-        )  # fmt: skip
+        event = ProcessingEvent(kind, record.topic, record.partition, record.offset, task.all_attempts, seconds, error)
         try:
             result = self._on_event(event)
             if result is not None and callbacks.is_awaitable(callbacks.refuse_generator("on_event", result)):
@@ -138,13 +143,16 @@ class BreakerLog:
     """Logs the circuit breaker's state with the remedy. While it is open, this replaces the warning per failure."""
 
     def __init__(self, group: str, breaker: CircuitBreaker) -> None:
-        self._group, self._breaker = group, breaker
-        self._failures, self._quiet_until = 0, float("-inf")
+        self._group = group
+        self._breaker = breaker
+        self._failures = 0
+        self._quiet_until = float("-inf")
         self._expiry_logged_for: Optional[float] = None
 
     def failed(self, error: BaseException) -> None:
         """Call this after each handler failure."""
-        breaker, now = self._breaker, clock.now()
+        breaker = self._breaker
+        now = clock.now()
         if breaker.is_expired and self._expiry_logged_for != breaker.opened_at:
             self._expiry_logged_for = breaker.opened_at
             text = "group %s: the circuit breaker was open for circuit_breaker_max_open_ms; failures count again"
@@ -155,9 +163,14 @@ class BreakerLog:
                 "group %s: circuit breaker open for %d s because no record succeeds; retrying without counting "
                 "attempts (%d failures since the last warning): %s. Bad records at the head of every key look the same "
                 "as an outage. For those, raise kiel.Reject, add the error to dont_retry, or set "
-                "circuit_breaker_max_open_ms", self._group, now - breaker.opened_at, self._failures, describe(error),
-            )  # fmt: skip
-            self._failures, self._quiet_until = 0, now + BREAKER_WARNING_SECONDS
+                "circuit_breaker_max_open_ms",
+                self._group,
+                now - breaker.opened_at,
+                self._failures,
+                describe(error),
+            )
+            self._failures = 0
+            self._quiet_until = now + BREAKER_WARNING_SECONDS
 
 
 def message_of(error: BaseException) -> str:

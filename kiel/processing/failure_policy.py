@@ -1,4 +1,5 @@
 """Routes failed records to a retry topic, the dead-letter topic or ``on_failure``."""
+
 from __future__ import annotations
 
 import asyncio
@@ -33,14 +34,26 @@ class FailurePolicy:
     """
 
     def __init__(
-        self, group: str, on_failure: Union[str, Callable[..., Any]], dead_letters: Optional[DeadLetters],
-        retries: RetryTopics, backoff: Callable[[int], float], reporter: events.Reporter,
-        done: Callable[[Task], None], note_retry: Callable[[Task, int, int], None],
+        self,
+        group: str,
+        on_failure: Union[str, Callable[..., Any]],
+        dead_letters: Optional[DeadLetters],
+        retries: RetryTopics,
+        backoff: Callable[[int], float],
+        reporter: events.Reporter,
+        done: Callable[[Task], None],
+        note_retry: Callable[[Task, int, int], None],
         stop: Callable[[BaseException], None],
-    ) -> None:  # fmt: skip
-        self._group, self._on_failure, self._dead_letters, self._retries = group, on_failure, dead_letters, retries
-        self._backoff, self._reporter = backoff, reporter
-        self._done, self._note_retry, self._stop = done, note_retry, stop
+    ) -> None:
+        self._group = group
+        self._on_failure = on_failure
+        self._dead_letters = dead_letters
+        self._retries = retries
+        self._backoff = backoff
+        self._reporter = reporter
+        self._done = done
+        self._note_retry = note_retry
+        self._stop = stop
         self._in_flight: Dict[asyncio.Future[None], Task] = {}
 
     def __len__(self) -> int:
@@ -75,7 +88,9 @@ class FailurePolicy:
         return jobs
 
     async def _handle(self, task: Task, error: Optional[BaseException], delay: Optional[int]) -> None:
-        record, attempt, refusals = task.record, 0, 0
+        record = task.record
+        attempt = 0
+        refusals = 0
         what = "group %s: %s[%d] at offset %d" % (self._group, record.topic, record.partition, record.offset)
         while not task.partition.is_over:
             try:
@@ -95,7 +110,8 @@ class FailurePolicy:
                     return self.begin(task, error or cause)
                 is_write = delay is not None or self._dead_letters is not None
                 fatal = _refusal(failure, what) if is_write else None
-                attempt, refusals = attempt + 1, refusals + (fatal is not None)
+                attempt = attempt + 1
+                refusals = refusals + (fatal is not None)
                 if fatal is not None and refusals >= MAX_REFUSALS:
                     return self._end_with(task, fatal)
                 text = "%s: failure handling (dead-letter topic, retry topic or on_failure) failed; retrying: %s"
@@ -127,7 +143,8 @@ def _refusal(failure: Exception, what: str) -> Optional[Exception]:
     """Return the error to raise for a write that cannot succeed without an operator, or None for any other."""
     if isinstance(failure, (AuthorizationError, ConfigurationError)):
         return failure
-    cause, topic = getattr(failure, "cause", failure), getattr(failure, "topic", None)
+    cause = getattr(failure, "cause", failure)
+    topic = getattr(failure, "topic", None)
     text = "%s cannot be written to topic %s and stays uncommitted; " % (what, topic)
     error: Exception
     if isinstance(cause, AuthorizationError):

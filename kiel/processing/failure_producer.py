@@ -1,4 +1,5 @@
 """Produces records to retry and dead-letter topics."""
+
 from __future__ import annotations
 
 from typing import Any, Awaitable, Callable, List, Optional, Sequence, Set
@@ -29,7 +30,9 @@ class FailureTopics:
     """
 
     def __init__(self, producer: Any, admin: Any) -> None:
-        self.producer, self._admin, self.admin = producer, admin, FailureTopicAdmin(admin)
+        self.producer = producer
+        self._admin = admin
+        self.admin = FailureTopicAdmin(admin)
         self.send: Callable[[Message, Any, Callable[[Any], None]], Awaitable[None]] = self._send
         self.has_connected = False  # whether any broker has responded
 
@@ -49,7 +52,8 @@ class FailureTopics:
         sources = sources or [""]
 
         def default_names(group: str) -> Set[str]:
-            defaults, found = TopicNames(group), set()
+            defaults = TopicNames(group)
+            found = set()
             if has_dead_letters and names.dead_letter_template is None:
                 found = {defaults.dead_letter(topic) for topic in sources}
             if names.retry_template is None:
@@ -78,9 +82,15 @@ class FailureTopics:
         log.warning("%s", text)
 
     async def put(
-        self, name: str, record: Any, headers: List[Any], *, origin: Optional[Partition] = None,
-        partition: Optional[int] = None, stored: Callable[[Any], None] = lambda metadata: None,
-    ) -> None:  # fmt: skip
+        self,
+        name: str,
+        record: Any,
+        headers: List[Any],
+        *,
+        origin: Optional[Partition] = None,
+        partition: Optional[int] = None,
+        stored: Callable[[Any], None] = lambda metadata: None,
+    ) -> None:
         """Produce the record's key and raw value to topic `name`, and call `stored` with the RecordMetadata.
 
         `origin` is the input Partition, if this write finishes one of its records.

@@ -1,4 +1,5 @@
 """Starts handler calls, cancels them on timeout, and reports their outcomes."""
+
 from __future__ import annotations
 
 import asyncio
@@ -36,13 +37,26 @@ class Job:
     """
 
     __slots__ = (
-        "tasks", "handling", "since", "has_begun", "is_called", "has_returned", "is_overdue", "is_cancelled", "span",
+        "tasks",
+        "handling",
+        "since",
+        "has_begun",
+        "is_called",
+        "has_returned",
+        "is_overdue",
+        "is_cancelled",
+        "span",
         "submitted",
-    )  # fmt: skip
+    )
 
     def __init__(self, tasks: List[Task], now: float) -> None:
-        self.tasks, self.since = tasks, now
-        self.has_begun = self.is_called = self.has_returned = self.is_overdue = self.is_cancelled = False
+        self.tasks = tasks
+        self.since = now
+        self.has_begun = False
+        self.is_called = False
+        self.has_returned = False
+        self.is_overdue = False
+        self.is_cancelled = False
         self.handling: asyncio.Future[None]
         self.span: Any = None
         self.submitted: Optional[concurrent.futures.Future[Any]] = None
@@ -71,17 +85,32 @@ class Handlers:
     """
 
     def __init__(
-        self, handler: Callable[..., Any], takes_batches: bool, deserialization: Deserialization, timeout: float,
-        spans: Spans, succeeded: Callable[[List[Task], float], None],
-        ended: Callable[[List[Task], BaseException, float], None], breaker: CircuitBreaker,
+        self,
+        handler: Callable[..., Any],
+        takes_batches: bool,
+        deserialization: Deserialization,
+        timeout: float,
+        spans: Spans,
+        succeeded: Callable[[List[Task], float], None],
+        ended: Callable[[List[Task], BaseException, float], None],
+        breaker: CircuitBreaker,
         send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
-        executor: Optional[concurrent.futures.Executor] = None, rate: Optional[float] = None,
-    ) -> None:  # fmt: skip
-        self._handler, self._takes_batches, self._deserialization = handler, takes_batches, deserialization
-        self._timeout, self._spans, self._ended, self._send = timeout, spans, ended, send
-        self._succeeded, self._loop = succeeded, asyncio.get_running_loop()
-        self._executor, self._slices = executor, TimeSlices()
-        self._breaker, self._pacer = breaker, None if rate is None else CallPacer(rate)
+        executor: Optional[concurrent.futures.Executor] = None,
+        rate: Optional[float] = None,
+    ) -> None:
+        self._handler = handler
+        self._takes_batches = takes_batches
+        self._deserialization = deserialization
+        self._timeout = timeout
+        self._spans = spans
+        self._ended = ended
+        self._send = send
+        self._succeeded = succeeded
+        self._loop = asyncio.get_running_loop()
+        self._executor = executor
+        self._slices = TimeSlices()
+        self._breaker = breaker
+        self._pacer = None if rate is None else CallPacer(rate)
         self._active: Dict[Job, None] = {}
         self.stuck: List[Job] = []
 
@@ -94,14 +123,18 @@ class Handlers:
 
         Each gets an asyncio task of its own, which separates its context variables and its cancellation from the rest.
         """
-        now, is_traced, create_task = clock.now(), self._spans.are_wanted, self._loop.create_task
+        now = clock.now()
+        is_traced = self._spans.are_wanted
+        create_task = self._loop.create_task
         for tasks in calls:
             job = Job(tasks, now)
             self._active[job] = None
             job.handling = create_task(self._handle(job, is_traced), name="handler")
 
     async def _handle(self, job: Job, is_traced: bool) -> None:
-        job.has_begun, error, tasks = True, None, job.tasks
+        job.has_begun = True
+        error = None
+        tasks = job.tasks
         try:
             if self._slices.is_congested or clock.now() - job.since > SLICE_SECONDS:
                 await self._slices.wait()
@@ -120,7 +153,8 @@ class Handlers:
                     if self._pacer is not None:
                         await self._pacer.wait(len(tasks))
                         now = clock.now()
-                    job.is_called, job.since = True, now
+                    job.is_called = True
+                    job.since = now
                     if tasks[0].began != self._breaker.sequence:
                         self._note_beginning(tasks)
                 if is_traced:
@@ -133,7 +167,8 @@ class Handlers:
                     result = await result
                     is_final = result is None or not is_work(result)
                 else:
-                    is_final, seconds = result is None, clock.now() - now
+                    is_final = result is None
+                    seconds = clock.now() - now
                     if seconds > SLICE_SECONDS and self._executor is None:
                         self._slices.pause(seconds)
                 if not is_final:

@@ -7,6 +7,7 @@ topics with a shorter delay must follow them.
 A busy key would follow for ever. So once one of its records from a retry topic has succeeded, the key is recovering:
 its newer records stay in memory, blocked until the rest has been read back.
 """
+
 from __future__ import annotations
 
 import collections
@@ -57,7 +58,8 @@ class KeyQueues(Generic[T]):
 
     def _wait(self, task: T, is_new: bool) -> None:
         """Queue the record behind older ones. A requeued record precedes all others from its own topic."""
-        queue, delay = self._waiting.setdefault(task.key, collections.deque()), task.partition.delay
+        queue = self._waiting.setdefault(task.key, collections.deque())
+        delay = task.partition.delay
         if is_new and (not queue or queue[-1].partition.delay >= delay):
             queue.append(task)
         else:
@@ -96,7 +98,8 @@ class KeyQueues(Generic[T]):
             queue.popleft()
         if not queue or queue[0].partition.delay <= task.partition.delay:
             return None
-        older = self._first[task.key] = queue.popleft()
+        older = queue.popleft()
+        self._first[task.key] = older
         self._wait(task, False)
         return older
 

@@ -8,6 +8,7 @@ This is a deterministic state machine without I/O or a clock: callers pass `now`
 - A new owner commits a start count before its first handler runs. This detects poison pills that crash the process.
 - The backlog of a failing key does not keep other keys from being read; see RecordBuffer.
 """
+
 from __future__ import annotations
 
 import collections
@@ -44,10 +45,14 @@ class OffsetTracker(TrackedPartitions):
     """
 
     def __init__(
-        self, concurrency: int, max_attempts: int, schedule: Schedule,
-        max_characters: int = commit_metadata.MAX_CHARACTERS, is_exact: bool = False,
+        self,
+        concurrency: int,
+        max_attempts: int,
+        schedule: Schedule,
+        max_characters: int = commit_metadata.MAX_CHARACTERS,
+        is_exact: bool = False,
         buffer: Optional[RecordBuffer] = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         super().__init__(concurrency, schedule, max_characters, is_exact, buffer or RecordBuffer())
         self._max_attempts = max_attempts
 
@@ -57,7 +62,8 @@ class OffsetTracker(TrackedPartitions):
         Two states bypass the handler: EXHAUSTED, which was UNDECIDED or whose retries a previous owner exhausted, and
         TO_FOLLOW, which follows older records to a retry topic.
         """
-        schedule, started = self._schedule, []
+        schedule = self._schedule
+        started = []
         for due in schedule.take(now, self._concurrency - self.running):
             self._make_ready_again(due)
         while self._turns and self.running < self._concurrency and now >= schedule.next_start:
@@ -77,7 +83,9 @@ class OffsetTracker(TrackedPartitions):
 
     def _decide(self, now: float) -> List[Task]:
         """Settle the UNDECIDED records that need not wait any longer. Return those whose retries are exhausted."""
-        undecided, exhausted, can_open = self._schedule.undecided, [], self._can_breaker_open(now)
+        undecided = self._schedule.undecided
+        exhausted = []
+        can_open = self._can_breaker_open(now)
         while undecided:
             # Failures are proven in the order in which they happened.
             task, after = next(iter(undecided.items()))
@@ -149,9 +157,12 @@ class OffsetTracker(TrackedPartitions):
         if partition.isolating and partition.announced is not task and not task.has_failed:
             # Commit the attempt before it starts, so that the next owner sees it if this process crashes.
             # A record that has failed without a crash is spared: a kill during an outage must not use its attempts.
-            partition.announced, partition.is_held, partition.offered = task, True, None
+            partition.announced = task
+            partition.is_held = True
+            partition.offered = None
             self._dirty[partition] = None
-            task.attempts, task.is_counted = task.attempts + 1, True
+            task.attempts = task.attempts + 1
+            task.is_counted = True
             return None
         partition.ready.popleft()
         partition.announced = None
@@ -167,7 +178,8 @@ class OffsetTracker(TrackedPartitions):
         if not partition.may_block_older or len(queues.partitions) == 1:
             return
         partition.may_block_older = False
-        ready, partition.ready = partition.ready, collections.deque()
+        ready = partition.ready
+        partition.ready = collections.deque()
         for task in ready:
             older = None if task.key is None else queues.older(task)
             if older is None:
@@ -176,7 +188,8 @@ class OffsetTracker(TrackedPartitions):
                 self._make_ready(older)
 
     def _run(self, task: Task) -> None:
-        task.state, task.began = RUNNING, self.breaker.sequence
+        task.state = RUNNING
+        task.began = self.breaker.sequence
         task.partition.running += 1
         self.running += 1
 
@@ -200,7 +213,8 @@ class OffsetTracker(TrackedPartitions):
         if partition.hold is not None:
             self.release(task)
         self._free(task)
-        task.state, task.record = DONE, None
+        task.state = DONE
+        task.record = None
         del partition.tasks[task.offset]
         if task.is_parked:
             self.buffer.charge(partition, -task.weight)
@@ -234,7 +248,8 @@ class OffsetTracker(TrackedPartitions):
         self._open_breaker_if_due(now, is_idle=False)
         is_last = not is_final and task.attempts >= self._max_attempts
         if is_last and self.breaker.is_unproven(task) and self._can_breaker_open(now):
-            task.state, self._schedule.undecided[task] = UNDECIDED, after
+            task.state = UNDECIDED
+            self._schedule.undecided[task] = after
             self.buffer.park_key(task)
         elif is_final or task.attempts >= self._max_attempts:
             task.state = EXHAUSTED

@@ -1,4 +1,5 @@
 """Validates the arguments of ``process()``."""
+
 from __future__ import annotations
 
 import concurrent.futures
@@ -40,18 +41,35 @@ class Options(NamedTuple):
 
 
 def validate(
-    consumer: Any, concurrency: int, ordering: str, timeout_ms: float, max_attempts: int, backoff_ms: float,
-    backoff_max_ms: float, dont_retry: Any, on_failure: Any, retry_later_ms: Any, batch_size: Optional[int],
-    batch_wait_ms: float, on_event: Any, executor: Any, max_records_per_second: Any, retry_topic: Any,
-    dead_letter_topic: Any, circuit_breaker_threshold: Any, circuit_breaker_max_open_ms: Any,
-) -> Options:  # fmt: skip
+    consumer: Any,
+    concurrency: int,
+    ordering: str,
+    timeout_ms: float,
+    max_attempts: int,
+    backoff_ms: float,
+    backoff_max_ms: float,
+    dont_retry: Any,
+    on_failure: Any,
+    retry_later_ms: Any,
+    batch_size: Optional[int],
+    batch_wait_ms: float,
+    on_event: Any,
+    executor: Any,
+    max_records_per_second: Any,
+    retry_topic: Any,
+    dead_letter_topic: Any,
+    circuit_breaker_threshold: Any,
+    circuit_breaker_max_open_ms: Any,
+) -> Options:
     """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
     settings.number("backoff_ms", backoff_ms, 1)
     settings.number("backoff_max_ms", backoff_max_ms, 1)
     kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
     if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
         raise ConfigurationError("dont_retry must be an exception class, or a tuple or list of them")
-    rate, threshold, max_open_ms = max_records_per_second, circuit_breaker_threshold, circuit_breaker_max_open_ms
+    rate = max_records_per_second
+    threshold = circuit_breaker_threshold
+    max_open_ms = circuit_breaker_max_open_ms
     return Options(
         settings.whole("concurrency", concurrency, 1),
         settings.one_of("ordering", ordering, ORDERINGS),

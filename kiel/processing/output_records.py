@@ -1,4 +1,5 @@
 """Output records that handlers return."""
+
 from __future__ import annotations
 
 from typing import Any, Callable, List, NamedTuple, Optional
@@ -49,7 +50,8 @@ async def with_schema_ids(messages: List[Message]) -> List[Message]:
     for index, each in enumerate(messages):
         while type(each.message) is Deferred or type(each.key) is Deferred:
             try:
-                each = messages[index] = each._replace(message=encoded(each.message), key=encoded(each.key))
+                each = each._replace(message=encoded(each.message), key=encoded(each.key))
+                messages[index] = each
             except NotReady as error:
                 try:
                     await futures.shielded(error.future)

@@ -1,4 +1,5 @@
 """The processing state of an owned partition: its unfinished records and its next commit."""
+
 from __future__ import annotations
 
 import collections
@@ -23,8 +24,14 @@ MAX_STARTS = 3
 # Task states: WAITING for a slot or its key, RUNNING, in retry BACKOFF, UNDECIDED while its last attempt may turn out
 # to belong to an outage, EXHAUSTED when no attempt is left, TO_FOLLOW older records of its key to a retry topic,
 # BLOCKED until those have been read back, and DONE
-WAITING, RUNNING, BACKOFF, EXHAUSTED, TO_FOLLOW, DONE = "waiting", "running", "resting", "given up", "to follow", "done"
-UNDECIDED, BLOCKED = "undecided", "blocked"
+WAITING = "waiting"
+RUNNING = "running"
+BACKOFF = "resting"
+EXHAUSTED = "given up"
+TO_FOLLOW = "to follow"
+DONE = "done"
+UNDECIDED = "undecided"
+BLOCKED = "blocked"
 
 # With deferred records, a commit lists at most this many finished ranges. More would rarely fit.
 MAX_RANGES = 2000
@@ -58,23 +65,66 @@ class Task:
     """
 
     __slots__ = (
-        "partition", "offset", "number", "key", "record", "weight", "since", "attempts", "before", "error", "state",
-        "is_counted", "is_alone", "is_following", "is_parked", "has_failed", "open_period", "not_before", "backoff",
-        "origin", "began", "failed_at", "on_exhausted",
-    )  # fmt: skip
+        "partition",
+        "offset",
+        "number",
+        "key",
+        "record",
+        "weight",
+        "since",
+        "attempts",
+        "before",
+        "error",
+        "state",
+        "is_counted",
+        "is_alone",
+        "is_following",
+        "is_parked",
+        "has_failed",
+        "open_period",
+        "not_before",
+        "backoff",
+        "origin",
+        "began",
+        "failed_at",
+        "on_exhausted",
+    )
 
     def __init__(
-        self, partition: Partition, offset: int, key: Optional[Hashable], record: Any, weight: float, since: float,
-        attempts: int, before: int, error: Optional[str],
-    ) -> None:  # fmt: skip
-        self.partition, self.offset, self.key, self.record, self.weight = partition, offset, key, record, weight
+        self,
+        partition: Partition,
+        offset: int,
+        key: Optional[Hashable],
+        record: Any,
+        weight: float,
+        since: float,
+        attempts: int,
+        before: int,
+        error: Optional[str],
+    ) -> None:
+        self.partition = partition
+        self.offset = offset
+        self.key = key
+        self.record = record
+        self.weight = weight
         self.number = partition.received_count
-        self.since, self.attempts, self.before, self.state = since, attempts, before, WAITING
-        self.error, self.origin = error, offset
-        self.open_period = self.began = self.failed_at = 0
-        self.not_before = self.backoff = 0.0
+        self.since = since
+        self.attempts = attempts
+        self.before = before
+        self.state = WAITING
+        self.error = error
+        self.origin = offset
+        self.open_period = 0
+        self.began = 0
+        self.failed_at = 0
+        self.not_before = 0.0
+        self.backoff = 0.0
         self.on_exhausted: Optional[Callable[[], None]] = None
-        self.is_counted = self.is_alone = self.is_following = self.is_parked = self.has_failed = False
+        self.is_counted = False
+        self.is_alone = False
+        self.is_following = False
+        self.is_parked = False
+        self.has_failed = False
 
     @property
     def all_attempts(self) -> int:
@@ -129,14 +179,27 @@ class Partition:
     def __init__(
         self, tp: TP, earlier: CommitMetadata, concurrency: int, queues: KeyQueues[Task], source: TP, delay: int
     ) -> None:
-        self.tp, self.position, self.queues, self.source, self.delay = tp, earlier.offset, queues, source, delay
+        self.tp = tp
+        self.position = earlier.offset
+        self.queues = queues
+        self.source = source
+        self.delay = delay
         self.tasks: collections.OrderedDict[int, Task] = collections.OrderedDict()
         self.ready: Deque[Task] = collections.deque()
-        self.running, self.received_count, self.load, self.parked = 0, 0, 0.0, 0.0
+        self.running = 0
+        self.received_count = 0
+        self.load = 0.0
+        self.parked = 0.0
         self.overflow: Optional[DeferredRecords] = None
         self.is_unsorted = False  # whether reread records were appended to `tasks`; `offset` sorts them
-        self.is_closing = self.is_over = self.may_block_older = False
-        self.limit, self.seen, self.chances, self.few, self.reach = NO_LIMIT, 0, 0, NO_LIMIT, 0
+        self.is_closing = False
+        self.is_over = False
+        self.may_block_older = False
+        self.limit = NO_LIMIT
+        self.seen = 0
+        self.chances = 0
+        self.few = NO_LIMIT
+        self.reach = 0
         self.harmless: Set[int] = set()
         # The last confirmed commit. While `is_held`, no record starts until `offered` is confirmed.
         self.committed: Optional[Commit] = None
@@ -144,12 +207,15 @@ class Partition:
         self.is_held = True
         self.hold: Optional[PartitionHold] = None  # during a deserializer outage
         self.announced: Optional[Task] = None  # while isolating, the task whose attempt is committed in advance
-        self._began_at, self._begun = earlier.offset, earlier.begun + 1
+        self._began_at = earlier.offset
+        self._begun = earlier.begun + 1
         # The number of records that must still run one by one
         self.isolating = concurrency if self._begun > MAX_STARTS else 0
         # The previous owner's metadata for records that have not been received yet
-        self._done, self._attempts = collections.deque(earlier.done), dict(earlier.attempts)
-        self.not_before, self.backoffs = dict(earlier.not_before), dict(earlier.backoffs)
+        self._done = collections.deque(earlier.done)
+        self._attempts = dict(earlier.attempts)
+        self.not_before = dict(earlier.not_before)
+        self.backoffs = dict(earlier.backoffs)
         self.earlier_successes = 0  # the circuit breaker's count when the ownership began
 
     @property
@@ -189,7 +255,8 @@ class Partition:
     def offset(self) -> int:
         """The offset of the first unfinished record."""
         if self.is_unsorted:
-            self.tasks, self.is_unsorted = collections.OrderedDict(sorted(self.tasks.items())), False
+            self.tasks = collections.OrderedDict(sorted(self.tasks.items()))
+            self.is_unsorted = False
         if self.overflow:
             return min(next(self.overflow.ranges())[0], next(iter(self.tasks), NO_LIMIT))
         if self.tasks:
@@ -199,7 +266,10 @@ class Partition:
 
     def metadata(self) -> CommitMetadata:
         """Return the commit metadata. A gap between unfinished records is listed only if it contained a record."""
-        done, attempts, at, number = [], {}, self.offset, self.received_count
+        done = []
+        attempts = {}
+        at = self.offset
+        number = self.received_count
         unread = max(at, self.position)
         not_before = {offset: due for offset, due in self.not_before.items() if offset >= unread}
         backoffs = {offset: seconds for offset, seconds in self.backoffs.items() if offset >= unread}
@@ -213,7 +283,8 @@ class Partition:
                 not_before[offset] = task.not_before
                 if task.backoff != math.inf:
                     backoffs[offset] = task.backoff
-            at, number = offset + 1, task.number + 1
+            at = offset + 1
+            number = task.number + 1
         if self.overflow:
             done = list(itertools.islice(self._gaps(self.overflow), MAX_RANGES))
         elif self.tasks and number <= self.received_count and at < self.position:
@@ -225,7 +296,8 @@ class Partition:
 
     def _gaps(self, overflow: DeferredRecords) -> Iterator[Tuple[int, int]]:
         """Yield the ranges of received offsets that are neither buffered nor deferred."""
-        at, buffered = self.offset, ((offset, offset + 1) for offset in self.tasks)
+        at = self.offset
+        buffered = ((offset, offset + 1) for offset in self.tasks)
         for first, behind in heapq.merge(buffered, overflow.ranges(), [(self.position, self.position)]):
             if at < first:
                 yield at, first
@@ -234,7 +306,9 @@ class Partition:
     def reset_budget(self) -> None:
         """Invalidate the result of ``plan_budget``."""
         self.reach = max(self.reach, min(self.limit, self.position))
-        self.limit, self.chances, self.few = 0, 0, NO_LIMIT
+        self.limit = 0
+        self.chances = 0
+        self.few = NO_LIMIT
 
     def choose_fitting(self, room: int, on_blocked: Callable[[Partition], None]) -> bool:
         """Move a record whose completion fits in the metadata to the front. Return whether there is one.
@@ -297,7 +371,9 @@ class Partition:
         A run is (first offset, end offset, number of records, number that may finish at any moment, length of the
         finished run after it).
         """
-        first = size = active = 0
+        first = 0
+        size = 0
+        active = 0
         last: Optional[Task] = None
         following = self.received_count + 1
         for task in self.tasks.values():
@@ -306,10 +382,13 @@ class Partition:
                 break
             if last is not None and last.number + 1 < task.number:
                 yield first, last.offset + 1, size, active, task.offset - last.offset - 1
-                size = active = 0
+                size = 0
+                active = 0
             if not size:
                 first = task.offset
-            size, active, last = size + 1, active + (task.state not in (WAITING, BACKOFF, BLOCKED)), task
+            size = size + 1
+            active = active + (task.state not in (WAITING, BACKOFF, BLOCKED))
+            last = task
         if last is not None:
             done = self.position - last.offset - 1 if last.number + 1 < following else 0
             yield first, last.offset + 1, size, active, done

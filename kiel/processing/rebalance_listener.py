@@ -1,4 +1,5 @@
 """Applies rebalances to ``process()``: starts assigned partitions, drains revoked ones and drops lost ones."""
+
 from __future__ import annotations
 
 import asyncio
@@ -28,13 +29,28 @@ class Rebalancer:
     """
 
     def __init__(
-        self, group: Any, tracker: OffsetTracker, feeder: RecordFeeder, retry_consumer: RetryConsumer,
-        handlers: Handlers, failure_policy: FailurePolicy, committer: Committer, drain: float,
-        start_soon: Callable[[], None], stop: Callable[[BaseException], None],
-    ) -> None:  # fmt: skip
-        self._group, self._tracker, self._feeder, self._retry_consumer = group, tracker, feeder, retry_consumer
-        self._handlers, self._failure_policy, self._committer = handlers, failure_policy, committer
-        self._drain, self._start_soon, self._stop = drain, start_soon, stop
+        self,
+        group: Any,
+        tracker: OffsetTracker,
+        feeder: RecordFeeder,
+        retry_consumer: RetryConsumer,
+        handlers: Handlers,
+        failure_policy: FailurePolicy,
+        committer: Committer,
+        drain: float,
+        start_soon: Callable[[], None],
+        stop: Callable[[BaseException], None],
+    ) -> None:
+        self._group = group
+        self._tracker = tracker
+        self._feeder = feeder
+        self._retry_consumer = retry_consumer
+        self._handlers = handlers
+        self._failure_policy = failure_policy
+        self._committer = committer
+        self._drain = drain
+        self._start_soon = start_soon
+        self._stop = stop
         self._revoked: Set[TP] = set()  # revoked and not assigned again
         self._offset_loads: Set[asyncio.Future[None]] = set()
         self._generation = 0  # counts assignments. Each one takes over the unfinished offset loads of the last
@@ -52,7 +68,8 @@ class Rebalancer:
     async def own(self, tps: Collection[TP]) -> None:
         """Make `tps` the complete assignment."""
         feeder = self._feeder
-        self._generation = generation = self._generation + 1
+        generation = self._generation + 1
+        self._generation = generation
         had = feeder.begun.union(feeder.known)
         await self._lose(had.union(self._tracker.sources()).difference(tps))
         gained = set(tps) - had
@@ -120,7 +137,8 @@ class Rebalancer:
 
     async def _wait(self, find: Callable[[], Collection[asyncio.Future[None]]], seconds: float) -> None:
         """Wait up to `seconds` until `find` returns no jobs. Closing the consumer may shorten the wait."""
-        end, jobs = clock.now() + seconds, find()
+        end = clock.now() + seconds
+        jobs = find()
         while jobs:
             left = min(end, self._group.ownership.commits_end) - clock.now()
             if left <= 0:

@@ -1,4 +1,5 @@
 """Accounts for the memory of unfinished records, and decides when a partition must not be read."""
+
 from __future__ import annotations
 
 import math
@@ -29,8 +30,11 @@ class RecordBuffer:
     """
 
     def __init__(self, max_parked: float = math.inf, parked_weight: float = 1.0, can_defer: bool = False) -> None:
-        self._max_parked, self._parked_weight, self._can_defer = max_parked, parked_weight, can_defer
-        self.load = self.parked = 0.0
+        self._max_parked = max_parked
+        self._parked_weight = parked_weight
+        self._can_defer = can_defer
+        self.load = 0.0
+        self.parked = 0.0
 
     def is_full(self, partition: Partition, most: int, partitions: int) -> bool:
         """Whether one of this many `partitions` has used its part of a total weight of `most`.
@@ -59,7 +63,8 @@ class RecordBuffer:
         if not (task.is_parked or task.partition.is_over):
             task.partition.load -= task.weight
             self.load -= task.weight
-            task.is_parked, task.weight = True, task.weight - 1 + self._parked_weight
+            task.is_parked = True
+            task.weight = task.weight - 1 + self._parked_weight
             self.charge(task.partition, task.weight)
 
     def park_key(self, head: Task) -> None:
@@ -105,9 +110,10 @@ class RecordBuffer:
             low = self._max_parked / 4 / len(overflow.keys) if self.parked < self._max_parked / 2 else 0
             heads = {key: partition.queues.head(key) for key in overflow.keys}
             overflow.resume(
-                key for key, head in heads.items()
+                key
+                for key, head in heads.items()
                 if head is None or partition.queues.count(head) * self._parked_weight < low
-            )  # fmt: skip
+            )
         wanted = overflow.next_wanted(partition.position)
         if 0 <= wanted - overflow.cursor < MIN_SKIP:
             return None

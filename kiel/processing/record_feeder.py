@@ -1,4 +1,5 @@
 """Feeds the consumer's records to the OffsetTracker, with backpressure per partition."""
+
 from __future__ import annotations
 
 import asyncio
@@ -51,7 +52,9 @@ async def next_records(group: Any, take: Callable[[], Any]) -> Optional[List[Any
 
 def _runs(records: List[Any]) -> Iterator[Tuple[TP, List[Any]]]:
     """Split one topic's records into runs of one partition with ascending offsets."""
-    starts, partition, offset = [], None, 0
+    starts = []
+    partition = None
+    offset = 0
     for index, record in enumerate(records):
         if record.partition != partition or record.offset <= offset:
             starts.append(index)
@@ -79,13 +82,26 @@ class RecordFeeder:
     """
 
     def __init__(
-        self, consumer: Any, group: Any, take: Callable[[int], Any], tracker: OffsetTracker, capacity: int,
-        key_of: Callable[[Any], Any], forwarded: Callable[[TP], Any], on_rewind: Callable[[TP], Any],
+        self,
+        consumer: Any,
+        group: Any,
+        take: Callable[[int], Any],
+        tracker: OffsetTracker,
+        capacity: int,
+        key_of: Callable[[Any], Any],
+        forwarded: Callable[[TP], Any],
+        on_rewind: Callable[[TP], Any],
         start: Callable[[], Any],
-    ) -> None:  # fmt: skip
-        self._consumer, self._group, self._take = consumer, group, take
-        self._tracker, self._capacity = tracker, capacity
-        self._key_of, self._forwarded, self._on_rewind, self._start = key_of, forwarded, on_rewind, start
+    ) -> None:
+        self._consumer = consumer
+        self._group = group
+        self._take = take
+        self._tracker = tracker
+        self._capacity = capacity
+        self._key_of = key_of
+        self._forwarded = forwarded
+        self._on_rewind = on_rewind
+        self._start = start
         self.known: Dict[TP, Any] = {}
         self.begun: Set[TP] = set()
         self.unready: Set[TP] = set()
@@ -107,7 +123,8 @@ class RecordFeeder:
             self._start()
 
     def _put(self, records: List[Any]) -> None:
-        skipped, now = set(), clock.now()
+        skipped = set()
+        now = clock.now()
         for tp, run in _runs(records):
             if tp in skipped or not self._accept(tp, run[0].offset):
                 skipped.add(tp)
@@ -168,7 +185,8 @@ class RecordFeeder:
         known = self.known.pop(tp, None)
         text = ""
         if known is not None and known.offset <= offset:
-            offset, text = known.offset, known.metadata or ""
+            offset = known.offset
+            text = known.metadata or ""
         reader = self._group.assignment.reader(tp)
         end = reader.high_watermark if reader is not None else None
         self._tracker.begin(tp, offset, text, offset if end is None else end)

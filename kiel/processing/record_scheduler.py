@@ -2,6 +2,7 @@
 
 Like the OffsetTracker, it has no clock of its own: callers pass `now` in seconds.
 """
+
 from __future__ import annotations
 
 import collections
@@ -21,7 +22,8 @@ class RateLimit:
     """Spaces records evenly at `rate` per second. None may start before ``next_start``."""
 
     def __init__(self, rate: float) -> None:
-        self._rate, self.next_start = rate, -math.inf
+        self._rate = rate
+        self.next_start = -math.inf
 
     def charge(self, count: int, now: float) -> None:
         """Account for `count` records that start now."""
@@ -37,12 +39,17 @@ class Schedule:
     """
 
     def __init__(
-        self, backoff: Callable[[int], float], breaker: Optional[CircuitBreaker] = None, rate: Optional[float] = None,
+        self,
+        backoff: Callable[[int], float],
+        breaker: Optional[CircuitBreaker] = None,
+        rate: Optional[float] = None,
         to_wall_time: Callable[[float], float] = float,
-    ) -> None:  # fmt: skip
-        self._backoff, self._to_wall_time = backoff, to_wall_time
+    ) -> None:
+        self._backoff = backoff
+        self._to_wall_time = to_wall_time
         self.breaker = breaker or CircuitBreaker(backoff)
-        self.rate, self.next_start = rate, -math.inf
+        self.rate = rate
+        self.next_start = -math.inf
         self._limit = None if rate is None else RateLimit(rate)
         # The UNDECIDED records, with the minimum delay of another attempt
         self.undecided: collections.OrderedDict[Task, float] = collections.OrderedDict()
@@ -54,7 +61,8 @@ class Schedule:
 
     def add(self, task: Task, due: float, backoff: float = 0.0) -> None:
         """Retry the record at `due`. Given the `backoff` in seconds, the partition's next owner waits too."""
-        task.state, task.backoff = BACKOFF, backoff
+        task.state = BACKOFF
+        task.backoff = backoff
         task.not_before = self._to_wall_time(due) if backoff else 0.0
         heapq.heappush(self._heap, (due, next(self._numbers), task))
 
@@ -65,17 +73,20 @@ class Schedule:
 
     def inherit(self, task: Task, now: float) -> bool:
         """Continue the backoff that a previous owner began. Return False if it has ended."""
-        left, task.not_before = min(task.backoff, task.not_before - self._to_wall_time(now)), 0.0
+        left = min(task.backoff, task.not_before - self._to_wall_time(now))
+        task.not_before = 0.0
         if left > 0:
             self.add(task, now + left, left)
         return left > 0
 
     def take(self, now: float, slots: int) -> List[Task]:
         """Return the records to retry now, given the number of free concurrency slots."""
-        breaker, due = self.breaker, []
+        breaker = self.breaker
+        due = []
         while self._heap and self._heap[0][0] <= now:
             task = heapq.heappop(self._heap)[2]
-            task.not_before, hold = 0.0, task.partition.hold
+            task.not_before = 0.0
+            hold = task.partition.hold
             # A whole partition waits for the record of a deserializer outage.
             if (hold is not None and hold.task is task) or not breaker.suspend(task):
                 due.append(task)

@@ -1,4 +1,5 @@
 """Reads the retry topics of the owned partitions and delivers each record when it is due."""
+
 from __future__ import annotations
 
 import asyncio
@@ -59,14 +60,28 @@ class RetryConsumer:
     """
 
     def __init__(
-        self, topics: RetryTopics, reader: Any, group: Any, tracker: OffsetTracker, capacity: int,
-        is_owned: Callable[[TP], bool], put: Callable[[TP, int, Original], None],
-        gone: Callable[[Collection[TP]], Any], key_of: Callable[[Any], Any], start: Callable[[], None],
-    ) -> None:  # fmt: skip
-        self._topics, self._reader, self._group = topics, reader, group
-        self._tracker, self._capacity = tracker, capacity
-        self._is_owned, self._put, self._gone = is_owned, put, gone
-        self._key_of, self._start = key_of, start
+        self,
+        topics: RetryTopics,
+        reader: Any,
+        group: Any,
+        tracker: OffsetTracker,
+        capacity: int,
+        is_owned: Callable[[TP], bool],
+        put: Callable[[TP, int, Original], None],
+        gone: Callable[[Collection[TP]], Any],
+        key_of: Callable[[Any], Any],
+        start: Callable[[], None],
+    ) -> None:
+        self._topics = topics
+        self._reader = reader
+        self._group = group
+        self._tracker = tracker
+        self._capacity = capacity
+        self._is_owned = is_owned
+        self._put = put
+        self._gone = gone
+        self._key_of = key_of
+        self._start = start
         self._loop = asyncio.get_running_loop()
         self._sources: Dict[TP, _Source] = {}
         self._reading: Dict[str, asyncio.Future[None]] = {}
@@ -195,18 +210,21 @@ class RetryConsumer:
 
     def warn_if_stranded(self) -> None:
         """Warn about the records that remain in the retry partitions."""
-        offsets, ends = self._tracker.offsets(), {tp: self._reader.end(tp) for tp in self._sources}
+        offsets = self._tracker.offsets()
+        ends = {tp: self._reader.end(tp) for tp in self._sources}
         lags = {tp: end - offsets[tp] for tp, end in ends.items() if end is not None}
         stranded_retries.warn(self._group.name, lags)
 
     def _begin(self, tp: TP, source: _Source, offset: int, text: str, end: int) -> None:
-        self._sources[tp], self._due_times[tp] = source, DueTimes(source.delay / 1000.0)
+        self._sources[tp] = source
+        self._due_times[tp] = DueTimes(source.delay / 1000.0)
         self._due_times[tp].note_written(end, clock.now())
         self._group.offsets.commits.hold([tp])
         self._tracker.begin(tp, offset, text, end, source.tp, source.delay)
         self._reader.assign(tp, offset)
         if tp[0] not in self._reading:
-            reading = self._reading[tp[0]] = asyncio.ensure_future(self._read(tp[0]))
+            reading = asyncio.ensure_future(self._read(tp[0]))
+            self._reading[tp[0]] = reading
             reading.add_done_callback(self._ended)
 
     def drop(self, tps: Collection[TP]) -> None:
@@ -275,7 +293,8 @@ class RetryConsumer:
             self._gone([tp])
             return
         most = len(records) if self._due.size < self._reader.prefetch_bytes else 1
-        now, wall_time = clock.now(), time.time()
+        now = clock.now()
+        wall_time = time.time()
         for record in records[:most]:
             due = self._due_times[tp].due(record.offset, wall_time - record.timestamp / 1000.0, now)
             self._due.add(tp, now if is_follower(record) else due, record, content_size(record))
@@ -290,7 +309,9 @@ class RetryConsumer:
             futures.resolve(self._scanned, None)
 
     def _end_scan(self, tp: TP) -> None:
-        scan, source, partition = self._scans.pop(tp), self._sources[tp], self._tracker.partition(tp)
+        scan = self._scans.pop(tp)
+        source = self._sources[tp]
+        partition = self._tracker.partition(tp)
         # No record follows a replayed one.
         if source.delay:
             partition.queues.note_scanned(source.delay, scan.keys)
@@ -329,7 +350,8 @@ class RetryConsumer:
 
     def deliver_due(self) -> None:
         """Deliver the due records that have buffer space, and schedule the next delivery."""
-        now, unscanned = clock.now(), self._unscanned()
+        now = clock.now()
+        unscanned = self._unscanned()
 
         def has_space(tp: TP) -> bool:
             # An unscanned retry partition may hold older records of the same key.

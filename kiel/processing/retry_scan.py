@@ -1,4 +1,5 @@
 """Scans a newly assigned retry partition to learn which keys and source records are waiting in it."""
+
 from __future__ import annotations
 
 from typing import Any, Callable, Dict, Hashable, Iterable, List, Optional, Tuple
@@ -23,8 +24,12 @@ class RetryScan:
     def __init__(
         self, topic: str, group: str, end: int, committed: int, redelivered: range, key_of: Callable[[Any], Hashable]
     ) -> None:
-        self._topic, self._group, self._key_of = topic.encode(), group.encode(), key_of
-        self.end, self._committed, self._redelivered = end, committed, redelivered
+        self._topic = topic.encode()
+        self._group = group.encode()
+        self._key_of = key_of
+        self.end = end
+        self._committed = committed
+        self._redelivered = redelivered
         self.keys: Dict[Hashable, int] = {}
         self.forwarded: Dict[int, Optional[int]] = {}
         self.stale: List[Tuple[int, int]] = []

@@ -6,6 +6,7 @@ A record that only follows an older one of its key has no delay of its own.
 
 ``retry.GROUP.TOPIC.0s`` holds replayed records, such as those from ``kiel replay``.
 """
+
 from __future__ import annotations
 
 from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
@@ -16,10 +17,13 @@ from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_distinct
 
 # Headers with the original record's topic, offset and timestamp, and its failed attempts so far
-TOPIC, OFFSET = "kiel.record.topic", "kiel.record.offset"
-TIMESTAMP, ATTEMPTS = "kiel.record.timestamp", "kiel.record.attempts"
+TOPIC = "kiel.record.topic"
+OFFSET = "kiel.record.offset"
+TIMESTAMP = "kiel.record.timestamp"
+ATTEMPTS = "kiel.record.attempts"
 # Optional headers: the consumer group that the record is for, and its last error
-GROUP, ERROR = "kiel.record.group", "kiel.record.error"
+GROUP = "kiel.record.group"
+ERROR = "kiel.record.error"
 # The header that identifies a replayed dead letter: "partition:offset:timestamp"
 SENT_FROM = "kiel.sent.from"
 OWN = frozenset((TOPIC, OFFSET, TIMESTAMP, ATTEMPTS, GROUP, ERROR, SENT_FROM))
@@ -33,9 +37,13 @@ def headers_of(
 ) -> List[Tuple[str, Optional[bytes]]]:
     """Return the record's headers followed by those that identify the original record."""
     fields = {
-        TOPIC: record.topic, OFFSET: record.offset, TIMESTAMP: record.timestamp, ATTEMPTS: attempts, GROUP: group,
+        TOPIC: record.topic,
+        OFFSET: record.offset,
+        TIMESTAMP: record.timestamp,
+        ATTEMPTS: attempts,
+        GROUP: group,
         ERROR: error and error[:ERROR_CHARACTERS],
-    }  # fmt: skip
+    }
     own = [(name, str(value).encode("utf-8", "replace")) for name, value in fields.items() if value is not None]
     return [*_without_own(record.headers), *own]
 
@@ -111,13 +119,17 @@ class RetryTopics:
     def __init__(
         self, names: TopicNames, topics: FailureTopics, delays: Sequence[int], subscribed: Callable[[], List[str]]
     ) -> None:
-        self._names, self._topics, self._delays, self._subscribed = names, topics, delays, subscribed
+        self._names = names
+        self._topics = topics
+        self._delays = delays
+        self._subscribed = subscribed
         # {source topic: {name: delay}}, including the replay topic and former delays
         self._candidates: Dict[str, Dict[str, int]] = {}
 
     def check_names(self, delays: Iterable[int] = ()) -> None:
         """Raise ConfigurationError if source topics would share a retry topic, for a configured delay or `delays`."""
-        topics, used = self._subscribed(), {*self._delays, *delays}
+        topics = self._subscribed()
+        used = {*self._delays, *delays}
         check_distinct((self._names.retry(topic, delay), topic) for topic in topics for delay in used)
 
     async def find(self, highest: Mapping[str, int], is_new: bool = False) -> Dict[str, Dict[str, Tuple[int, int]]]:
@@ -126,7 +138,8 @@ class RetryTopics:
         `highest` is {source topic: highest partition number}. The topics for the configured delays are created with all
         partitions. `is_new` means that some partitions came from another member, which may have used other delays.
         """
-        admin, name_of = self._topics.admin, self._names.retry
+        admin = self._topics.admin
+        name_of = self._names.retry
         if not admin.has_headers:
             return {topic: {} for topic in highest}
         if is_new or any(topic not in self._candidates for topic in highest):
@@ -158,7 +171,8 @@ class RetryTopics:
 
     async def put(self, task: Task, delay: int, stored: Callable[[Any], None]) -> None:
         """Produce a record to a retry topic and pass its RecordMetadata to `stored`. Raises KielError on failure."""
-        record, name = task.record, self._names.retry(task.record.topic, delay)
+        record = task.record
+        name = self._names.retry(task.record.topic, delay)
         await self._topics.admin.prepare([TopicSpec(name, record.topic, delay, record.partition + 1)])
         headers = headers_of(record, task.all_attempts, self._names.group, task.error)
         await self._topics.put(name, record, headers, origin=task.partition, partition=record.partition, stored=stored)

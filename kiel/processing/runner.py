@@ -1,4 +1,5 @@
 """Runs ``process()`` for a consumer group: adds offset commits, rebalances, retry topics and transactions."""
+
 from __future__ import annotations
 
 import asyncio
@@ -35,8 +36,10 @@ PARKED_RECORD_BYTES = 512
 
 # A record's ordering key, by `ordering`
 _KEY_FUNCTIONS: Dict[str, Callable[[Any], Any]] = {
-    "key": operator.attrgetter("key"), "partition": lambda _: True, "unordered": lambda _: None,
-}  # fmt: skip
+    "key": operator.attrgetter("key"),
+    "partition": lambda _: True,
+    "unordered": lambda _: None,
+}
 
 
 async def wait_or_close(consumer: Any, task: asyncio.Future[None]) -> None:
@@ -61,10 +64,18 @@ class Runner(BaseRunner):
     """
 
     def __init__(
-        self, consumer: Any, group: Any, take: Callable[[int], Any], deserialize: RecordDeserializer,
-        handler: Callable[..., Any], options: Options, dead_letters: Optional[DeadLetters],
-        retries: RetryTopics, reader: Any, transactions: Optional[TransactionalOutput] = None,
-    ) -> None:  # fmt: skip
+        self,
+        consumer: Any,
+        group: Any,
+        take: Callable[[int], Any],
+        deserialize: RecordDeserializer,
+        handler: Callable[..., Any],
+        options: Options,
+        dead_letters: Optional[DeadLetters],
+        retries: RetryTopics,
+        reader: Any,
+        transactions: Optional[TransactionalOutput] = None,
+    ) -> None:
         active = options.concurrency * (options.batch_size or 1)
         limit = max(MIN_BUFFERED_RECORDS, 2 * active)
         # Transactions must commit every finished record, and a partition that is one key has no others to let pass.
@@ -72,29 +83,62 @@ class Runner(BaseRunner):
         buffer = RecordBuffer(limit, min(1.0, PARKED_RECORD_BYTES * limit / consumer.prefetch_bytes), can_defer)
         tracker = OffsetTracker(
             active, options.max_attempts, new_schedule(options), is_exact=transactions is not None, buffer=buffer
-        )  # fmt: skip
+        )
         super().__init__(
-            consumer, tracker, deserialize, group.assignment.fetcher.holds, handler, options, dead_letters, retries,
+            consumer,
+            tracker,
+            deserialize,
+            group.assignment.fetcher.holds,
+            handler,
+            options,
+            dead_letters,
+            retries,
             self._send if transactions is not None else None,
-        )  # fmt: skip
+        )
         self._key_of = _KEY_FUNCTIONS[options.ordering]
-        self._committer, self._outbox = Committer(consumer, group, tracker), None
+        self._committer = Committer(consumer, group, tracker)
+        self._outbox = None
         if transactions is not None:
-            self._serialize, self._topics = transactions.serialize, transactions.topics
+            self._serialize = transactions.serialize
+            self._topics = transactions.topics
             self._outbox = transactions.outbox(tracker, lambda: committer.hurry(), self._stop)
-            self._committer = committer = TransactionalCommitter(consumer, group, tracker, self._outbox)
+            committer = TransactionalCommitter(consumer, group, tracker, self._outbox)
+            self._committer = committer
         self._retry_consumer = RetryConsumer(
-            retries, reader, group, tracker, limit, lambda tp: self.rebalancer.is_owned(tp), self._add_original,
-            lambda tps: self.rebalancer.abandon(tps), self._key_of, self._start_soon,
-        )  # fmt: skip
+            retries,
+            reader,
+            group,
+            tracker,
+            limit,
+            lambda tp: self.rebalancer.is_owned(tp),
+            self._add_original,
+            lambda tps: self.rebalancer.abandon(tps),
+            self._key_of,
+            self._start_soon,
+        )
         self.feeder = RecordFeeder(
-            consumer, group, take, tracker, limit, self._key_of, self._retry_consumer.forwarded,
-            lambda tp: self.rebalancer.abandon([tp]), self._start_soon,
-        )  # fmt: skip
+            consumer,
+            group,
+            take,
+            tracker,
+            limit,
+            self._key_of,
+            self._retry_consumer.forwarded,
+            lambda tp: self.rebalancer.abandon([tp]),
+            self._start_soon,
+        )
         self.rebalancer: Rebalancer = Rebalancer(
-            group, tracker, self.feeder, self._retry_consumer, self._handlers, self._failure_policy, self._committer,
-            consumer.rebalance_drain_ms / 1000.0, self._start_soon, self._stop,
-        )  # fmt: skip
+            group,
+            tracker,
+            self.feeder,
+            self._retry_consumer,
+            self._handlers,
+            self._failure_policy,
+            self._committer,
+            consumer.rebalance_drain_ms / 1000.0,
+            self._start_soon,
+            self._stop,
+        )
 
     async def run(self, connect: Callable[[], Any]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
@@ -183,7 +227,8 @@ class Runner(BaseRunner):
 
     def _add_original(self, tp: TP, offset: int, found: Original) -> None:
         """Add a record from a retry topic. `tp` and `offset` refer to that topic."""
-        record, (weight,) = found.record, self.feeder.weights([found.record])
+        record = found.record
+        (weight,) = self.feeder.weights([found.record])
         self._tracker.add(
             tp, offset, self._key_of(record), record, weight, clock.now(), found.attempts, found.error, record.offset
         )

@@ -1,4 +1,5 @@
 """Runs ``process()`` for a share group: locks and acknowledgements replace positions and offset commits."""
+
 from __future__ import annotations
 
 import asyncio
@@ -31,7 +32,8 @@ RATE_WINDOW_SECONDS = 0.1
 
 # With this many records in retry backoff, or this many bytes, the member acquires only probes. The number is Kafka's
 # default for share.partition.max.record.locks.
-MAX_RETRYING_RECORDS, MAX_RETRYING_BYTES = 2000, 64 * 2**20
+MAX_RETRYING_RECORDS = 2000
+MAX_RETRYING_BYTES = 64 * 2**20
 
 
 class ShareRunner(BaseRunner):
@@ -40,19 +42,28 @@ class ShareRunner(BaseRunner):
     _tracker: ShareOffsetTracker
 
     def __init__(
-        self, fetcher: ShareFetcher, member: Any, holds: Holds, handler: Callable[..., Any], options: Options,
-        dead_letters: Optional[DeadLetters], retries: RetryTopics,
-    ) -> None:  # fmt: skip
+        self,
+        fetcher: ShareFetcher,
+        member: Any,
+        holds: Holds,
+        handler: Callable[..., Any],
+        options: Options,
+        dead_letters: Optional[DeadLetters],
+        retries: RetryTopics,
+    ) -> None:
         consumer = fetcher.client
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
         tracker = ShareOffsetTracker(options, fetcher, self._abandon)
         super().__init__(consumer, tracker, deserializer, holds, handler, options, dead_letters, retries)
-        self._fetcher, self._member, self._dead_letters = fetcher, member, dead_letters
+        self._fetcher = fetcher
+        self._member = member
+        self._dead_letters = dead_letters
         self._abandoning: Set[asyncio.Future[None]] = set()  # the dead-letter writes of last deliveries
         # The highest in the latest fetch. At first it is unknown: a poison pill may have crashed the previous process.
         self._delivery_count = sys.maxsize
         self._finished: asyncio.Future[None] = self._loop.create_future()
-        self._drain_until = self._next_probe = -math.inf
+        self._drain_until = -math.inf
+        self._next_probe = self._drain_until
         self._abandon_until = math.inf
 
     def held(self) -> Set[TP]:
@@ -60,7 +71,9 @@ class ShareRunner(BaseRunner):
 
     def demand(self) -> int:
         """Acquire only for free handlers."""
-        tracker, rate, limit = self._tracker, self._options.rate, int(self._consumer.max_records)
+        tracker = self._tracker
+        rate = self._options.rate
+        limit = int(self._consumer.max_records)
         if self._is_over or self._stopped.done() or tracker.is_isolating:
             return 0
         active = len(tracker) - tracker.retrying - sum(len(tracker.partition(tp).ready) for tp in self.held())
@@ -136,7 +149,8 @@ class ShareRunner(BaseRunner):
 
     def drain(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
         """Start no more handlers, give the running ones until `handler_deadline`, and finish by `deadline`."""
-        self._drain_until, self._abandon_until = handler_deadline, min(self._abandon_until, deadline)
+        self._drain_until = handler_deadline
+        self._abandon_until = min(self._abandon_until, deadline)
         futures.resolve(self._stopped, None)
         return self._finished
 
@@ -211,7 +225,8 @@ class ShareRunner(BaseRunner):
 
 async def _despite_cancellation(work: Awaitable[None]) -> None:
     """Await `work`, which has its own deadline. A cancellation meanwhile is raised afterwards."""
-    task, cancellation = asyncio.ensure_future(work), None
+    task = asyncio.ensure_future(work)
+    cancellation = None
     while not task.done():
         try:
             await asyncio.wait([task])

@@ -9,6 +9,7 @@ member holds. Two rules keep a poison pill from taking other records with it:
 
 Other records do run during its retry backoff. Otherwise the circuit breaker could not detect an outage.
 """
+
 from __future__ import annotations
 
 from typing import Callable, Dict, List, Optional, Set, Tuple
@@ -36,7 +37,9 @@ class ShareOffsetTracker(OffsetTracker):
     def __init__(self, options: Options, fetcher: ShareFetcher, abandon: Callable[[Task, Acquisition], None]) -> None:
         self.slots = options.concurrency * (options.batch_size or 1)
         super().__init__(self.slots, options.max_attempts, new_schedule(options))
-        self._fetcher, self._limit, self._abandon = fetcher, fetcher.limit, abandon
+        self._fetcher = fetcher
+        self._limit = fetcher.limit
+        self._abandon = abandon
         self._on_failure = ACCEPT if options.on_failure == DEAD_LETTER else REJECT
         self._locks: Dict[Task, Acquisition] = {}
         self._isolated: Set[Task] = set()
@@ -64,7 +67,8 @@ class ShareOffsetTracker(OffsetTracker):
     # -- records
 
     def add_slice(self, acquired: RecordSlice, now: float) -> None:
-        lock, records = acquired.acquisition, list(acquired.records())
+        lock = acquired.acquisition
+        records = list(acquired.records())
         tp = lock.tp[:2]
         tasks: Dict[int, Task] = self.partition(tp).tasks if self.has(tp) else {}
         if any(each.offset in tasks and tasks[each.offset].record[:-1] != each[:-1] for each in records):
@@ -118,7 +122,8 @@ class ShareOffsetTracker(OffsetTracker):
             return self._take_locked(now)
         if self._must_wait():
             return []
-        was_busy, tasks = self._is_busy(), self._take_locked(now)
+        was_busy = self._is_busy()
+        tasks = self._take_locked(now)
         runnable = [task for task in tasks if task.state == RUNNING]
         isolated = self._isolated.intersection(runnable)
         if not isolated:
@@ -133,7 +138,8 @@ class ShareOffsetTracker(OffsetTracker):
         """A record whose lock is lost belongs to its next delivery, and is dropped. A last delivery has no next one."""
         started: List[Task] = []
         while True:
-            count, taken = len(started), super().take(now)
+            count = len(started)
+            taken = super().take(now)
             for task in taken:
                 if not self._locks[task].is_lost or self.is_last_delivery(task):
                     started.append(task)

@@ -1,4 +1,5 @@
 """OpenTelemetry spans for handler calls, if the application uses OpenTelemetry."""
+
 from __future__ import annotations
 
 import asyncio
@@ -18,7 +19,9 @@ class Spans:
     """
 
     def __init__(self, group: str, client_id: str, are_batches: bool) -> None:
-        self._group, self._client_id, self._are_batches = group, client_id, are_batches
+        self._group = group
+        self._client_id = client_id
+        self._are_batches = are_batches
 
     @property
     def are_wanted(self) -> bool:
@@ -36,7 +39,8 @@ class Spans:
 
             if self._are_batches:
                 links = await futures.in_slices(_links_to_all(trace, records))
-                context, span = tracing.context_in(()), self._start_for_all(trace, records, links)
+                context = tracing.context_in(())
+                span = self._start_for_all(trace, records, links)
             else:
                 context = tracing.context_in(records[0].headers)
                 span = self._start(trace, records[0], context)
@@ -80,15 +84,18 @@ class Spans:
         links = _links(trace, context, None)
         return tracing.tracer().start_span(
             "process %s" % record.topic, context, trace.SpanKind.CONSUMER, attributes, links
-        )  # fmt: skip
+        )
 
     def _start_for_all(self, trace: Any, records: List[Any], links: List[Any]) -> Any:
         """Start a batch's span as the root of a new trace."""
-        attributes, name = self._attributes(), "process"
+        attributes = self._attributes()
+        name = "process"
         attributes["messaging.batch.message_count"] = len(records)
-        topic, partition = records[0].topic, records[0].partition
+        topic = records[0].topic
+        partition = records[0].partition
         if all(record.topic == topic for record in records):
-            attributes[tracing.TOPIC], name = topic, "process %s" % topic
+            attributes[tracing.TOPIC] = topic
+            name = "process %s" % topic
             if all(record.partition == partition for record in records):
                 attributes[tracing.PARTITION] = str(partition)
         return tracing.tracer().start_span(name, tracing.context_in(()), trace.SpanKind.CONSUMER, attributes, links)
@@ -121,8 +128,10 @@ def in_trace_of(record: Any, function: Callable[..., Any], *arguments: Any) -> N
 
 def _location(record: Any) -> Dict[str, Any]:
     return {
-        tracing.TOPIC: record.topic, tracing.PARTITION: str(record.partition), tracing.OFFSET: record.offset,
-    }  # fmt: skip
+        tracing.TOPIC: record.topic,
+        tracing.PARTITION: str(record.partition),
+        tracing.OFFSET: record.offset,
+    }
 
 
 def _links_to_all(trace: Any, records: List[Any]) -> Iterator[List[Any]]:

@@ -1,4 +1,5 @@
 """Spreads handler calls over event-loop iterations, so that blocking ones do not starve heartbeats and commits."""
+
 from __future__ import annotations
 
 import asyncio
@@ -12,7 +13,8 @@ SLICE_SECONDS = 0.02
 
 # A request takes several event-loop iterations, so one iteration between blocking calls is not enough. The pause is
 # this fraction of the blocked time, up to a limit.
-PAUSE_RATIO, MAX_PAUSE_SECONDS = 0.05, 0.01
+PAUSE_RATIO = 0.05
+MAX_PAUSE_SECONDS = 0.01
 
 
 class TimeSlices:
@@ -22,8 +24,10 @@ class TimeSlices:
         self._loop = asyncio.get_running_loop()
         self._waiting: Deque[asyncio.Future[None]] = collections.deque()
         self._missed: Deque[asyncio.Future[None]] = collections.deque()
-        self._began, self._admitted = 0.0, 0
-        self.is_congested = self._is_scheduled = False
+        self._began = 0.0
+        self._admitted = 0
+        self.is_congested = False
+        self._is_scheduled = False
 
     async def wait(self) -> None:
         """Return in a later event-loop iteration whose slice has time left."""
@@ -44,16 +48,19 @@ class TimeSlices:
     def pause(self, blocked: float) -> None:
         """Let the event loop catch up after it was blocked for this many seconds."""
         if not self._is_scheduled:
-            self.is_congested = self._is_scheduled = True
+            self.is_congested = True
+            self._is_scheduled = True
             seconds = min(MAX_PAUSE_SECONDS, blocked * PAUSE_RATIO) if blocked > SLICE_SECONDS else 0
             self._loop.call_later(seconds, self._begin_slice)
 
     def _begin_slice(self) -> None:
         if not self._waiting:
-            self.is_congested = self._is_scheduled = False
+            self.is_congested = False
+            self._is_scheduled = False
             return
         # Waking every call for every slice would take quadratic time.
-        count, self._admitted = 4 * self._admitted + 32, 0
+        count = 4 * self._admitted + 32
+        self._admitted = 0
         for _ in range(min(count, len(self._waiting))):
             turn = self._waiting.popleft()
             if not turn.cancelled():

@@ -1,4 +1,5 @@
 """Finds, creates and configures retry and dead-letter topics, also on clusters that cap or omit topic configs."""
+
 from __future__ import annotations
 
 import asyncio
@@ -20,8 +21,10 @@ from kiel.protocol.produce import ProduceRequest
 
 log = escaping.logger(__name__)
 
-MAX_BYTES, RETENTION_MS = "max.message.bytes", "retention.ms"
-RETENTION_BYTES, CLEANUP_POLICY = "retention.bytes", "cleanup.policy"
+MAX_BYTES = "max.message.bytes"
+RETENTION_MS = "retention.ms"
+RETENTION_BYTES = "retention.bytes"
+CLEANUP_POLICY = "cleanup.policy"
 
 # The size allowance for the added headers
 HEADER_BYTES = 64 * 1024
@@ -30,7 +33,8 @@ HEADER_BYTES = 64 * 1024
 DEAD_LETTER_MS = 7 * 24 * 3600 * 1000
 
 # The poll interval and timeout while a new topic's metadata propagates
-RETRY_SECONDS, PROPAGATION_SECONDS = 0.1, 5.0
+RETRY_SECONDS = 0.1
+PROPAGATION_SECONDS = 5.0
 
 # The first Produce version with record headers. The same Kafka release added metadata requests that do not auto-create
 # topics.
@@ -81,7 +85,9 @@ def _as_config(retention: float) -> int:
 
 def config_candidates(source: Mapping[str, Any], delay: Optional[int]) -> List[Dict[str, Any]]:
     """Return configs for a new topic, best first: more than the source has, as much as it has, the defaults."""
-    size, retention, ideal = _number(source, MAX_BYTES), _retention(source), None
+    size = _number(source, MAX_BYTES)
+    retention = _retention(source)
+    ideal = None
     if delay == REPLAY_DELAY:
         # `kiel replay` reads this topic to see which dead letters it has replayed.
         ideal = -1
@@ -130,7 +136,8 @@ class FailureTopicAdmin:
         Waits until the metadata shows the partition counts in `needed`. On timeout it raises DeadlineError, and the
         next ``prepare`` checks those topics again. Raises AuthorizationError if the ACLs hide one of them.
         """
-        cluster, wanted = self._admin.cluster, list(names)
+        cluster = self._admin.cluster
+        wanted = list(names)
         for name in wanted:
             cluster.track(name)
         end = clock.now() + PROPAGATION_SECONDS
@@ -177,7 +184,8 @@ class FailureTopicAdmin:
 
     async def _prepare(self, spec: TopicSpec, exists: bool) -> None:
         name = spec.name
-        source, configs = await self._partitions(spec.source), await self._configs(spec.source)
+        source = await self._partitions(spec.source)
+        configs = await self._configs(spec.source)
         # Metadata may omit partitions and replicas.
         count = max(spec.partitions, max(source, default=0) + 1)
         replicas = max((len(each.replicas) for each in source.values()), default=0)
@@ -257,7 +265,8 @@ class FailureTopicAdmin:
         if CLEANUP_POLICY in configs and "compact" in (configs[CLEANUP_POLICY].value or ""):
             text = "retry or dead-letter topic %s is compacted, so it keeps only the last record of each key; "
             log.warning(text + "set its cleanup.policy to delete", name)
-        needed, retention = _retention(source) if spec.delay is None else spec.delay + 1, _retention(configs)
+        needed = _retention(source) if spec.delay is None else spec.delay + 1
+        retention = _retention(configs)
         if needed is None or retention is None or retention >= needed:
             return
         wanted = _as_config(needed if spec.delay is None else spec.delay + retention)

@@ -1,4 +1,5 @@
 """The names of a consumer group's retry and dead-letter topics."""
+
 from __future__ import annotations
 
 import re
@@ -66,7 +67,9 @@ class TopicNames:
     """Expands the validated templates. Without one, names are ``retry.GROUP.TOPIC.DELAY`` and ``dlq.GROUP.TOPIC``."""
 
     def __init__(self, group: str, retry: Optional[str] = None, dead_letter: Optional[str] = None) -> None:
-        self.group, self.retry_template, self.dead_letter_template = group, retry, dead_letter
+        self.group = group
+        self.retry_template = retry
+        self.dead_letter_template = dead_letter
         self._escaped = _ILLEGAL.sub(lambda found: "".join("-%02x" % each for each in found[0].encode("utf-8")), group)
 
     def retry(self, topic: str, delay: int) -> str:

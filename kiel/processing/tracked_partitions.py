@@ -1,4 +1,5 @@
 """The source and retry partitions that ``process()`` owns: their buffered records, and the offsets to commit."""
+
 from __future__ import annotations
 
 import collections
@@ -18,8 +19,11 @@ class TrackedPartitions:
     def __init__(
         self, concurrency: int, schedule: Schedule, max_characters: int, is_exact: bool, buffer: RecordBuffer
     ) -> None:
-        self._concurrency, self._is_exact = concurrency, is_exact
-        self._schedule, self.breaker, self.buffer = schedule, schedule.breaker, buffer
+        self._concurrency = concurrency
+        self._is_exact = is_exact
+        self._schedule = schedule
+        self.breaker = schedule.breaker
+        self.buffer = buffer
         self.running = 0
         # Partitions with ready records, in round-robin order
         self._turns: collections.OrderedDict[Partition, None] = collections.OrderedDict()
@@ -31,7 +35,8 @@ class TrackedPartitions:
 
     def limit_metadata(self, max_characters: int) -> None:
         """Lower the maximum metadata length to what the brokers accept."""
-        self.max_characters, self._metadata_bytes = max_characters, commit_metadata.room(max_characters)
+        self.max_characters = max_characters
+        self._metadata_bytes = commit_metadata.room(max_characters)
         if self._is_exact:
             for partition in self._partitions.values():
                 partition.reset_budget()
@@ -53,7 +58,8 @@ class TrackedPartitions:
         partition.earlier_successes = self.breaker.successes
         if self._is_exact:
             partition.reset_budget()
-        queues.partitions[delay] = self._partitions[tp] = partition
+        queues.partitions[delay] = partition
+        self._partitions[tp] = partition
         self._dirty[partition] = None
 
     def close(self, tps: Iterable[TP]) -> List[Task]:
@@ -142,9 +148,17 @@ class TrackedPartitions:
     # -- records
 
     def add(
-        self, tp: TP, offset: int, key: Optional[Hashable], record: Any, weight: float = 1, now: float = 0.0,
-        before: int = 0, error: Optional[str] = None, origin: Optional[int] = None,
-    ) -> bool:  # fmt: skip
+        self,
+        tp: TP,
+        offset: int,
+        key: Optional[Hashable],
+        record: Any,
+        weight: float = 1,
+        now: float = 0.0,
+        before: int = 0,
+        error: Optional[str] = None,
+        origin: Optional[int] = None,
+    ) -> bool:
         """Add a partition's next record, as for ``extend``. Return False if it is finished or already buffered.
 
         A record from a retry topic has its source offset as `origin`.
@@ -154,16 +168,18 @@ class TrackedPartitions:
             self._partitions[tp].tasks[offset].origin = origin
         return is_new
 
-    def extend(
-        self, tp: TP, entries: Iterable[Entry], now: float, before: int = 0, error: Optional[str] = None
-    ) -> int:
+    def extend(self, tp: TP, entries: Iterable[Entry], now: float, before: int = 0, error: Optional[str] = None) -> int:
         """Add a partition's next records, in offset order. Return how many are new.
 
         Records with the same key run sequentially, and those with None concurrently. The weight counts towards
         ``is_full``. `before` and `error` describe the attempts that failed before the records entered this topic.
         """
-        partition, buffer, count = self._partitions[tp], self.buffer, 0
-        tasks, queues, is_retry = partition.tasks, partition.queues, partition.delay != NONE
+        partition = self._partitions[tp]
+        buffer = self.buffer
+        count = 0
+        tasks = partition.tasks
+        queues = partition.queues
+        is_retry = partition.delay != NONE
         for offset, key, record, weight in entries:
             is_reread = offset < partition.position
             attempts = partition.received(offset)
@@ -178,9 +194,11 @@ class TrackedPartitions:
             count += 1
             if (buffer.parked or partition.overflow is not None) and buffer.defer(partition, key, offset):
                 continue
-            task = tasks[offset] = Task(partition, offset, key, record, weight, now, attempts, before, error)
+            task = Task(partition, offset, key, record, weight, now, attempts, before, error)
+            tasks[offset] = task
             if is_reread:
-                task.number, partition.is_unsorted = -1, True
+                task.number = -1
+                partition.is_unsorted = True
             if partition.not_before:
                 task.not_before = partition.not_before.pop(offset, 0.0)
                 task.backoff = partition.backoffs.pop(offset, math.inf)
@@ -256,7 +274,8 @@ class TrackedPartitions:
             text = commit_metadata.write(metadata, self.max_characters, self._is_exact, is_required=has_retries)
             commit = Commit(metadata.offset, text)
             if partition.is_held or commit != partition.committed:
-                found[partition.tp] = partition.offered = commit
+                found[partition.tp] = commit
+                partition.offered = commit
             else:
                 del self._dirty[partition]
         return found

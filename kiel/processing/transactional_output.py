@@ -3,6 +3,7 @@
 A transaction opens with the first message and stays open until the Committer ends it. By then, all its messages belong
 to finished records. Aborted messages are resent in the next transaction, because their handlers do not run again.
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -37,10 +38,16 @@ REFUSED_SECONDS = 30.0
 
 # Errors caused by the record or its topic. Any other broker error may be transient.
 RECORD_ERRORS = (
-    "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP", "POLICY_VIOLATION",
-    "UNSUPPORTED_FOR_MESSAGE_FORMAT", "UNSUPPORTED_COMPRESSION_TYPE", "INVALID_TOPIC_EXCEPTION",
+    "MESSAGE_TOO_LARGE",
+    "RECORD_LIST_TOO_LARGE",
+    "INVALID_RECORD",
+    "INVALID_TIMESTAMP",
+    "POLICY_VIOLATION",
+    "UNSUPPORTED_FOR_MESSAGE_FORMAT",
+    "UNSUPPORTED_COMPRESSION_TYPE",
+    "INVALID_TOPIC_EXCEPTION",
     "TOPIC_AUTHORIZATION_FAILED",
-)  # fmt: skip
+)
 
 # How long close() waits for the transaction coordinator
 CLOSE_SECONDS = 3.0
@@ -58,8 +65,11 @@ class OutboxEntry:
     def __init__(
         self, partitions: Collection[Partition], messages: Sequence[Message], stored: Optional[Callable[[Any], None]]
     ) -> None:
-        self.partitions, self.messages, self.stored = partitions, messages, stored
-        self.sender, self.context = asyncio.current_task(), contextvars.copy_context()
+        self.partitions = partitions
+        self.messages = messages
+        self.stored = stored
+        self.sender = asyncio.current_task()
+        self.context = contextvars.copy_context()
         self.accepted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.left = len(messages)
         self.refused_since: Optional[float] = None
@@ -83,26 +93,37 @@ class Outbox:
     """
 
     def __init__(
-        self, producer: Any, send_offsets: Callable[[Any, Dict[TP, Commit], Set[TP]], Any],
-        source_of: Callable[[TP], TP], wake: Callable[[], None],
+        self,
+        producer: Any,
+        send_offsets: Callable[[Any, Dict[TP, Commit], Set[TP]], Any],
+        source_of: Callable[[TP], TP],
+        wake: Callable[[], None],
         stop: Callable[[BaseException], None],
-    ) -> None:  # fmt: skip
-        self._producer, self._send_offsets, self._source_of = producer, send_offsets, source_of
-        self._wake, self._stop = wake, stop
+    ) -> None:
+        self._producer = producer
+        self._send_offsets = send_offsets
+        self._source_of = source_of
+        self._wake = wake
+        self._stop = stop
         self._transaction: Any = None
         self._beginning: Optional[asyncio.Future[None]] = None
         # Entries in the current transaction, and entries that wait for the next one
         self._sent: Dict[OutboxEntry, None] = {}
         self._waiting: Deque[OutboxEntry] = deque()
-        self._is_ending = self._must_abort = self._is_closed = self.is_in_doubt = False
+        self._is_ending = False
+        self._must_abort = False
+        self._is_closed = False
+        self.is_in_doubt = False
         self._failure: Optional[BaseException] = None
         self._changed = asyncio.Event()
         self._finding: Dict[str, asyncio.Future[Any]] = {}
 
     async def send(
-        self, partitions: Collection[Partition], messages: Sequence[Message],
+        self,
+        partitions: Collection[Partition],
+        messages: Sequence[Message],
         stored: Optional[Callable[[Any], None]] = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Produce the output of records from `partitions` and wait until all of it is acknowledged.
 
         The caller must finish the records immediately afterwards. `stored` receives each message's RecordMetadata,
@@ -288,11 +309,14 @@ class Outbox:
 
     async def _end(self) -> None:
         """Abort the transaction unless it was committed, and requeue the aborted entries."""
-        transaction, self._transaction = self._transaction, None
+        transaction = self._transaction
+        self._transaction = None
         if transaction is not None:
             # This does not affect a committed transaction.
             await transaction.abort()
-        sent, self._sent, self._must_abort = self._sent, {}, False
+        sent = self._sent
+        self._sent = {}
+        self._must_abort = False
         for entry in sent:
             if not entry.counts:
                 self._discard(entry)

@@ -1,4 +1,5 @@
 """Record batches and the per-partition batch queue."""
+
 import collections
 import itertools
 
@@ -55,26 +56,68 @@ class Batch(object):
     """
 
     __slots__ = (
-        "topic", "partition", "builder", "waiters", "timestamps", "cost", "generation", "created", "deadline",
-        "most_bytes", "is_full", "sent_bytes", "sent_at", "broker_id", "attempts", "retry_at", "failure", "identity",
-        "sequence", "in_doubt", "counted_bytes", "was_sent", "result", "is_pipelined", "is_overtaken", "search_range",
-        "is_oversized", "disconnects", "max_deadline",
-    )  # fmt: skip
+        "topic",
+        "partition",
+        "builder",
+        "waiters",
+        "timestamps",
+        "cost",
+        "generation",
+        "created",
+        "deadline",
+        "most_bytes",
+        "is_full",
+        "sent_bytes",
+        "sent_at",
+        "broker_id",
+        "attempts",
+        "retry_at",
+        "failure",
+        "identity",
+        "sequence",
+        "in_doubt",
+        "counted_bytes",
+        "was_sent",
+        "result",
+        "is_pipelined",
+        "is_overtaken",
+        "search_range",
+        "is_oversized",
+        "disconnects",
+        "max_deadline",
+    )
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
         # type: (str, int, Any, int, float, float, int) -> None
-        self.topic, self.partition, self.builder = topic, partition, builder
-        self.waiters, self.timestamps, self.cost = [], [], 0  # type: List[Any], List[int], int
-        self.generation, self.created, self.deadline = generation, created, deadline
+        self.topic = topic
+        self.partition = partition
+        self.builder = builder
+        self.waiters = []  # type: List[Any]
+        self.timestamps = []  # type: List[int]
+        self.cost = 0  # type: int
+        self.generation = generation
+        self.created = created
+        self.deadline = deadline
         self.max_deadline = deadline
-        self.most_bytes, self.is_full, self.sent_bytes, self.counted_bytes = most_bytes, False, 0, 0
+        self.most_bytes = most_bytes
+        self.is_full = False
+        self.sent_bytes = 0
+        self.counted_bytes = 0
         self.sent_at = None  # type: Optional[float]
-        self.broker_id, self.failure = None, None  # type: Optional[int], Optional[KielError]
-        self.attempts, self.retry_at = 0, 0  # type: int, float
-        self.identity, self.sequence, self.in_doubt = NO_IDENTITY, NO_SEQUENCE, False
-        self.was_sent = self.is_pipelined = self.is_overtaken = self.is_oversized = False
+        self.broker_id = None  # type: Optional[int]
+        self.failure = None  # type: Optional[KielError]
+        self.attempts = 0  # type: int
+        self.retry_at = 0  # type: float
+        self.identity = NO_IDENTITY
+        self.sequence = NO_SEQUENCE
+        self.in_doubt = False
+        self.was_sent = False
+        self.is_pipelined = False
+        self.is_overtaken = False
+        self.is_oversized = False
         self.disconnects = 0
-        self.result, self.search_range = None, None  # type: Any, Any
+        self.result = None  # type: Any
+        self.search_range = None  # type: Any
 
     def __repr__(self):
         # type: () -> str
@@ -105,7 +148,8 @@ class Batch(object):
 
     def _rewrite(self, magic):
         # type: (int) -> Iterator[None]
-        other, refused = self.builder.like(magic), {}  # type: Any, Dict[int, KielError]
+        other = self.builder.like(magic)  # type: Any
+        refused = {}  # type: Dict[int, KielError]
         # The batch may fail between steps, which empties self.waiters.
         waiters = self.waiters
         for index, (timestamp, key, value, headers) in enumerate(read(self)):
@@ -125,7 +169,8 @@ class Batch(object):
     def regroup(self, groups):
         # type: (Iterable[Sequence[int]]) -> Iterator[Optional[List[Any]]]
         """Create one builder per group of record indexes, in short steps. The last step yields the list."""
-        content, builders = read(self), []  # type: Any, List[Any]
+        content = read(self)  # type: Any
+        builders = []  # type: List[Any]
         for indexes in groups:
             builders.append(self.builder.like(self.builder.magic))
             for number, index in enumerate(indexes):
@@ -141,15 +186,19 @@ class Batch(object):
         part.waiters = [self.waiters[index] for index in indexes]
         part.timestamps = [self.timestamps[index] for index in indexes]
         # Rounded so that the costs of all records add up to the batch's.
-        cost, count = self.cost, self.builder.count
+        cost = self.cost
+        count = self.builder.count
         part.cost = sum(cost * (index + 1) // count - cost * index // count for index in indexes)
-        part.is_full, part.failure, part.in_doubt = True, self.failure, self.in_doubt
+        part.is_full = True
+        part.failure = self.failure
+        part.in_doubt = self.in_doubt
         return part
 
     def clear_sequence(self):
         # type: () -> None
         """Make the next attempt take a new sequence number."""
-        self.identity, self.sequence = NO_IDENTITY, NO_SEQUENCE
+        self.identity = NO_IDENTITY
+        self.sequence = NO_SEQUENCE
 
     def build(self, is_transactional=False):
         # type: (bool) -> bytes
@@ -175,19 +224,38 @@ class Queue(object):
     """
 
     __slots__ = (
-        "topic", "partition", "waiting", "in_flight", "unresolved", "identity", "sequence", "was_sent_to",
-        "supports_sequences", "confirmed", "confirmed_at", "end_offset", "delayed_until", "is_replaced",
-    )  # fmt: skip
+        "topic",
+        "partition",
+        "waiting",
+        "in_flight",
+        "unresolved",
+        "identity",
+        "sequence",
+        "was_sent_to",
+        "supports_sequences",
+        "confirmed",
+        "confirmed_at",
+        "end_offset",
+        "delayed_until",
+        "is_replaced",
+    )
 
     def __init__(self, topic, partition):
         # type: (str, int) -> None
-        self.topic, self.partition = topic, partition
+        self.topic = topic
+        self.partition = partition
         self.waiting = collections.deque()  # type: Deque[Batch]
-        self.in_flight, self.unresolved = [], []  # type: List[Batch], List[Batch]
-        self.identity, self.sequence = None, 0  # type: Optional[Identity], int
-        self.was_sent_to, self.supports_sequences, self.is_replaced = False, True, False
+        self.in_flight = []  # type: List[Batch]
+        self.unresolved = []  # type: List[Batch]
+        self.identity = None  # type: Optional[Identity]
+        self.sequence = 0  # type: int
+        self.was_sent_to = False
+        self.supports_sequences = True
+        self.is_replaced = False
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
-        self.confirmed_at, self.end_offset, self.delayed_until = 0.0, 0, 0.0
+        self.confirmed_at = 0.0
+        self.end_offset = 0
+        self.delayed_until = 0.0
 
     @property
     def has_sequence(self):
@@ -217,7 +285,8 @@ class Queue(object):
 
         The total is extrapolated from the first few waiting batches.
         """
-        sent_at, size = None, 0
+        sent_at = None
+        size = 0
         if self.in_flight:
             sent_at = self.in_flight[0].sent_at
             for batch in self.in_flight:
@@ -252,6 +321,6 @@ def read(batch):
         for columns in each.columns():
             if columns is not None:
                 headers = columns.headers or [None] * len(columns.values)
-                timestamps = batch.timestamps[len(content):]
+                timestamps = batch.timestamps[len(content) :]
                 content.extend(zip(timestamps, columns.keys, columns.values, headers))
     return content

@@ -26,10 +26,13 @@ class SizeLimit(object):
 
     def __init__(self, usual):
         # type: (int) -> None
-        self._usual = self._aim = usual
+        self._usual = usual
+        self._aim = usual
         # The largest accepted and the smallest rejected size. Like _aim, both are after compression.
-        self._accepted, self._refused = 0, float("inf")  # type: int, Any
-        self._ratio, self._retry_at = 0.0, 0.0
+        self._accepted = 0  # type: int
+        self._refused = float("inf")  # type: Any
+        self._ratio = 0.0
+        self._retry_at = 0.0
 
     @property
     def most_bytes(self):
@@ -63,7 +66,8 @@ class SizeLimit(object):
         self._aim = max(self._aim, self._accepted)
         if now >= self._retry_at:
             self._aim *= 2
-            self._refused, self._retry_at = float("inf"), now + RETRY_SECONDS
+            self._refused = float("inf")
+            self._retry_at = now + RETRY_SECONDS
 
     def parts(self, sent):
         # type: (int) -> int

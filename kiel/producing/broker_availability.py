@@ -17,7 +17,8 @@ class Availability(object):
         # type: (float) -> None
         self.timeout = timeout
         # {broker_id: time since a response is outstanding}, {broker_id: number of requests in flight}
-        self._since, self._in_flight = {}, {}  # type: Dict[int, float], Dict[int, int]
+        self._since = {}  # type: Dict[int, float]
+        self._in_flight = {}  # type: Dict[int, int]
 
     def sent(self, broker_id, now):
         # type: (int, float) -> None

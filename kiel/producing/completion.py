@@ -14,6 +14,7 @@ A batch is *in doubt* after any attempt that may have been appended, or that a d
 later rejection removes the doubt: it describes only its own attempt. Such a batch succeeds under its own sequence
 number, or fails as uncertain.
 """
+
 import collections
 
 from kiel import escaping
@@ -71,17 +72,26 @@ class Result(object):
 
     def __init__(self, kind, error, detail):
         # type: (str, Any, Any) -> None
-        self.kind, self.error, self.detail = kind, error, detail
+        self.kind = kind
+        self.error = error
+        self.detail = detail
 
 
 class Outcome(
     collections.namedtuple(
         "Outcome",
         (
-            "topic", "partition", "generation", "waiters", "timestamps", "offset", "append_time", "error",
+            "topic",
+            "partition",
+            "generation",
+            "waiters",
+            "timestamps",
+            "offset",
+            "append_time",
+            "error",
             "is_record_at_fault",
         ),
-    )  # fmt: skip
+    )
 ):
     """Records that were acknowledged, or failed with ``error``.
 
@@ -97,9 +107,10 @@ class Outcome(
         """Return the Outcomes of the first `count` records and of the others."""
         first = self._replace(waiters=self.waiters[:count], timestamps=self.timestamps[:count])
         others = self._replace(
-            waiters=self.waiters[count:], timestamps=self.timestamps[count:],
+            waiters=self.waiters[count:],
+            timestamps=self.timestamps[count:],
             offset=self.offset + count if self.offset >= 0 else -1,
-        )  # fmt: skip
+        )
         return first, others
 
 
@@ -147,16 +158,21 @@ class BatchCompletion(object):
 
     def __init__(self, sequences, backoff, release):
         # type: (Sequences, Callable[[int], float], Callable[[str, int], None]) -> None
-        self._sequences, self._backoff, self._release = sequences, backoff, release
+        self._sequences = sequences
+        self._backoff = backoff
+        self._release = release
 
     def complete(self, queue, batch, result, now):
         # type: (Queue, Batch, Result, float) -> List[Outcome]
         """Handle the result of an in-flight batch."""
-        batch.result, batch.failure = result, result.error or batch.failure
-        in_flight, outcomes = queue.in_flight, []
+        batch.result = result
+        batch.failure = result.error or batch.failure
+        in_flight = queue.in_flight
+        outcomes = []
         while in_flight and _is_acknowledged(in_flight[0]) and not (queue.unresolved or in_flight[0].search_range):
             first = in_flight.pop(0)
-            queue.confirmed, queue.confirmed_at = (first.identity, first.broker_id), now
+            queue.confirmed = (first.identity, first.broker_id)
+            queue.confirmed_at = now
             outcomes += self._acknowledge(queue, first)
         if in_flight and all(each.result for each in in_flight):
             result = in_flight[0].result
@@ -189,10 +205,14 @@ class BatchCompletion(object):
     def _start_over(self, queue):
         # type: (Queue) -> List[Outcome]
         """Discard the sequence of a replaced partition. Its pinned batches fail: their producer id may be another's."""
-        batches, outcomes = queue.unresolved + list(queue.waiting), []  # type: List[Batch], List[Outcome]
+        batches = queue.unresolved + list(queue.waiting)  # type: List[Batch]
+        outcomes = []  # type: List[Outcome]
         queue.waiting.clear()
-        queue.unresolved, queue.identity, queue.confirmed = [], None, None
-        queue.end_offset, queue.is_replaced = 0, False
+        queue.unresolved = []
+        queue.identity = None
+        queue.confirmed = None
+        queue.end_offset = 0
+        queue.is_replaced = False
         for batch in batches:
             if _is_acknowledged(batch):
                 outcomes += self._finish(batch, None, *batch.result.detail)
@@ -237,7 +257,9 @@ class BatchCompletion(object):
     def _recover(self, queue, batch, result, now):
         # type: (Queue, Batch, Result, float) -> List[Outcome]
         """Act on the partition's first failure. Nothing is in flight, and `batch` is not in the queue."""
-        kind, error, detail = result.kind, result.error, result.detail
+        kind = result.kind
+        error = result.error
+        detail = result.detail
         if not batch.waiters or kind in (FAILED, REJECTED):
             return self._fail(queue, batch, result)
         if kind in (UNCONFIRMED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
@@ -280,7 +302,8 @@ class BatchCompletion(object):
         # type: (Queue, Batch, Result) -> List[Outcome]
         self._sequences.abandon(queue, batch, is_rejected=result.kind != BAD_SEQUENCE)
         # Nothing can resolve these now.
-        batches, queue.unresolved = queue.unresolved + [batch], []
+        batches = queue.unresolved + [batch]
+        queue.unresolved = []
         return [outcome for each in batches for outcome in self._finish(each, each.failure)]
 
     def _halve(self, queue, batch, error, setting):
@@ -316,15 +339,21 @@ class BatchCompletion(object):
 
     def _finish(self, batch, error, offset=-1, append_time=-1):
         # type: (Batch, Optional[KielError], int, int) -> List[Outcome]
-        waiters, timestamps = batch.waiters, batch.timestamps
+        waiters = batch.waiters
+        timestamps = batch.timestamps
         if not waiters:
             return []
         if batch.builder.magic == 0:
             timestamps = [NO_TIMESTAMP] * len(timestamps)
         self._release(batch.topic, batch.cost)
-        batch.waiters, batch.timestamps, batch.cost = [], [], 0
-        topic, partition, generation = batch.topic, batch.partition, batch.generation
-        cause, is_at_fault = error and _reported(batch, error), isinstance(error, RecordTooLargeError)
+        batch.waiters = []
+        batch.timestamps = []
+        batch.cost = 0
+        topic = batch.topic
+        partition = batch.partition
+        generation = batch.generation
+        cause = error and _reported(batch, error)
+        is_at_fault = isinstance(error, RecordTooLargeError)
         return [Outcome(topic, partition, generation, waiters, timestamps, offset, append_time, cause, is_at_fault)]
 
 
@@ -354,7 +383,8 @@ def _schedule_search(queue):
     offsets = queue.end_offset, queue.waiting[0].result.detail[0]
     while queue.unresolved:
         batch = queue.unresolved.pop()
-        batch.search_range, batch.is_overtaken = offsets, True
+        batch.search_range = offsets
+        batch.is_overtaken = True
         queue.waiting.appendleft(batch)
 
 
@@ -365,7 +395,8 @@ def _requeue(queue):
     A rejection is final if a later batch was acknowledged. The broker had lost the producer's state, and a retry would
     reorder the records.
     """
-    queue.confirmed, is_overtaken = None, False
+    queue.confirmed = None
+    is_overtaken = False
     while queue.in_flight:
         batch = queue.in_flight.pop()
         kind = batch.result.kind

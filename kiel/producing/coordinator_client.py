@@ -1,4 +1,5 @@
 """Sends requests to transaction and group coordinators, with discovery and retries."""
+
 import random
 
 from tornado import gen
@@ -15,7 +16,8 @@ if False:  # type checking only: Python 2.7 has no typing module
 LANE = "transactions"
 
 # The previous transaction is still completing, which takes a millisecond or more. The backoff starts here and doubles.
-_CONCURRENT, _CONCURRENT_MS = "CONCURRENT_TRANSACTIONS", 0.5
+_CONCURRENT = "CONCURRENT_TRANSACTIONS"
+_CONCURRENT_MS = 0.5
 
 
 class Coordinators(object):
@@ -27,7 +29,8 @@ class Coordinators(object):
 
     def __init__(self, client, tasks):
         # type: (Any, Any) -> None
-        self._client, self._tasks = client, tasks
+        self._client = client
+        self._tasks = tasks
         self.has_lost_request = False
         # {(kind, key): broker id}
         self._known = {}  # type: Dict[Tuple[int, str], int]
@@ -48,7 +51,8 @@ class Coordinators(object):
         raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one. `may_retry` declares
         further errors retriable.
         """
-        deadline, attempt = clock.now() + seconds, 0
+        deadline = clock.now() + seconds
+        attempt = 0
         unanswered = None  # type: Optional[KielError]
         while True:
             try:
@@ -73,7 +77,8 @@ class Coordinators(object):
 
     def _ask_once(self, kind, key, make):
         # type: (int, str, Callable[[Any], Any]) -> Any
-        client, broker_id = self._client, self._known.get((kind, key))
+        client = self._client
+        broker_id = self._known.get((kind, key))
         if broker_id is None:
             broker_id = yield coordinator.find(client, kind, key, LANE, client.request_timeout_ms)
             if isinstance(broker_id, KielError):

@@ -3,6 +3,7 @@
 Every nested ``gen.coroutine`` costs a Future and an event-loop iteration when it ends. A transaction's requests are
 several calls deep, so that would cost more than the requests do.
 """
+
 import functools
 import types
 
@@ -22,13 +23,15 @@ def delegating(function):
     def run(*arguments, **options):
         # type: (*Any, **Any) -> Any
         stack = [function(*arguments, **options)]
-        result, failure = None, None  # type: Any, Optional[Exception]
+        result = None  # type: Any
+        failure = None  # type: Optional[Exception]
         while stack:
             try:
                 yielded = stack[-1].send(result) if failure is None else stack[-1].throw(failure)
             except (StopIteration, gen.Return) as end:
                 stack.pop()
-                result, failure = getattr(end, "value", None), None
+                result = getattr(end, "value", None)
+                failure = None
                 continue
             except Exception as error:
                 stack.pop()
@@ -36,7 +39,8 @@ def delegating(function):
                     raise
                 failure = error
                 continue
-            result = failure = None
+            result = None
+            failure = None
             if type(yielded) is types.GeneratorType:
                 stack.append(yielded)
                 continue

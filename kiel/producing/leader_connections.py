@@ -42,7 +42,8 @@ class LeaderConnections(object):
     def get(self, broker_id):
         # type: (int) -> Any
         """Return the broker's Connection if it may carry batches now, otherwise None."""
-        cluster, sequences = self._client.cluster, self._accumulator.numbering
+        cluster = self._client.cluster
+        sequences = self._accumulator.numbering
         connection = cluster.connected(broker_id)
         if connection is None or connection is self._verified.get(broker_id) or not sequences.is_on:
             return connection
@@ -81,7 +82,8 @@ class LeaderConnections(object):
     @gen.coroutine
     def _open_with_retries(self, broker_id):
         # type: (int) -> Any
-        cluster, attempt = self._client.cluster, 0
+        cluster = self._client.cluster
+        attempt = 0
         self._opening.add(broker_id)
         self._availability.connecting(broker_id, clock.now())
         try:

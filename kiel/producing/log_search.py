@@ -3,6 +3,7 @@
 Each stored batch has its producer id, epoch and sequence number in its header, so a match proves that it was written.
 A miss proves nothing: compaction or retention may have removed the batch.
 """
+
 from tornado import gen
 
 from kiel import futures

@@ -1,4 +1,5 @@
 """Warns about records that wait for a topic that does not exist."""
+
 import collections
 
 from kiel import escaping
@@ -57,5 +58,6 @@ class MissingTopicLog(object):
             subject = "Topic %s does" if len(names) == 1 else "%d topics (%%s) do" % len(names)
             log.warning(
                 "%s not exist; records wait for up to delivery_timeout_ms and then fail. "
-                "Create the topic, or correct its name.", subject % list_topics(names),
-            )  # fmt: skip
+                "Create the topic, or correct its name.",
+                subject % list_topics(names),
+            )

@@ -34,17 +34,22 @@ def is_safe(queue):
     """Whether the first waiting batch can follow those in flight without risking order or deduplication."""
     last = queue.in_flight[-1]
     return (
-        len(queue.in_flight) < MAX_IN_FLIGHT and not queue.is_replaced
+        len(queue.in_flight) < MAX_IN_FLIGHT
+        and not queue.is_replaced
         # If the broker disconnects on an oversized record, the batches behind it are in doubt too.
         and (queue.waiting[0].is_oversized or not last.is_oversized)
         # A batch that is still being compressed could be overtaken.
-        and last.was_sent and last.attempts == 1 and not queue.waiting[0].attempts
-        and last.builder.magic == 2 and last.identity == queue.identity
+        and last.was_sent
+        and last.attempts == 1
+        and not queue.waiting[0].attempts
+        and last.builder.magic == 2
+        and last.identity == queue.identity
         and queue.confirmed == (last.identity, last.broker_id)
-        and last.sent_at is not None and last.sent_at < queue.confirmed_at + CONFIRMED_SECONDS
+        and last.sent_at is not None
+        and last.sent_at < queue.confirmed_at + CONFIRMED_SECONDS
         # A batch without waiters has expired, and its successors would fail with it.
         and not any(batch.result or not batch.waiters for batch in queue.in_flight)
-    )  # fmt: skip
+    )
 
 
 class PipelineWindow(object):
@@ -59,8 +64,10 @@ class PipelineWindow(object):
 
     def __init__(self, round_trip, max_in_flight=MAX_IN_FLIGHT):
         # type: (float, int) -> None
-        self._network = self._smoothed = round_trip
-        self.size, self._max_batches = 1, min(max_in_flight, MAX_IN_FLIGHT)
+        self._network = round_trip
+        self._smoothed = round_trip
+        self.size = 1
+        self._max_batches = min(max_in_flight, MAX_IN_FLIGHT)
 
     def update(self, round_trip):
         # type: (float) -> None

@@ -11,6 +11,7 @@ of ``buffer_bytes``:
 Records move to the blocked topics' share even if it is full. Two further limits bound that: new topics are refused
 once the topics' lines hold twice ``buffer_bytes``, and the accumulator discounts at most ``buffer_bytes``.
 """
+
 import itertools
 
 from kiel.exc import MOST_NAMED, partition_name, text_of
@@ -32,10 +33,12 @@ class ProducerBuffer(object):
 
     def __init__(self, client, accumulator):
         # type: (Any, Accumulator) -> None
-        self._client, self._accumulator = client, accumulator
+        self._client = client
+        self._accumulator = accumulator
         self.waiting_bytes = 0
         # The bytes in all topics' lines, and in those of blocked topics
-        self._line_bytes = self._blocked_bytes = 0
+        self._line_bytes = 0
+        self._blocked_bytes = 0
         # {topic: why its records cannot be sent}. An entry may outlive the records.
         self._causes = {}  # type: Dict[Any, str]
 

@@ -4,6 +4,7 @@ A batch keeps its producer id, epoch and sequence number while an earlier attemp
 rejected it without appending anything, the next batch reuses its numbers. After any other failure, the partition
 continues under a higher epoch (KIP-360), and the broker then rejects delayed requests of the old one.
 """
+
 from kiel.producing.batch import NO_SEQUENCE
 
 if False:  # type checking only: Python 2.7 has no typing module
@@ -32,7 +33,9 @@ class Sequences(object):
 
     def __init__(self, is_on=True, is_needed=False):
         # type: (bool, bool) -> None
-        self.is_on, self.is_needed, self.lacks_identity = is_on, is_needed, False
+        self.is_on = is_on
+        self.is_needed = is_needed
+        self.lacks_identity = False
         self.identity = None  # type: Optional[Identity]
         # {(topic, partition): (identity, next number)} of queues that were dropped
         self._dropped = {}  # type: Dict[Tuple[str, int], Tuple[Identity, int]]
@@ -53,9 +56,11 @@ class Sequences(object):
             if self.identity is None:
                 self.lacks_identity = True
                 return False
-            queue.identity, queue.sequence = self.identity, 0
+            queue.identity = self.identity
+            queue.sequence = 0
         assert queue.identity is not None
-        batch.identity, batch.sequence = queue.identity, queue.sequence
+        batch.identity = queue.identity
+        batch.sequence = queue.sequence
         queue.sequence = (queue.sequence + batch.builder.count) & _MASK
         return True
 
@@ -126,7 +131,8 @@ class Sequences(object):
         """Restart the partition's new batches at sequence 0, under a higher epoch."""
         assert queue.identity is not None
         if queue.identity.epoch < _MAX_EPOCH:
-            queue.identity, queue.sequence = queue.identity._replace(epoch=queue.identity.epoch + 1), 0
+            queue.identity = queue.identity._replace(epoch=queue.identity.epoch + 1)
+            queue.sequence = 0
         else:
             self._discard_id(queue)
 
@@ -167,18 +173,22 @@ class TransactionalSequences(Sequences):
         # type: () -> None
         super(TransactionalSequences, self).__init__(is_needed=True)
         self.partitions = None  # type: Optional[Set[Tuple[str, int]]]
-        self.unknown, self.is_held = set(), False  # type: Set[Tuple[str, int]], bool
+        self.unknown = set()  # type: Set[Tuple[str, int]]
+        self.is_held = False  # type: bool
         self.recreated = set()  # type: Set[str]
 
     def begin(self, adds_partitions, is_held):
         # type: (bool, bool) -> None
         """Start a transaction. `adds_partitions` is whether the producer must send AddPartitionsToTxn."""
-        self.partitions, self.unknown, self.is_held = set() if adds_partitions else None, set(), is_held
+        self.partitions = set() if adds_partitions else None
+        self.unknown = set()
+        self.is_held = is_held
 
     def resume(self):
         # type: () -> None
         """Release held batches once the previous transaction has completed."""
-        self.unknown, self.is_held = set(), False
+        self.unknown = set()
+        self.is_held = False
 
     def number(self, queue, batch):
         # type: (Queue, Batch) -> bool

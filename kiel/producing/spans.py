@@ -1,4 +1,5 @@
 """Creates an OpenTelemetry span for each record that is produced inside an application span."""
+
 import functools
 import sys
 
@@ -22,7 +23,8 @@ class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time
     headers. ``span_bytes`` is the memory that its span uses.
     """
 
-    are_headers_optional, span_bytes = False, 0
+    are_headers_optional = False
+    span_bytes = 0
 
     def begin(self, client_id, topic, key, value, headers):
         # type: (str, str, Optional[bytes], Optional[bytes], Headers) -> Headers
@@ -47,7 +49,7 @@ class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time
             own = trace.get_current_span(tracing.context_in(given)).get_span_context()
         span = tracing.tracer().start_span(
             "send %s" % topic, None, trace.SpanKind.PRODUCER, attributes, [trace.Link(own)] if own.is_valid else []
-        )  # fmt: skip
+        )
         if span.is_recording():
             self.add_done_callback(functools.partial(_end, span))
             self.span_bytes = SPAN_BYTES

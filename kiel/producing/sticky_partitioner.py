@@ -7,6 +7,7 @@ unacknowledged plus recently assigned bytes. Partitions that keep up therefore r
 A partition is late if its batch or its broker has had a response outstanding for longer than the Availability timeout.
 Late partitions are skipped unless all are late.
 """
+
 from kiel.producing.batching import NEVER
 
 if False:  # type checking only: Python 2.7 has no typing module
@@ -44,10 +45,13 @@ class StickyState(object):
 
     def __init__(self):
         # type: () -> None
-        self.partition, self.batch = None, None  # type: Any, Optional[Batch]
-        self.ends_at, self.size = 0, 0  # type: float, int
+        self.partition = None  # type: Any
+        self.batch = None  # type: Optional[Batch]
+        self.ends_at = 0  # type: float
+        self.size = 0  # type: int
         # {partition: recently assigned bytes, or None if it has been late since}
-        self._assigned_bytes, self._faded_at = {}, 0  # type: Dict[int, Optional[float]], float
+        self._assigned_bytes = {}  # type: Dict[int, Optional[float]]
+        self._faded_at = 0  # type: float
 
     def end(self):
         # type: () -> None
@@ -120,7 +124,10 @@ class StickyPartitioner(object):
     def __init__(self, accumulator, availability, leader, linger, chance):
         # type: (Accumulator, Availability, Callable[[str, int], Any], float, Callable[[], float]) -> None
         self.availability = availability
-        self._accumulator, self._leader, self._linger, self._chance = accumulator, leader, linger, chance
+        self._accumulator = accumulator
+        self._leader = leader
+        self._linger = linger
+        self._chance = chance
         # Topics with a turn in progress
         self._open = set()  # type: Set[Any]
 
@@ -131,7 +138,8 @@ class StickyPartitioner(object):
         if turn.batch is None or not turn.batch.takes(size, generation):
             turn.end()
             turn.fade(now)
-            turn.partition, turn.ends_at = self._next(topic, now), now + self._linger + TURN_SECONDS
+            turn.partition = self._next(topic, now)
+            turn.ends_at = now + self._linger + TURN_SECONDS
         return turn.partition
 
     def joined(self, topic, partition):
@@ -140,7 +148,8 @@ class StickyPartitioner(object):
         turn = topic.turn
         if turn.batch is not None:
             return False
-        turn.partition, turn.batch = partition, self._accumulator.last_batch(topic.name, partition)
+        turn.partition = partition
+        turn.batch = self._accumulator.last_batch(topic.name, partition)
         self._open.add(topic)
         return True
 
@@ -159,11 +168,13 @@ class StickyPartitioner(object):
 
     def _next(self, topic, now):
         # type: (Any, float) -> int
-        partitions, turn = topic.led or topic.partitions, topic.turn
+        partitions = topic.led or topic.partitions
+        turn = topic.turn
         count = len(partitions)
         if count == 1:
             return partitions[0]
-        start, late = int(self._chance() * count), []  # type: int, List[Tuple[int, float]]
+        start = int(self._chance() * count)  # type: int
+        late = []  # type: List[Tuple[int, float]]
         for first in range(0, min(count, _MOST_COMPARED), _COMPARED):
             in_time = []  # type: List[Tuple[int, float]]
             for at in range(start + first, start + min(first + _COMPARED, count)):

@@ -5,6 +5,7 @@ until then, ending it requires no request.
 
 Undecorated generator methods run inside a ``delegating`` coroutine that yields them.
 """
+
 from tornado import gen, locks
 
 from kiel import clock, escaping, futures
@@ -44,7 +45,8 @@ _UNCERTAIN = "UNKNOWN_SERVER_ERROR", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
 _NOT_COMMITTED = "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"
 
 # Seconds after EndTxn: the earliest that an idle broker completes a transaction, and when completion is assumed.
-QUICKEST_COMPLETION_SECONDS, COMPLETION_SECONDS = 0.0012, 0.02
+QUICKEST_COMPLETION_SECONDS = 0.0012
+COMPLETION_SECONDS = 0.02
 
 _TIMEOUT_REFUSED = "INVALID_TRANSACTION_TIMEOUT"
 
@@ -64,14 +66,21 @@ class TransactionManager(object):
     def __init__(self, client, tasks, sequences, sender, flush, transactional_id, timeout_ms):
         # type: (Any, Any, TransactionalSequences, Any, Callable[[], Any], str, int) -> None
         self.machine = transaction_state.TransactionState(transactional_id)
-        self._client, self._tasks, self._sequences, self._sender, self._flush = client, tasks, sequences, sender, flush
-        self._id, self._timeout_ms = transactional_id, timeout_ms
+        self._client = client
+        self._tasks = tasks
+        self._sequences = sequences
+        self._sender = sender
+        self._flush = flush
+        self._id = transactional_id
+        self._timeout_ms = timeout_ms
         self._requests = TransactionRequests(transactional_id, timeout_ms)
         self._coordinators = Coordinators(client, tasks)
         self._lock = locks.Lock()
         self._alarm = None  # type: Any
         # _is_known: whether the coordinator may know of the transaction
-        self._is_known, self._is_timed, self._ended_at = False, False, 0.0
+        self._is_known = False
+        self._is_timed = False
+        self._ended_at = 0.0
         self._end_attempts = 0
         self._groups = set()  # type: Set[str]
         self._is_adding = False
@@ -155,8 +164,10 @@ class TransactionManager(object):
 
     def _take_identity(self, response):
         # type: (Any) -> None
-        self._requests.identity = self._sequences.identity = Identity(response.producer_id, response.producer_epoch)
-        self._coordinators.has_lost_request, self._sequences.recreated = False, set()
+        self._requests.identity = Identity(response.producer_id, response.producer_epoch)
+        self._sequences.identity = self._requests.identity
+        self._coordinators.has_lost_request = False
+        self._sequences.recreated = set()
 
     def begin(self):
         # type: () -> Any
@@ -166,8 +177,11 @@ class TransactionManager(object):
             yield self._prepare()
             self._client.check_usable()
             self.machine.move("begun")
-            self._is_known, self._is_timed, self._groups = False, False, set()
-            self._end_attempts, self._coordinators.has_lost_request = 0, False
+            self._is_known = False
+            self._is_timed = False
+            self._groups = set()
+            self._end_attempts = 0
+            self._coordinators.has_lost_request = False
             may_be_completing = clock.now() < self._ended_at + COMPLETION_SECONDS
             is_explicit = self._requests.adds_partitions
             self._sequences.begin(is_explicit, may_be_completing and not is_explicit)
@@ -230,7 +244,8 @@ class TransactionManager(object):
     def mark(self, request):
         # type: (Any) -> None
         """Mark a ProduceRequest as part of the transaction."""
-        request.transactional_id, request.transaction_version = self._id, self._requests.version
+        request.transactional_id = self._id
+        request.transaction_version = self._requests.version
         self._is_known = True
         self._start_clock()
 
@@ -272,8 +287,10 @@ class TransactionManager(object):
 
     def _add_partitions(self):
         # type: () -> Any
-        sequences, tps = self._sequences, self._sequences.unknown
-        sequences.unknown, self._refused = set(), {}
+        sequences = self._sequences
+        tps = self._sequences.unknown
+        sequences.unknown = set()
+        self._refused = {}
         self._start_clock()
         request = self._requests.partitions(tps)
         try:
@@ -347,9 +364,13 @@ class TransactionManager(object):
                 yield self._register(lambda _: self._requests.group(group))
                 self._groups.add(group)
             yield self._coordinators.ask(
-                GROUP, group, lambda connection: self._offsets_request(connection, group, committer(), offsets),
-                self._seconds, self._may_send, may_retry,
-            )  # fmt: skip
+                GROUP,
+                group,
+                lambda connection: self._offsets_request(connection, group, committer(), offsets),
+                self._seconds,
+                self._may_send,
+                may_retry,
+            )
         except ClosedError as error:
             self.fail(error)
             raise

@@ -1,4 +1,5 @@
 """Builds a transactional producer's coordinator requests and parses their responses, without I/O."""
+
 import collections
 
 from kiel.exc import UnsupportedVersionError, UsageError
@@ -28,7 +29,8 @@ if False:  # type checking only: Python 2.7 has no typing module
 
 # The cluster feature that selects the transaction protocol, and the level from which brokers add partitions and groups
 # themselves and every transaction bumps the epoch (KIP-890)
-FEATURE, BY_BROKERS = "transaction.version", 2
+FEATURE = "transaction.version"
+BY_BROKERS = 2
 
 # The first InitProducerId version that accepts the current epoch, and so fences no newer producer (KIP-360, Kafka 2.5)
 KNOWS_EPOCH = 3
@@ -57,9 +59,11 @@ class TransactionRequests(object):
 
     def __init__(self, transactional_id, timeout_ms):
         # type: (str, int) -> None
-        self.identity, self.version = None, 0  # type: Optional[Identity], int
+        self.identity = None  # type: Optional[Identity]
+        self.version = 0  # type: int
         self.can_bump_epoch = False
-        self._id, self._timeout_ms = transactional_id, timeout_ms
+        self._id = transactional_id
+        self._timeout_ms = timeout_ms
         # The only (group, topic, partition) that this producer may commit if Kafka cannot fence group members
         self._one_partition = None  # type: Optional[Tuple[str, str, int]]
 
@@ -84,9 +88,7 @@ class TransactionRequests(object):
         # type: (Any) -> Any
         """Build InitProducerId. Raise EpochBumpUnsupportedError if Kafka is too old to bump the epoch."""
         self.version = _version_of(connection)
-        request = InitProducerIdRequest(
-            transactional_id=self._id, transaction_timeout_ms=self._timeout_ms
-        )  # type: Any
+        request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=self._timeout_ms)  # type: Any
         self.can_bump_epoch = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_EPOCH
         if self.identity is not None:
             if not self.can_bump_epoch:
@@ -102,13 +104,14 @@ class TransactionRequests(object):
         """Build AddPartitionsToTxn."""
         producer_id, epoch = self._own
         return AddPartitionsToTxnRequest(
-            v3_and_below_transactional_id=self._id, v3_and_below_producer_id=producer_id,
+            v3_and_below_transactional_id=self._id,
+            v3_and_below_producer_id=producer_id,
             v3_and_below_producer_epoch=epoch,
             v3_and_below_topics=[
                 AddPartitionsToTxnTopic(name=topic, partitions=partitions)
                 for topic, partitions in by_topic(sorted(tps)).items()
             ],
-        )  # fmt: skip
+        )
 
     def group(self, group):
         # type: (str) -> AddOffsetsToTxnRequest
@@ -116,21 +119,25 @@ class TransactionRequests(object):
         producer_id, epoch = self._own
         return AddOffsetsToTxnRequest(
             transactional_id=self._id, producer_id=producer_id, producer_epoch=epoch, group_id=group
-        )  # fmt: skip
+        )
 
     def offsets(self, connection, group, member, offsets):
         # type: (Any, str, GroupMetadata, Dict[TP, Any]) -> Any
         """Build TxnOffsetCommit for {(topic, partition): Committed}; it goes to the group coordinator."""
         producer_id, epoch = self._own
         request = TxnOffsetCommitRequest(
-            transactional_id=self._id, group_id=group, producer_id=producer_id, producer_epoch=epoch,
+            transactional_id=self._id,
+            group_id=group,
+            producer_id=producer_id,
+            producer_epoch=epoch,
             topics=committed_by_topic(offsets, TxnOffsetCommitRequestTopic, TxnOffsetCommitRequestPartition),
         )  # type: Any
         request.transaction_version = self.version
         knows_members = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_MEMBERS
         if knows_members and member.generation >= 0:
             request.generation_id_or_member_epoch = member.generation
-            request.member_id, request.group_instance_id = member.member_id, member.instance_id
+            request.member_id = member.member_id
+            request.group_instance_id = member.instance_id
         else:
             self._check_one_partition(group, offsets, knows_members)
         return request
@@ -156,7 +163,7 @@ class TransactionRequests(object):
         producer_id, epoch = self._own
         request = EndTxnRequest(
             transactional_id=self._id, producer_id=producer_id, producer_epoch=epoch, committed=is_committed
-        )  # fmt: skip
+        )
         request.transaction_version = self.version
         return request
 

@@ -3,6 +3,7 @@
 Tasks inherit a block through their context. A transaction started with ``begin()`` has no block: it may begin and end
 in different contexts, so any code can produce into it, except tasks left over from an aborted block.
 """
+
 import sys
 
 from kiel import escaping
@@ -27,7 +28,9 @@ class Block(object):
 
     def __init__(self, scope):
         # type: (TransactionScope) -> None
-        self.scope, self.has_begun, self.is_committed = scope, False, False
+        self.scope = scope
+        self.has_begun = False
+        self.is_committed = False
 
 
 class TransactionScope(object):
@@ -38,7 +41,9 @@ class TransactionScope(object):
         self._id = transactional_id
         # The open transaction's block or, if it has none, the block from which its begin() was called
         self._expected = None  # type: Optional[Block]
-        self._is_block = self._is_bound = self._has_warned = False
+        self._is_block = False
+        self._is_bound = False
+        self._has_warned = False
 
     def current(self):
         # type: () -> Optional[Block]
@@ -51,7 +56,8 @@ class TransactionScope(object):
     def enter(self):
         # type: () -> Block
         """Put the calling context inside a new block."""
-        block, outer = Block(self), self.current()
+        block = Block(self)
+        outer = self.current()
         kept = [each for each in _blocks.get() if not each.is_committed and (each is outer or each.scope is not self)]
         _blocks.set([block] + kept)
         return block
@@ -64,14 +70,16 @@ class TransactionScope(object):
     def opened(self, block):
         # type: (Optional[Block]) -> None
         """A transaction has begun, with or without a block."""
-        self._expected, self._is_block = block or self.current(), block is not None
+        self._expected = block or self.current()
+        self._is_block = block is not None
         if block is not None:
             block.has_begun = True
 
     def call_bound(self, method, *arguments, **options):
         # type: (Callable[..., Any], Any, Any) -> Any
         """Call a producer method for code that has named its transaction, and so needs no check."""
-        was_bound, self._is_bound = self._is_bound, True
+        was_bound = self._is_bound
+        self._is_bound = True
         try:
             return method(*arguments, **options)
         finally:
@@ -96,5 +104,6 @@ class TransactionScope(object):
             log.warning(
                 "transactional id %s: a record produced outside the transaction block joined the open transaction, "
                 "and is discarded if that aborts; call produce() on the intended transaction, or use a separate "
-                "producer (logged once)", self._id,
-            )  # fmt: skip
+                "producer (logged once)",
+                self._id,
+            )

@@ -4,6 +4,7 @@ Brokers identify the newest producer of a transactional id by its epoch (KIP-98)
 usable epoch. An abortable error moves an ``open`` transaction to ``abortable``, which only an abort ends. A commit
 with an unknown outcome is ``in doubt`` until a broker confirms it. ``fenced`` is final.
 """
+
 from kiel.exc import (
     BrokerError,
     DeadlineError,
@@ -62,8 +63,11 @@ FENCED = "fenced"  # the producer must be closed
 _FENCED = "PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"
 # Produce errors that concern the whole transaction, besides those that require a new epoch
 _TRANSACTION_ERRORS = (
-    "PRODUCER_FENCED", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
-)  # fmt: skip
+    "PRODUCER_FENCED",
+    "INVALID_TXN_STATE",
+    "TRANSACTION_ABORTABLE",
+    "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
+)
 # Errors that reject one partition rather than the transaction
 PARTITION_ERRORS = "TOPIC_AUTHORIZATION_FAILED", "INVALID_TOPIC_EXCEPTION"
 # Reported for one part of a request when another part failed
@@ -114,7 +118,8 @@ class TransactionState(object):
 
     def __init__(self, transactional_id):
         # type: (str) -> None
-        self.state, self.cause = "new", None  # type: str, Optional[KielError]
+        self.state = "new"  # type: str
+        self.cause = None  # type: Optional[KielError]
         self._id = transactional_id
 
     def move(self, event):

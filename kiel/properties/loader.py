@@ -1,4 +1,5 @@
 """Maps Kafka's client properties to kiel's settings."""
+
 import re
 
 import six
@@ -14,7 +15,8 @@ if False:  # Python 2.7 has no typing module.
 
 log = escaping.logger("kiel.properties")
 
-_TEXT, _NUMBER = PropertyFile.take, PropertyFile.take_number
+_TEXT = PropertyFile.take
+_NUMBER = PropertyFile.take_number
 
 # About 25 days. This replaces a disabled timeout or interval.
 _LONGEST_MS = 2**31 - 1
@@ -43,9 +45,15 @@ def _limit(least=1, disabled=()):
 
 
 _RESETS = _choice(
-    "earliest", "latest", "none",
-    smallest="earliest", beginning="earliest", largest="latest", end="latest", error="none",
-)  # fmt: skip
+    "earliest",
+    "latest",
+    "none",
+    smallest="earliest",
+    beginning="earliest",
+    largest="latest",
+    end="latest",
+    error="none",
+)
 
 # {setting: (reader, property names...)}, for every client
 _COMMON = {

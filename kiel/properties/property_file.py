@@ -1,4 +1,5 @@
 """Reads a properties file and tracks which of its properties were used."""
+
 import os
 import re
 

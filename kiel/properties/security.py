@@ -1,4 +1,5 @@
 """Converts ``ssl.*`` and ``sasl.*`` properties to ``ssl_options`` and a SASL mechanism."""
+
 import os
 import re
 import ssl

@@ -20,7 +20,10 @@ class ReassignableTopicResponse(Struct):
 
 
 class AlterPartitionReassignmentsResponse(Response):
-    api, key, versions, flexible_from = "alter_partition_reassignments", 45, (0, 1), 0
+    api = "alter_partition_reassignments"
+    key = 45
+    versions = (0, 1)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("allow_replication_factor_change", Boolean, since=1, default=True, ignorable=True),
@@ -47,7 +50,10 @@ class ReassignableTopic(Struct):
 
 
 class AlterPartitionReassignmentsRequest(Request):
-    api, key, versions, flexible_from = "alter_partition_reassignments", 45, (0, 1), 0
+    api = "alter_partition_reassignments"
+    key = 45
+    versions = (0, 1)
+    flexible_from = 0
     kafka = "2.4"
     response = AlterPartitionReassignmentsResponse
     throttle_from = 0

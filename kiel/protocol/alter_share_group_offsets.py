@@ -1,4 +1,5 @@
 """AlterShareGroupOffsets: sets the start offsets of an inactive share group (KIP-932)."""
+
 from kiel.protocol.primitives import Array, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
@@ -20,7 +21,10 @@ class AlterShareGroupOffsetsResponseTopic(Struct):
 
 
 class AlterShareGroupOffsetsResponse(Response):
-    api, key, versions, flexible_from = "alter_share_group_offsets", 91, (0, 0), 0
+    api = "alter_share_group_offsets"
+    key = 91
+    versions = (0, 0)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -44,7 +48,10 @@ class AlterShareGroupOffsetsRequestTopic(Struct):
 
 
 class AlterShareGroupOffsetsRequest(Request):
-    api, key, versions, flexible_from = "alter_share_group_offsets", 91, (0, 0), 0
+    api = "alter_share_group_offsets"
+    key = 91
+    versions = (0, 0)
+    flexible_from = 0
     kafka = "4.1"
     response = AlterShareGroupOffsetsResponse
     throttle_from = 0

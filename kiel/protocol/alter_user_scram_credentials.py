@@ -13,7 +13,10 @@ class AlterUserScramCredentialsResult(Struct):
 
 
 class AlterUserScramCredentialsResponse(Response):
-    api, key, versions, flexible_from = "alter_user_scram_credentials", 51, (0, 0), 0
+    api = "alter_user_scram_credentials"
+    key = 51
+    versions = (0, 0)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("results", Array(AlterUserScramCredentialsResult)),
@@ -38,7 +41,10 @@ class ScramCredentialUpsertion(Struct):
 
 
 class AlterUserScramCredentialsRequest(Request):
-    api, key, versions, flexible_from = "alter_user_scram_credentials", 51, (0, 0), 0
+    api = "alter_user_scram_credentials"
+    key = 51
+    versions = (0, 0)
+    flexible_from = 0
     kafka = "2.7"
     response = AlterUserScramCredentialsResponse
     throttle_from = 0

@@ -4,6 +4,7 @@ Arrays make a message large, so they are processed a few items at a time, includ
 through the codec's own readers and writers, so results and errors are identical. Each generator yields None after a
 step, and yields its result last.
 """
+
 from kiel.protocol import codec, compiled_codec
 from kiel.protocol.primitives import Array, Fixed
 
@@ -34,7 +35,8 @@ def compile_steps(cls, version, compact):
 
     ``read(data, at, end)`` finally yields (struct, next position). ``write(out, struct)`` has no result.
     """
-    read_short, read_long = compiled_codec.short_reader(cls, version, compact), _struct_reader(cls, version, compact)
+    read_short = compiled_codec.short_reader(cls, version, compact)
+    read_long = _struct_reader(cls, version, compact)
 
     def read(data, at, end):
         # type: (bytes, int, int) -> Iterator[Any]

@@ -4,7 +4,8 @@ from kiel.protocol.primitives import Array, Boolean, Float64, Int8, Int16, Int32
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 # Values of match_type
-MATCH_NAME, MATCH_DEFAULT = 0, 1
+MATCH_NAME = 0
+MATCH_DEFAULT = 1
 
 
 class QuotaEntityPart(Struct):
@@ -31,7 +32,10 @@ class QuotaEntry(Struct):
 
 
 class DescribeClientQuotasResponse(Response):
-    api, key, versions, flexible_from = "describe_client_quotas", 48, (0, 1), 1
+    api = "describe_client_quotas"
+    key = 48
+    versions = (0, 1)
+    flexible_from = 1
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -49,7 +53,10 @@ class QuotaFilterComponent(Struct):
 
 
 class DescribeClientQuotasRequest(Request):
-    api, key, versions, flexible_from = "describe_client_quotas", 48, (0, 1), 1
+    api = "describe_client_quotas"
+    key = 48
+    versions = (0, 1)
+    flexible_from = 1
     kafka = "2.6"
     response = DescribeClientQuotasResponse
     throttle_from = 0
@@ -68,7 +75,10 @@ class QuotaAlterationResult(Struct):
 
 
 class AlterClientQuotasResponse(Response):
-    api, key, versions, flexible_from = "alter_client_quotas", 49, (0, 1), 1
+    api = "alter_client_quotas"
+    key = 49
+    versions = (0, 1)
+    flexible_from = 1
     parts = (
         Field("throttle_time_ms", Int32),
         Field("entries", Array(QuotaAlterationResult)),
@@ -91,7 +101,10 @@ class QuotaAlteration(Struct):
 
 
 class AlterClientQuotasRequest(Request):
-    api, key, versions, flexible_from = "alter_client_quotas", 49, (0, 1), 1
+    api = "alter_client_quotas"
+    key = 49
+    versions = (0, 1)
+    flexible_from = 1
     kafka = "2.6"
     response = AlterClientQuotasResponse
     throttle_from = 0

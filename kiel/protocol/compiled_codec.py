@@ -2,6 +2,7 @@
 
 KIEL_PURE=1 forces the pure-Python codec.
 """
+
 from kiel.protocol import codec
 from kiel.protocol.primitives import Array, Bytes, Fixed, Records, String
 from kiel.protocol.records import implementation
@@ -28,9 +29,7 @@ def compile_plan(cls, version, compact):
     slow = codec.compile_plan(cls, version, compact)
     if compiled is None:
         return slow
-    return codec.Plan(
-        _reader(cls, version, compact, slow.read).read, _writer(cls, version, compact, slow.write).write
-    )
+    return codec.Plan(_reader(cls, version, compact, slow.read).read, _writer(cls, version, compact, slow.write).write)
 
 
 def short_reader(cls, version, compact):
@@ -74,7 +73,9 @@ def _writer(cls, version, compact, slow=None):
 def _part(field, version, compact, of_struct, of_field):
     # type: (Field, int, bool, Any, Any) -> Any
     """The Part for a field in a version's body."""
-    kinds, kind, nullable = compiled.Kind, field.kind, field.nullable_at(version)
+    kinds = compiled.Kind
+    kind = field.kind
+    nullable = field.nullable_at(version)
     item = kind.of if isinstance(kind, Array) else None
     if isinstance(kind, Fixed) and kind.code in _CODES:
         return compiled.Part(kinds.FIXED, field.name, _CODES[kind.code])

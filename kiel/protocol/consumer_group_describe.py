@@ -47,7 +47,10 @@ class DescribedGroup(Struct):
 
 
 class ConsumerGroupDescribeResponse(Response):
-    api, key, versions, flexible_from = "consumer_group_describe", 69, (0, 1), 0
+    api = "consumer_group_describe"
+    key = 69
+    versions = (0, 1)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("groups", Array(DescribedGroup)),
@@ -55,7 +58,10 @@ class ConsumerGroupDescribeResponse(Response):
 
 
 class ConsumerGroupDescribeRequest(Request):
-    api, key, versions, flexible_from = "consumer_group_describe", 69, (0, 1), 0
+    api = "consumer_group_describe"
+    key = 69
+    versions = (0, 1)
+    flexible_from = 0
     kafka = "3.7"
     response = ConsumerGroupDescribeResponse
     throttle_from = 0

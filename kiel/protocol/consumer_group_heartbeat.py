@@ -1,4 +1,5 @@
 """ConsumerGroupHeartbeat: joins or leaves a consumer group, renews the session and gets the assignment (KIP-848)."""
+
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
@@ -15,7 +16,10 @@ class HeartbeatAssignment(Struct):
 
 
 class ConsumerGroupHeartbeatResponse(Response):
-    api, key, versions, flexible_from = "consumer_group_heartbeat", 68, (0, 1), 0
+    api = "consumer_group_heartbeat"
+    key = 68
+    versions = (0, 1)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -30,7 +34,10 @@ class ConsumerGroupHeartbeatResponse(Response):
 class ConsumerGroupHeartbeatRequest(Request):
     """A null field, or a rebalance timeout of -1, is unchanged since the previous heartbeat."""
 
-    api, key, versions, flexible_from = "consumer_group_heartbeat", 68, (0, 1), 0
+    api = "consumer_group_heartbeat"
+    key = 68
+    versions = (0, 1)
+    flexible_from = 0
     kafka = "4.0"
     response = ConsumerGroupHeartbeatResponse
     throttle_from = 0

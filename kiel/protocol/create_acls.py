@@ -17,7 +17,10 @@ class AclCreationResult(Struct):
 
 
 class CreateAclsResponse(Response):
-    api, key, versions, flexible_from = "create_acls", 30, (0, 3), 2
+    api = "create_acls"
+    key = 30
+    versions = (0, 3)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("results", Array(AclCreationResult)),
@@ -37,7 +40,10 @@ class AclCreation(Struct):
 
 
 class CreateAclsRequest(Request):
-    api, key, versions, flexible_from = "create_acls", 30, (0, 3), 2
+    api = "create_acls"
+    key = 30
+    versions = (0, 3)
+    flexible_from = 2
     kafka = "0.11"
     response = CreateAclsResponse
     throttle_from = 1

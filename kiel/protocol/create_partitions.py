@@ -13,7 +13,10 @@ class CreatePartitionsTopicResult(Struct):
 
 
 class CreatePartitionsResponse(Response):
-    api, key, versions, flexible_from = "create_partitions", 37, (0, 3), 2
+    api = "create_partitions"
+    key = 37
+    versions = (0, 3)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("results", Array(CreatePartitionsTopicResult)),
@@ -35,7 +38,10 @@ class CreatePartitionsTopic(Struct):
 
 
 class CreatePartitionsRequest(Request):
-    api, key, versions, flexible_from = "create_partitions", 37, (0, 3), 2
+    api = "create_partitions"
+    key = 37
+    versions = (0, 3)
+    flexible_from = 2
     kafka = "1.0"
     response = CreatePartitionsResponse
     throttle_from = 1

@@ -31,7 +31,10 @@ class CreatableTopicResult(Struct):
 
 
 class CreateTopicsResponse(Response):
-    api, key, versions, flexible_from = "create_topics", 19, (0, 7), 5
+    api = "create_topics"
+    key = 19
+    versions = (0, 7)
+    flexible_from = 5
     parts = (
         Field("throttle_time_ms", Int32, since=2, ignorable=True),
         Field("topics", Array(CreatableTopicResult)),
@@ -68,7 +71,10 @@ class CreatableTopic(Struct):
 
 
 class CreateTopicsRequest(Request):
-    api, key, versions, flexible_from = "create_topics", 19, (0, 7), 5
+    api = "create_topics"
+    key = 19
+    versions = (0, 7)
+    flexible_from = 5
     kafka = "0.10.1"
     response = CreateTopicsResponse
     throttle_from = 3

@@ -34,7 +34,10 @@ class DeleteAclsFilterResult(Struct):
 
 
 class DeleteAclsResponse(Response):
-    api, key, versions, flexible_from = "delete_acls", 31, (0, 3), 2
+    api = "delete_acls"
+    key = 31
+    versions = (0, 3)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("filter_results", Array(DeleteAclsFilterResult)),
@@ -54,7 +57,10 @@ class DeleteAclsFilter(Struct):
 
 
 class DeleteAclsRequest(Request):
-    api, key, versions, flexible_from = "delete_acls", 31, (0, 3), 2
+    api = "delete_acls"
+    key = 31
+    versions = (0, 3)
+    flexible_from = 2
     kafka = "0.11"
     response = DeleteAclsResponse
     throttle_from = 1

@@ -13,7 +13,10 @@ class DeletableGroupResult(Struct):
 
 
 class DeleteGroupsResponse(Response):
-    api, key, versions, flexible_from = "delete_groups", 42, (0, 3), 2
+    api = "delete_groups"
+    key = 42
+    versions = (0, 3)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("results", Array(DeletableGroupResult)),
@@ -21,7 +24,10 @@ class DeleteGroupsResponse(Response):
 
 
 class DeleteGroupsRequest(Request):
-    api, key, versions, flexible_from = "delete_groups", 42, (0, 3), 2
+    api = "delete_groups"
+    key = 42
+    versions = (0, 3)
+    flexible_from = 2
     kafka = "1.1"
     response = DeleteGroupsResponse
     throttle_from = 1

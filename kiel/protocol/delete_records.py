@@ -20,7 +20,10 @@ class DeleteRecordsTopicResult(Struct):
 
 
 class DeleteRecordsResponse(Response):
-    api, key, versions, flexible_from = "delete_records", 21, (0, 2), 2
+    api = "delete_records"
+    key = 21
+    versions = (0, 2)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("topics", Array(DeleteRecordsTopicResult)),
@@ -44,7 +47,10 @@ class DeleteRecordsTopic(Struct):
 
 
 class DeleteRecordsRequest(Request):
-    api, key, versions, flexible_from = "delete_records", 21, (0, 2), 2
+    api = "delete_records"
+    key = 21
+    versions = (0, 2)
+    flexible_from = 2
     kafka = "0.11"
     response = DeleteRecordsResponse
     throttle_from = 1

@@ -1,4 +1,5 @@
 """DeleteShareGroupOffsets: deletes an inactive share group's state for whole topics (KIP-932)."""
+
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
@@ -13,7 +14,10 @@ class DeleteShareGroupOffsetsResponseTopic(Struct):
 
 
 class DeleteShareGroupOffsetsResponse(Response):
-    api, key, versions, flexible_from = "delete_share_group_offsets", 92, (0, 0), 0
+    api = "delete_share_group_offsets"
+    key = 92
+    versions = (0, 0)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -27,7 +31,10 @@ class DeleteShareGroupOffsetsRequestTopic(Struct):
 
 
 class DeleteShareGroupOffsetsRequest(Request):
-    api, key, versions, flexible_from = "delete_share_group_offsets", 92, (0, 0), 0
+    api = "delete_share_group_offsets"
+    key = 92
+    versions = (0, 0)
+    flexible_from = 0
     kafka = "4.1"
     response = DeleteShareGroupOffsetsResponse
     throttle_from = 0

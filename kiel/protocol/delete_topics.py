@@ -20,7 +20,10 @@ class DeletableTopicResult(Struct):
 
 
 class DeleteTopicsResponse(Response):
-    api, key, versions, flexible_from = "delete_topics", 20, (0, 6), 4
+    api = "delete_topics"
+    key = 20
+    versions = (0, 6)
+    flexible_from = 4
     parts = (
         Field("throttle_time_ms", Int32, since=1, ignorable=True),
         Field("responses", Array(DeletableTopicResult)),
@@ -37,7 +40,10 @@ class DeleteTopicState(Struct):
 class DeleteTopicsRequest(Request):
     """Set `topics`. For versions before 6, encoding copies their names to `topic_names`."""
 
-    api, key, versions, flexible_from = "delete_topics", 20, (0, 6), 4
+    api = "delete_topics"
+    key = 20
+    versions = (0, 6)
+    flexible_from = 4
     kafka = "0.10.1"
     response = DeleteTopicsResponse
     throttle_from = 2

@@ -32,7 +32,10 @@ class DescribeAclsResource(Struct):
 
 
 class DescribeAclsResponse(Response):
-    api, key, versions, flexible_from = "describe_acls", 29, (0, 3), 2
+    api = "describe_acls"
+    key = 29
+    versions = (0, 3)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -42,7 +45,10 @@ class DescribeAclsResponse(Response):
 
 
 class DescribeAclsRequest(Request):
-    api, key, versions, flexible_from = "describe_acls", 29, (0, 3), 2
+    api = "describe_acls"
+    key = 29
+    versions = (0, 3)
+    flexible_from = 2
     kafka = "0.11"
     response = DescribeAclsResponse
     throttle_from = 1

@@ -37,7 +37,10 @@ class DescribeConfigsResult(Struct):
 
 
 class DescribeConfigsResponse(Response):
-    api, key, versions, flexible_from = "describe_configs", 32, (0, 4), 4
+    api = "describe_configs"
+    key = 32
+    versions = (0, 4)
+    flexible_from = 4
     parts = (
         Field("throttle_time_ms", Int32),
         Field("results", Array(DescribeConfigsResult)),
@@ -53,7 +56,10 @@ class DescribeConfigsResource(Struct):
 
 
 class DescribeConfigsRequest(Request):
-    api, key, versions, flexible_from = "describe_configs", 32, (0, 4), 4
+    api = "describe_configs"
+    key = 32
+    versions = (0, 4)
+    flexible_from = 4
     kafka = "0.11"
     response = DescribeConfigsResponse
     throttle_from = 2

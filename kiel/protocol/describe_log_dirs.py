@@ -32,7 +32,10 @@ class DescribeLogDirsResult(Struct):
 
 
 class DescribeLogDirsResponse(Response):
-    api, key, versions, flexible_from = "describe_log_dirs", 35, (0, 5), 2
+    api = "describe_log_dirs"
+    key = 35
+    versions = (0, 5)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16, since=3, ignorable=True),
@@ -50,7 +53,10 @@ class DescribableLogDirTopic(Struct):
 class DescribeLogDirsRequest(Request):
     """``topics=None`` selects all topics."""
 
-    api, key, versions, flexible_from = "describe_log_dirs", 35, (0, 5), 2
+    api = "describe_log_dirs"
+    key = 35
+    versions = (0, 5)
+    flexible_from = 2
     kafka = "1.0"
     response = DescribeLogDirsResponse
     throttle_from = 1

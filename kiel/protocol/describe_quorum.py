@@ -50,7 +50,10 @@ class Node(Struct):
 
 
 class DescribeQuorumResponse(Response):
-    api, key, versions, flexible_from = "describe_quorum", 55, (0, 2), 0
+    api = "describe_quorum"
+    key = 55
+    versions = (0, 2)
+    flexible_from = 0
     parts = (
         Field("error_code", Int16),
         Field("error_message", Nullable(String), since=2, default="", ignorable=True),
@@ -71,7 +74,10 @@ class AskedTopic(Struct):
 
 
 class DescribeQuorumRequest(Request):
-    api, key, versions, flexible_from = "describe_quorum", 55, (0, 2), 0
+    api = "describe_quorum"
+    key = 55
+    versions = (0, 2)
+    flexible_from = 0
     kafka = "3.3"
     response = DescribeQuorumResponse
     parts = (Field("topics", Array(AskedTopic)),)

@@ -1,4 +1,5 @@
 """DescribeShareGroupOffsets: the start offset and lag of a share group's partitions (KIP-932)."""
+
 from kiel.protocol.primitives import Array, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
@@ -32,7 +33,10 @@ class DescribeShareGroupOffsetsResponseGroup(Struct):
 
 
 class DescribeShareGroupOffsetsResponse(Response):
-    api, key, versions, flexible_from = "describe_share_group_offsets", 90, (0, 1), 0
+    api = "describe_share_group_offsets"
+    key = 90
+    versions = (0, 1)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("groups", Array(DescribeShareGroupOffsetsResponseGroup)),
@@ -54,7 +58,10 @@ class DescribeShareGroupOffsetsRequestGroup(Struct):
 
 
 class DescribeShareGroupOffsetsRequest(Request):
-    api, key, versions, flexible_from = "describe_share_group_offsets", 90, (0, 1), 0
+    api = "describe_share_group_offsets"
+    key = 90
+    versions = (0, 1)
+    flexible_from = 0
     kafka = "4.1"
     response = DescribeShareGroupOffsetsResponse
     throttle_from = 0

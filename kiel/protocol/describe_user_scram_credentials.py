@@ -21,7 +21,10 @@ class DescribeUserScramCredentialsResult(Struct):
 
 
 class DescribeUserScramCredentialsResponse(Response):
-    api, key, versions, flexible_from = "describe_user_scram_credentials", 50, (0, 0), 0
+    api = "describe_user_scram_credentials"
+    key = 50
+    versions = (0, 0)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -37,7 +40,10 @@ class UserName(Struct):
 class DescribeUserScramCredentialsRequest(Request):
     """``users=None`` selects all users."""
 
-    api, key, versions, flexible_from = "describe_user_scram_credentials", 50, (0, 0), 0
+    api = "describe_user_scram_credentials"
+    key = 50
+    versions = (0, 0)
+    flexible_from = 0
     kafka = "2.7"
     response = DescribeUserScramCredentialsResponse
     throttle_from = 0

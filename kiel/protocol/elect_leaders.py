@@ -20,7 +20,10 @@ class ReplicaElectionResult(Struct):
 
 
 class ElectLeadersResponse(Response):
-    api, key, versions, flexible_from = "elect_leaders", 43, (0, 2), 2
+    api = "elect_leaders"
+    key = 43
+    versions = (0, 2)
+    flexible_from = 2
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16, since=1),
@@ -38,7 +41,10 @@ class TopicPartitions(Struct):
 class ElectLeadersRequest(Request):
     """``topic_partitions=None`` selects all partitions."""
 
-    api, key, versions, flexible_from = "elect_leaders", 43, (0, 2), 2
+    api = "elect_leaders"
+    key = 43
+    versions = (0, 2)
+    flexible_from = 2
     kafka = "2.2"
     response = ElectLeadersResponse
     throttle_from = 0

@@ -14,7 +14,10 @@ class AlterConfigsResourceResponse(Struct):
 
 
 class IncrementalAlterConfigsResponse(Response):
-    api, key, versions, flexible_from = "incremental_alter_configs", 44, (0, 1), 1
+    api = "incremental_alter_configs"
+    key = 44
+    versions = (0, 1)
+    flexible_from = 1
     parts = (
         Field("throttle_time_ms", Int32),
         Field("responses", Array(AlterConfigsResourceResponse)),
@@ -38,7 +41,10 @@ class AlterConfigsResource(Struct):
 
 
 class IncrementalAlterConfigsRequest(Request):
-    api, key, versions, flexible_from = "incremental_alter_configs", 44, (0, 1), 1
+    api = "incremental_alter_configs"
+    key = 44
+    versions = (0, 1)
+    flexible_from = 1
     kafka = "2.3"
     response = IncrementalAlterConfigsResponse
     throttle_from = 0

@@ -21,7 +21,10 @@ class OngoingTopicReassignment(Struct):
 
 
 class ListPartitionReassignmentsResponse(Response):
-    api, key, versions, flexible_from = "list_partition_reassignments", 46, (0, 0), 0
+    api = "list_partition_reassignments"
+    key = 46
+    versions = (0, 0)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -40,7 +43,10 @@ class ListPartitionReassignmentsTopics(Struct):
 class ListPartitionReassignmentsRequest(Request):
     """``topics=None`` selects all topics."""
 
-    api, key, versions, flexible_from = "list_partition_reassignments", 46, (0, 0), 0
+    api = "list_partition_reassignments"
+    key = 46
+    versions = (0, 0)
+    flexible_from = 0
     kafka = "2.4"
     response = ListPartitionReassignmentsResponse
     throttle_from = 0

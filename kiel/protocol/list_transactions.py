@@ -16,7 +16,10 @@ class ListedTransaction(Struct):
 
 
 class ListTransactionsResponse(Response):
-    api, key, versions, flexible_from = "list_transactions", 66, (0, 1), 0
+    api = "list_transactions"
+    key = 66
+    versions = (0, 1)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -28,7 +31,10 @@ class ListTransactionsResponse(Response):
 class ListTransactionsRequest(Request):
     """Empty filters select all transactional ids."""
 
-    api, key, versions, flexible_from = "list_transactions", 66, (0, 1), 0
+    api = "list_transactions"
+    key = 66
+    versions = (0, 1)
+    flexible_from = 0
     kafka = "3.0"
     response = ListTransactionsResponse
     throttle_from = 0

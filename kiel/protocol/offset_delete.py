@@ -19,7 +19,10 @@ class OffsetDeleteResponseTopic(Struct):
 
 
 class OffsetDeleteResponse(Response):
-    api, key, versions, flexible_from = "offset_delete", 47, (0, 0), None
+    api = "offset_delete"
+    key = 47
+    versions = (0, 0)
+    flexible_from = None
     parts = (
         Field("error_code", Int16),
         Field("throttle_time_ms", Int32, ignorable=True),
@@ -39,7 +42,10 @@ class OffsetDeleteRequestTopic(Struct):
 
 
 class OffsetDeleteRequest(Request):
-    api, key, versions, flexible_from = "offset_delete", 47, (0, 0), None
+    api = "offset_delete"
+    key = 47
+    versions = (0, 0)
+    flexible_from = None
     kafka = "2.4"
     response = OffsetDeleteResponse
     throttle_from = 0

@@ -1,4 +1,5 @@
 """ShareAcknowledge: accepts, releases or rejects acquired records, or renews their locks (KIP-932)."""
+
 from kiel.protocol.leaders import NodeEndpoint
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -28,7 +29,10 @@ class ShareAcknowledgeTopicResponse(Struct):
 
 
 class ShareAcknowledgeResponse(Response):
-    api, key, versions, flexible_from = "share_acknowledge", 79, (1, 2), 0
+    api = "share_acknowledge"
+    key = 79
+    versions = (1, 2)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -62,13 +66,16 @@ class AcknowledgeTopic(Struct):
 
 
 class ShareAcknowledgeRequest(Request):
-    api, key, versions, flexible_from = "share_acknowledge", 79, (1, 2), 0
+    api = "share_acknowledge"
+    key = 79
+    versions = (1, 2)
+    flexible_from = 0
     kafka = "4.1"
     response = ShareAcknowledgeResponse
     throttle_from = 0
     parts = (
         Field("group_id", Nullable(String)),
-        Field("member_id", Nullable(String), default=u""),
+        Field("member_id", Nullable(String), default=""),
         Field("share_session_epoch", Int32),
         Field("is_renew_ack", Boolean, since=2),
         Field("topics", Array(AcknowledgeTopic)),

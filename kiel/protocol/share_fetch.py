@@ -1,4 +1,5 @@
 """ShareFetch: acquires records for a share group member, and may carry acknowledgements (KIP-932)."""
+
 from kiel.protocol.leaders import NodeEndpoint
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Int64, Nullable, Records, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -34,7 +35,10 @@ class ShareFetchableTopicResponse(Struct):
 
 
 class ShareFetchResponse(Response):
-    api, key, versions, flexible_from = "share_fetch", 78, (1, 2), 0
+    api = "share_fetch"
+    key = 78
+    versions = (1, 2)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -53,13 +57,16 @@ class ShareForgottenTopic(Struct):
 
 
 class ShareFetchRequest(Request):
-    api, key, versions, flexible_from = "share_fetch", 78, (1, 2), 0
+    api = "share_fetch"
+    key = 78
+    versions = (1, 2)
+    flexible_from = 0
     kafka = "4.1"
     response = ShareFetchResponse
     throttle_from = 0
     parts = (
         Field("group_id", Nullable(String)),
-        Field("member_id", Nullable(String), default=u""),
+        Field("member_id", Nullable(String), default=""),
         Field("share_session_epoch", Int32),
         Field("max_wait_ms", Int32),
         Field("min_bytes", Int32),

@@ -1,4 +1,5 @@
 """ShareGroupDescribe: the state and members of share groups (KIP-932)."""
+
 from kiel.protocol.consumer_group_describe import Assignment
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
@@ -31,7 +32,10 @@ class DescribedShareGroup(Struct):
 
 
 class ShareGroupDescribeResponse(Response):
-    api, key, versions, flexible_from = "share_group_describe", 77, (1, 1), 0
+    api = "share_group_describe"
+    key = 77
+    versions = (1, 1)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("groups", Array(DescribedShareGroup)),
@@ -39,7 +43,10 @@ class ShareGroupDescribeResponse(Response):
 
 
 class ShareGroupDescribeRequest(Request):
-    api, key, versions, flexible_from = "share_group_describe", 77, (1, 1), 0
+    api = "share_group_describe"
+    key = 77
+    versions = (1, 1)
+    flexible_from = 0
     kafka = "4.1"
     response = ShareGroupDescribeResponse
     throttle_from = 0

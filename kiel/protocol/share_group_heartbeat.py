@@ -1,11 +1,15 @@
 """ShareGroupHeartbeat: joins or leaves a share group, renews the session and gets the assignment (KIP-932)."""
+
 from kiel.protocol.consumer_group_heartbeat import HeartbeatAssignment
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response
 
 
 class ShareGroupHeartbeatResponse(Response):
-    api, key, versions, flexible_from = "share_group_heartbeat", 76, (1, 1), 0
+    api = "share_group_heartbeat"
+    key = 76
+    versions = (1, 1)
+    flexible_from = 0
     parts = (
         Field("throttle_time_ms", Int32),
         Field("error_code", Int16),
@@ -18,7 +22,10 @@ class ShareGroupHeartbeatResponse(Response):
 
 
 class ShareGroupHeartbeatRequest(Request):
-    api, key, versions, flexible_from = "share_group_heartbeat", 76, (1, 1), 0
+    api = "share_group_heartbeat"
+    key = 76
+    versions = (1, 1)
+    flexible_from = 0
     kafka = "4.1"
     response = ShareGroupHeartbeatResponse
     throttle_from = 0

@@ -1,4 +1,5 @@
 """Fields and structs: the declarations that the codecs compile, and that `schema` builds messages from."""
+
 from kiel.protocol.primitives import Array, Bytes, Nullable, Records
 
 if False:  # Python 2.7 has no typing module.
@@ -35,11 +36,16 @@ class Field(object):
         sensitive=False,  # type: bool
     ):
         # type: (...) -> None
-        self.name, self.since, self.until, self.ignorable = name, since, until, ignorable
+        self.name = name
+        self.since = since
+        self.until = until
+        self.ignorable = ignorable
         self.kind = kind.of if isinstance(kind, Nullable) else kind
-        self.lenient, self.sensitive = lenient, sensitive
+        self.lenient = lenient
+        self.sensitive = sensitive
         self.nullable_since = since if isinstance(kind, Nullable) else nullable_since
-        self.tag, self.tagged_since = tag, since if tagged_since is None else tagged_since
+        self.tag = tag
+        self.tagged_since = since if tagged_since is None else tagged_since
         if default is not _UNSET:
             self.default = default
         elif isinstance(kind, Nullable):
@@ -87,7 +93,8 @@ def _maker(cls):
     """
     if any(field.mutable for field in cls.parts):
         return cls
-    values, new = vars(cls()), cls.__new__
+    values = vars(cls())
+    new = cls.__new__
 
     def make():
         # type: () -> Any

@@ -1,4 +1,5 @@
 """Amazon MSK's IAM access control: OAUTHBEARER with tokens from AWS's signer."""
+
 import os
 import re
 

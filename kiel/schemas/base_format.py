@@ -1,4 +1,5 @@
 """What the registry formats share: subjects, schema ids, and caches of compiled readers and writers."""
+
 from __future__ import annotations
 
 import asyncio
@@ -52,7 +53,9 @@ class RegistryFormat(Format[T]):
             raise ConfigurationError(f"registry must be a kiel.schemas.Registry, not {settings.describe(registry)}")
         if not isinstance(register, bool) and register != "latest":
             raise ConfigurationError(f'register must be True, False or "latest", not {settings.describe(register)}')
-        self._store, self._source, self._register = registry._store, source, register
+        self._store = registry._store
+        self._source = source
+        self._register = register
         self._strategy = settings.one_of("subject", subject, ("topic", "record", "topic-record"))
         # {subject: {encoded id: reader}}. An id is unique only within its subject's context.
         self._readers: Dict[Optional[str], Dict[bytes, Read]] = {}
@@ -148,13 +151,15 @@ class RegistryFormat(Format[T]):
     def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., T]:
         subject = self._subject(topic, is_key)
         cached = self._readers.setdefault(subject, {}).get
-        locate, prefix_bytes = wire_format.locate, wire_format.PREFIX_BYTES
+        locate = wire_format.locate
+        prefix_bytes = wire_format.PREFIX_BYTES
 
         def decode(data: bytes, headers: Any = None) -> T:
             if headers:
                 encoded_id, start = locate(data, headers, is_key)
             else:
-                encoded_id, start = data[:prefix_bytes], prefix_bytes
+                encoded_id = data[:prefix_bytes]
+                start = prefix_bytes
             try:
                 return (cached(encoded_id) or self._load_reader(encoded_id, subject))(data[start:])
             except (NotReady, SchemaError):
@@ -169,13 +174,15 @@ class RegistryFormat(Format[T]):
 
     def _load_reader(self, encoded_id: bytes, subject: Optional[str]) -> Read:
         lookup = self._lookup(encoded_id, subject)
-        writer, what = self._store.by_id(lookup), f"schema id {lookup.schema_id}"
+        writer = self._store.by_id(lookup)
+        what = f"schema id {lookup.schema_id}"
         if writer.kind not in self._kinds:
             raise ValueError(f"{what} has type {writer.kind}, not {' or '.join(self._kinds)}")
         if writer not in self._readers_by_schema:
             schemas = [writer] if self._source is None else [writer, self._store.resolved(self._source)]
             self._readers_by_schema[writer] = self._compile(what, self._compile_reader, *schemas)
-        read = self._readers[subject][encoded_id] = self._readers_by_schema[writer]
+        read = self._readers_by_schema[writer]
+        self._readers[subject][encoded_id] = read
         return read
 
     def prefetch(

@@ -1,4 +1,5 @@
 """Parses JSON without losing the digits that a float cannot hold."""
+
 from __future__ import annotations
 
 import decimal

@@ -1,4 +1,5 @@
 """Makes a request of Tornado's HTTP client cancellable. Tornado would keep its socket open until it times out."""
+
 from __future__ import annotations
 
 import asyncio
@@ -24,8 +25,10 @@ CLEANUP_SECONDS = 0.1
 
 async def fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **options: Any) -> HTTPResponse:
     """Return the response, whatever its status. No socket stays open after a timeout or a cancellation."""
-    deadline, parts = clock.now() + seconds, urlsplit(url)
-    host, uses_tls = str(parts.hostname), parts.scheme == "https"
+    deadline = clock.now() + seconds
+    parts = urlsplit(url)
+    host = str(parts.hostname)
+    uses_tls = parts.scheme == "https"
     resolving = reaching.resolve(host, parts.port or (443 if uses_tls else 80))
     addresses = await result_by(deadline, resolving, resolving.cancel)
     connector = HttpConnector(host, context if uses_tls else None)
@@ -64,14 +67,16 @@ class HttpConnector:
     """Replaces the HTTP client's TCPClient for one request, and owns its sockets."""
 
     def __init__(self, host: str, context: Optional[ssl.SSLContext]) -> None:
-        self._host, self._context, self._is_closed = host, context, False
+        self._host = host
+        self._context = context
+        self._is_closed = False
         self._streams: List[IOStream] = []
 
     async def open(self, addresses: List[Any], deadline: float) -> None:
         """Connect to the first (family, address) that answers."""
         racing = futures.first_answer(
             addresses, lambda each: asyncio.ensure_future(self._open(*each)), lambda _: reaching.STAGGER, IOStream.close
-        )  # fmt: skip
+        )
         self._connected, failures = await result_by(deadline, racing, self.close)
         errors = [error for _, error in failures]
         if errors:

@@ -1,4 +1,5 @@
 """JSON values: typed by a model, or validated by a registered JSON Schema."""
+
 from __future__ import annotations
 
 import contextlib
@@ -79,20 +80,35 @@ class JsonSchema(RegistryFormat[T]):
 
     @overload
     def __init__(
-        self: JsonSchema[Any], registry: Registry, schema: Any = None, model: None = None, register: Register = True,
-        subject: Strategy = "topic", references: References = None,
-    ) -> None: ...  # fmt: skip
+        self: JsonSchema[Any],
+        registry: Registry,
+        schema: Any = None,
+        model: None = None,
+        register: Register = True,
+        subject: Strategy = "topic",
+        references: References = None,
+    ) -> None: ...
 
     @overload
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Optional[Type[T]] = None, register: Register = True,
-        subject: Strategy = "topic", references: References = None,
-    ) -> None: ...  # fmt: skip
+        self,
+        registry: Registry,
+        schema: Any = None,
+        model: Optional[Type[T]] = None,
+        register: Register = True,
+        subject: Strategy = "topic",
+        references: References = None,
+    ) -> None: ...
 
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Any = None, register: Register = True,
-        subject: Strategy = "topic", references: References = None,
-    ) -> None:  # fmt: skip
+        self,
+        registry: Registry,
+        schema: Any = None,
+        model: Any = None,
+        register: Register = True,
+        subject: Strategy = "topic",
+        references: References = None,
+    ) -> None:
         _library()
         self._model = None if model is None else model_adapters.Model(model)
         super().__init__(registry, json_source("JSON", schema, references), register, subject)
@@ -160,7 +176,8 @@ def _is_omissible(value: Any, path: Tuple[Any, ...]) -> bool:
     """Whether `path` leads to a computed field, or to an optional field that is None."""
     owner = functools.reduce(child_of, path[:-1], value)
     kind: Any = type(owner)
-    layout, name = layout_of(kind), path[-1]
+    layout = layout_of(kind)
+    name = path[-1]
     if layout is None or name not in layout.attributes:
         return False
     return name in layout.derived or (name in layout.optional and child_of(owner, name) is None)

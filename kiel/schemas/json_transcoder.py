@@ -1,4 +1,5 @@
 """Converts between JSON text and Avro or JSON Schema values, for tools that do not know the schema type."""
+
 from __future__ import annotations
 
 import contextlib
@@ -15,7 +16,9 @@ from kiel.schemas.base_format import Read, RegistryFormat, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 
 # Where a text comes from
-JSON, CSV, DUMP = "json", "csv", "dump"
+JSON = "json"
+CSV = "csv"
+DUMP = "dump"
 _CHECKS = {JSON: json_form.JsonChecks, CSV: json_form.CsvChecks, DUMP: json_form.DumpChecks}
 _ONLY_AVRO = "record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"
 
@@ -29,7 +32,8 @@ class JsonText(bytes):
 
 def json_text(text: bytes, origin: str, types: Optional[Mapping[str, str]]) -> JsonText:
     result = JsonText(text)
-    result.origin, result.types = origin, types or {}
+    result.origin = origin
+    result.types = types or {}
     return result
 
 
@@ -52,7 +56,8 @@ class JsonTranscoder(RegistryFormat[bytes]):
         writers = {key: writing.payload_writer(root, checks(), self._legacy_bytes) for key, checks in _CHECKS.items()}
 
         def write_text(text: bytes) -> bytes:
-            write, types = writers[getattr(text, "origin", JSON)], getattr(text, "types", None)
+            write = writers[getattr(text, "origin", JSON)]
+            types = getattr(text, "types", None)
             try:
                 value = exact_json.loads(text)
                 return write(json_form.with_branches(value, types, root) if types else value)
@@ -75,7 +80,8 @@ class JsonTranscoder(RegistryFormat[bytes]):
         root_type = {"": schema.root.name} if schema.root.kind == "record" else {}
 
         def read_text(data: bytes) -> bytes:
-            value, types = read(data), dict(root_type)
+            value = read(data)
+            types = dict(root_type)
             if has_branches:
                 value = json_form.without_branches(value, types)
             return json_text(model_adapters.display_json(value), DUMP, types)
@@ -130,7 +136,8 @@ def is_avro_text(text: str) -> bool:
 def _is_only_avro(schema: Any) -> bool:
     if not isinstance(schema, dict):
         return isinstance(schema, (str, list))
-    kind, items = schema.get("type"), schema.get("items")
+    kind = schema.get("type")
+    items = schema.get("items")
     if kind == "array":
         return any(map(_is_only_avro, items if isinstance(items, list) else [items]))
     return kind in _ONLY_AVRO or (kind in PRIMITIVES and "logicalType" in schema)

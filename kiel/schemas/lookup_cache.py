@@ -3,6 +3,7 @@
 Callers drive the retries: a lookup makes another attempt only if somebody still asks for it. An attempt belongs to the
 caller that started it, so the cache needs no closing.
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -14,8 +15,10 @@ from kiel import backoff, clock, futures
 from kiel.exc import KielError, SchemaError, SchemaMismatchError
 from kiel.serde import NotReady
 
-FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.1, 5.0
-MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.005, 1.0
+FIRST_BACKOFF_SECONDS = 0.1
+MAX_BACKOFF_SECONDS = 5.0
+MIN_POLL_SECONDS = 0.005
+MAX_POLL_SECONDS = 1.0
 REFUSAL_SECONDS = 30.0
 # Beyond this many unresolved lookups, refused and abandoned ones are evicted.
 MAX_UNRESOLVED = 1024
@@ -45,9 +48,16 @@ class SchemaLookup:
     """One unresolved lookup. ``refusal`` is its permanent error, or None."""
 
     def __init__(self, what: str, operation: Operation, missing_seconds: float, store: Callable[[Any], None]) -> None:
-        self._what, self._operation, self._missing_left, self._store = what, operation, missing_seconds, store
-        self._began = self._failed_at = self._retry_at = self._used_at = clock.now()
-        self._attempts, self._expires_at = 0, math.inf
+        self._what = what
+        self._operation = operation
+        self._missing_left = missing_seconds
+        self._store = store
+        self._began = clock.now()
+        self._failed_at = self._began
+        self._retry_at = self._began
+        self._used_at = self._began
+        self._attempts = 0
+        self._expires_at = math.inf
         self._error: Optional[Exception] = None
         self._waits: Dict[asyncio.AbstractEventLoop, asyncio.Future[None]] = {}
         self.refusal: Optional[KielError] = None
@@ -71,8 +81,10 @@ class SchemaLookup:
             loop = asyncio.get_running_loop()
         except RuntimeError:
             return SchemaError(f"{self._what} is not cached, and fetching it requires a running event loop")
-        now = self._used_at = clock.now()
-        wait, requests = self._waits.get(loop), []
+        now = clock.now()
+        self._used_at = now
+        wait = self._waits.get(loop)
+        requests = []
         if wait is None or wait.done():
             wait = loop.create_future()
             # Other threads may be reading the dict, so it is replaced.
@@ -108,7 +120,8 @@ class SchemaLookup:
 
     def _back_off(self, error: Exception, limit: float) -> None:
         delay = backoff.delay(self._attempts, FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, random.random())
-        self._error, self._failed_at = error, clock.now()
+        self._error = error
+        self._failed_at = clock.now()
         self._retry_at = self._failed_at + min(delay, limit)
         self._attempts += 1
 
@@ -134,7 +147,8 @@ class LookupCache:
         if lookup is None or lookup.is_expired:
             if len(self._unresolved) >= self._evict_at:
                 self._evict()
-            lookup = self._unresolved[key] = SchemaLookup(what, operation, missing_seconds, store)
+            lookup = SchemaLookup(what, operation, missing_seconds, store)
+            self._unresolved[key] = lookup
         raise lookup.poll()
 
     def has_capacity(self, key: Hashable) -> bool:

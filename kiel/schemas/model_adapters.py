@@ -1,4 +1,5 @@
 """Converts between plain values and the application's classes: pydantic models, msgspec Structs and dataclasses."""
+
 from __future__ import annotations
 
 import base64
@@ -78,7 +79,8 @@ class Model:
     def __init__(self, model: Any, uses_pydantic: bool = False) -> None:
         self.name = getattr(model, "__name__", None) or str(model)
         self.classes: List[type] = []
-        self._type, self._uses_pydantic = model, uses_pydantic
+        self._type = model
+        self._uses_pydantic = uses_pydantic
         self._collect(model)
         self.hint = Hint(model)
         if not self.classes:
@@ -105,9 +107,13 @@ class Model:
             self._collect(each)
 
     def _use_pydantic(self) -> None:
-        adapter, self._uses_pydantic = PydanticAdapter(self._type, self.classes), True
-        self.from_json, self.from_plain = adapter.from_json, adapter.from_plain
-        self.to_json, self.to_jsonable, self.display = adapter.to_json, adapter.to_jsonable, adapter.display
+        adapter = PydanticAdapter(self._type, self.classes)
+        self._uses_pydantic = True
+        self.from_json = adapter.from_json
+        self.from_plain = adapter.from_plain
+        self.to_json = adapter.to_json
+        self.to_jsonable = adapter.to_jsonable
+        self.display = adapter.display
 
     def _use_msgspec(self) -> None:
         with libraries.required("msgspec"):
@@ -120,7 +126,8 @@ class Model:
             # msgspec does not support unions of dataclasses.
             return self._use_pydantic()
         self.from_plain = lambda value: msgspec.convert(value, self._type, str_keys=True)
-        self.to_json, self.to_jsonable = msgspec.json.Encoder().encode, msgspec.to_builtins
+        self.to_json = msgspec.json.Encoder().encode
+        self.to_jsonable = msgspec.to_builtins
         self.display = self.to_json
 
     def part(self, kind: type) -> Model:

@@ -1,4 +1,5 @@
 """Inspects the application's model classes: their fields, their annotations and the serialized form of an instance."""
+
 from __future__ import annotations
 
 import collections.abc
@@ -57,7 +58,8 @@ def layout_of(kind: Any) -> Optional[Layout]:
     if hasattr(kind, "__pydantic_decorators__"):
         return _pydantic_layout(kind)
     if hasattr(kind, "__struct_fields__"):
-        names, tag = kind.__struct_encode_fields__, kind.__struct_config__.tag_field
+        names = kind.__struct_encode_fields__
+        tag = kind.__struct_config__.tag_field
         optional = [name for name, default in zip(names[::-1], kind.__struct_defaults__[::-1]) if default is None]
         attributes = dict(zip(names, kind.__struct_fields__))
         return Layout("msgspec", _record_name(kind), attributes, frozenset([tag] if tag else ()), frozenset(optional))
@@ -82,9 +84,14 @@ def _pydantic_layout(kind: Any) -> Layout:
     optional = [key for key, (_, field) in fields.items() if field.default is None]
     attributes = {**{key: name for key, (name, _) in fields.items()}, **computed}
     return Layout(
-        "pydantic", _record_name(kind), attributes, frozenset(computed), frozenset(optional), frozenset(custom),
+        "pydantic",
+        _record_name(kind),
+        attributes,
+        frozenset(computed),
+        frozenset(optional),
+        frozenset(custom),
         is_root_model(kind),
-    )  # fmt: skip
+    )
 
 
 def is_root_model(kind: Any) -> bool:
@@ -106,7 +113,8 @@ def serialized(value: Any) -> Any:
             del fields[name]
         for tag_field in layout.derived:
             fields[tag_field] = kind.__struct_config__.tag
-    fields.name, fields.derived = layout.record_name, layout.derived
+    fields.name = layout.record_name
+    fields.derived = layout.derived
     return fields
 
 
@@ -137,10 +145,12 @@ def _with_names(dumped: Any, original: Any) -> Any:
         return dumped
     fields = ModelFields(dumped)
     if layout is not None:
-        fields.name, fields.derived = layout.record_name, layout.derived
+        fields.name = layout.record_name
+        fields.derived = layout.derived
     else:
         # A consumed record keeps the name of its branch.
-        fields.name, fields.derived = getattr(original, "name", "") if isinstance(original, dict) else "", frozenset()
+        fields.name = getattr(original, "name", "") if isinstance(original, dict) else ""
+        fields.derived = frozenset()
     return fields
 
 
@@ -164,7 +174,8 @@ def annotations_of(kind: Any) -> Dict[str, Any]:
     """Return the annotations of a model class, under every name that a field has in serialized data."""
     fields = _pydantic_fields(kind)
     if fields is None:
-        layout, hints = layout_of(kind), typing.get_type_hints(kind)
+        layout = layout_of(kind)
+        hints = typing.get_type_hints(kind)
         return {name: hints.get(each, Any) for name, each in layout.attributes.items()} if layout else {}
     return {
         key: field.annotation
@@ -198,7 +209,8 @@ class Hint:
         """Return the Hint for the values of a map or the items of an array."""
         found: List[Any] = []
         for option in self.options:
-            origin, arguments = typing.get_origin(option), typing.get_args(option)
+            origin = typing.get_origin(option)
+            arguments = typing.get_args(option)
             if isinstance(origin, type) and issubclass(origin, collections.abc.Iterable):
                 if _is_mapping(origin) == is_map:
                     found += [each for each in arguments[is_map:] if each is not ...]

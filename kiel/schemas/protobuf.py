@@ -1,4 +1,5 @@
 """Protobuf messages of a generated class."""
+
 from __future__ import annotations
 
 import base64
@@ -15,11 +16,13 @@ from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 # Every registry has these files.
 BUILT_IN_IMPORTS = ("google/protobuf/", "google/type/", "confluent/")
 # The search for an invalid field blocks the event loop, so it stops at these limits.
-MAX_SEARCH_FIELDS, MAX_SEARCH_DEPTH = 1000, 16
+MAX_SEARCH_FIELDS = 1000
+MAX_SEARCH_DEPTH = 16
 # Wire types
-VARINT, LENGTH_DELIMITED = 0, 2
+VARINT = 0
+LENGTH_DELIMITED = 2
 FIXED_WIDTHS = {1: 8, 5: 4}
-_PROTO_TOKENS = re.compile(r'''//[^\n]*|/\*.*?\*/|("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[\w.]+|\S)''', re.DOTALL)
+_PROTO_TOKENS = re.compile(r"""//[^\n]*|/\*.*?\*/|("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[\w.]+|\S)""", re.DOTALL)
 
 
 class Protobuf(RegistryFormat[T]):
@@ -41,7 +44,8 @@ class Protobuf(RegistryFormat[T]):
             raise ConfigurationError("message_class must be a generated Protobuf class, such as order_pb2.Order")
         self._class = cast(Any, message_class)
         self._decode_error = message.DecodeError
-        self._to_dict, descriptor = json_format.MessageToDict, self._class.DESCRIPTOR
+        self._to_dict = json_format.MessageToDict
+        descriptor = self._class.DESCRIPTOR
         self._file_class = descriptor_pb2.FileDescriptorProto
         super().__init__(registry, _source(descriptor.file, {}), register, subject)
 
@@ -54,7 +58,8 @@ class Protobuf(RegistryFormat[T]):
             file = self._file_class.FromString(base64.b64decode(schema.text))
         else:
             file = _outline(schema.text, self._file_class())
-        kind, indexes = self._class, wire_format.message_indexes(_path(file, self._class.DESCRIPTOR))
+        kind = self._class
+        indexes = wire_format.message_indexes(_path(file, self._class.DESCRIPTOR))
 
         def write(value: Any) -> bytes:
             if type(value) is not kind:
@@ -66,7 +71,8 @@ class Protobuf(RegistryFormat[T]):
     def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., T]:
         parse = self._class.FromString
         # Consecutive records nearly always have the same id and indexes.
-        previous, start = None, 0
+        previous = None
+        start = 0
 
         def decode(data: bytes, headers: Any = None) -> T:
             nonlocal previous, start
@@ -106,13 +112,15 @@ def _invalid_field(message_class: Any, payload: bytes) -> List[Any]:
     path: List[Any] = []
     parent_tags: List[bytes] = []
     counts: Dict[int, int] = collections.Counter()
-    descriptor, position = message_class.DESCRIPTOR, 0
+    descriptor = message_class.DESCRIPTOR
+    position = 0
     for _ in range(MAX_SEARCH_FIELDS):
         try:
             tag, start = wire_format.read_varint(payload, position)
         except ValueError:
             break
-        number, wire_type = tag >> 3, tag & 7
+        number = tag >> 3
+        wire_type = tag & 7
         if not number or wire_type not in (VARINT, LENGTH_DELIMITED, *FIXED_WIDTHS):
             break
         start, end = _value_bounds(payload, start, wire_type)
@@ -132,7 +140,9 @@ def _invalid_field(message_class: Any, payload: bytes) -> List[Any]:
         if nested is None or len(parent_tags) == MAX_SEARCH_DEPTH:
             break
         parent_tags.append(wire_format.varint(tag))
-        descriptor, payload, position = nested, payload[start:end], 0
+        descriptor = nested
+        payload = payload[start:end]
+        position = 0
         counts.clear()
     return path
 
@@ -174,7 +184,8 @@ def _outline(text: str, file: Any) -> Any:
 
 def _path(file: Any, message: Any) -> List[int]:
     """Return the message indexes of a descriptor in a FileDescriptorProto."""
-    path, messages = [], file.message_type
+    path = []
+    messages = file.message_type
     for name in message.full_name[len(message.file.package) :].lstrip(".").split("."):
         names = [each.name for each in messages]
         if name not in names:

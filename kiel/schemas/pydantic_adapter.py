@@ -1,4 +1,5 @@
 """Converts pydantic models, without losing computed fields, decimal digits or binary data."""
+
 from __future__ import annotations
 
 import base64
@@ -24,9 +25,12 @@ class PydanticAdapter:
             from pydantic import TypeAdapter
             from pydantic_core import to_jsonable_python
         adapter = TypeAdapter(model)
-        self._hint, self._serializer, self.to_jsonable = Hint(model), adapter.serializer, to_jsonable_python
+        self._hint = Hint(model)
+        self._serializer = adapter.serializer
+        self.to_jsonable = to_jsonable_python
         # This raises for undefined annotations, which would otherwise make every record a bad one.
-        self._validate_json, self._validate = adapter.validator.validate_json, adapter.validator.validate_python
+        self._validate_json = adapter.validator.validate_json
+        self._validate = adapter.validator.validate_python
         computing = [each for each in classes if _computed(each)]
         # round_trip keeps pydantic.Json fields readable, but omits computed fields.
         self._options = {"by_alias": True, "round_trip": not computing, "warnings": "error"}

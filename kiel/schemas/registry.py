@@ -1,4 +1,5 @@
 """The Schema Registry client."""
+
 from __future__ import annotations
 
 import contextlib
@@ -98,7 +99,8 @@ class SchemaStore:
     """The formats' view of a Registry. Each method returns a cached result, or requests it and raises NotReady."""
 
     def __init__(self, transport: RegistryTransport, missing_seconds: Optional[float]) -> None:
-        self._transport, self._cache = transport, LookupCache()
+        self._transport = transport
+        self._cache = LookupCache()
         self._checks_permission = missing_seconds is None
         self._missing_seconds = DEFAULT_MISSING_SECONDS if missing_seconds is None else missing_seconds
         self._versions: Dict[Tuple[str, int], Dict[str, Any]] = {}

@@ -1,4 +1,5 @@
 """HTTP requests to a Schema Registry: authentication, TLS and the classification of failures."""
+
 from __future__ import annotations
 
 import asyncio
@@ -29,7 +30,8 @@ class RegistryTransport:
     """Sends single requests, without retries. It prefers one URL until a request to it fails."""
 
     def __init__(self, url: Any, auth: Any, ssl_options: Any, headers: Any) -> None:
-        self._urls, self._preferred = _parse_urls(url), 0
+        self._urls = _parse_urls(url)
+        self._preferred = 0
         uses_tls = any(urlsplit(each).scheme == "https" for each in self._urls)
         if ssl_options is not None and not uses_tls:
             raise ConfigurationError("TLS options require a registry URL that starts with https://")
@@ -43,7 +45,8 @@ class RegistryTransport:
 
     def with_failover(self, fetch: Callable[[str], Awaitable[Any]]) -> Operation:
         """Return a function that makes one attempt of ``fetch(url)``, at another URL after each failure."""
-        skipped, count = 0, len(self._urls)
+        skipped = 0
+        count = len(self._urls)
 
         async def attempt() -> Any:
             nonlocal skipped
@@ -67,7 +70,8 @@ class RegistryTransport:
     async def request(self, url: str, path: str, expected: Dict[str, type], body: Any = None) -> Dict[str, Any]:
         """GET `path`, or POST `body` to it. Return a response that has the `expected` fields."""
         response = await self._fetch(url, path, body)
-        status, answer = response.code, _parse_object(response.body)
+        status = response.code
+        answer = _parse_object(response.body)
         if status == 200 and all(isinstance(answer.get(name), kind) for name, kind in expected.items()):
             self._succeeded(url)
             return answer
@@ -88,22 +92,29 @@ class RegistryTransport:
 
     def _slots(self) -> asyncio.Semaphore:
         """Return the current event loop's request limit. A module-level Registry can outlive an event loop."""
-        local, loop = self._local, asyncio.get_running_loop()
+        local = self._local
+        loop = asyncio.get_running_loop()
         if getattr(local, "loop", None) is not loop:
-            local.loop, local.slots = loop, asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+            local.loop = loop
+            local.slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
         return local.slots
 
     async def _fetch(self, url: str, path: str, body: Any) -> Any:
         headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Content-Type": CONTENT_TYPE, **self._headers}
-        authorization = self._authorization = self._authorization or await self._bearer(url)
+        authorization = self._authorization or await self._bearer(url)
+        self._authorization = authorization
         if authorization is not None:
             headers["Authorization"] = authorization
         try:
             context = self._context and await tls.current(self._context)
             return await http_request.fetch(
-                url + path, context, TIMEOUT_SECONDS, method="GET" if body is None else "POST",
-                body=body and json.dumps(body), headers=headers,
-            )  # fmt: skip
+                url + path,
+                context,
+                TIMEOUT_SECONDS,
+                method="GET" if body is None else "POST",
+                body=body and json.dumps(body),
+                headers=headers,
+            )
         except Exception as error:  # Tornado raises socket, TLS, HTTP and decompression errors.
             raise self._failed(url, f"is unreachable ({type(error).__name__}: {error})") from None
 

@@ -1,4 +1,5 @@
 """Confluent's wire format: the schema id in a prefix or a header, and Protobuf message indexes."""
+
 from __future__ import annotations
 
 import struct

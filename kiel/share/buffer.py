@@ -1,4 +1,5 @@
 """Deserializes acquired records for ``consume()``. Its progress outlives a call, so a cancellation loses nothing."""
+
 from __future__ import annotations
 
 import collections
@@ -24,7 +25,8 @@ class RawSlice:
     """
 
     def __init__(self, records: RecordSlice) -> None:
-        self.records, self.retry_at = records, -math.inf
+        self.records = records
+        self.retry_at = -math.inf
         self.running: Optional[RunningCallback] = None
         self.error: Optional[DeserializationError] = None
         self.hold: Optional[HoldStatus] = None
@@ -34,7 +36,9 @@ class RawSlice:
             self.running.abandon()
         if self.hold is not None:
             self.hold.ended()
-        self.running = self.error = self.hold = None
+        self.running = None
+        self.error = None
+        self.hold = None
         return self.records.take(count)
 
     @property
@@ -49,7 +53,9 @@ class ShareBuffer:
     """
 
     def __init__(self, holds: Holds, wake: Callable[[], None]) -> None:
-        self._client, self._holds, self._wake = holds.client, holds, wake
+        self._client = holds.client
+        self._holds = holds
+        self._wake = wake
         self._raw: List[RawSlice] = []
         self._deserializer = RecordDeserializer(self._client.deserializer, self._client.key_deserializer)
         self._warnings = TopicWarnings(log)
@@ -74,7 +80,8 @@ class ShareBuffer:
         """Remove and return all records, with raw values."""
         slices = [*self.ready, *[each.take(len(each.records)) for each in self._raw]]
         self.ready.clear()
-        self._raw, self._schema_error = [], None
+        self._raw = []
+        self._schema_error = None
         for each in slices:
             each.restore_raw_values()
         return slices
@@ -90,7 +97,8 @@ class ShareBuffer:
 
     def prepare(self) -> float:
         """Deserialize for one time slice, and return when to continue. Raises what `on_error` calls for."""
-        now, slice_end = clock.now(), time.monotonic() + constants.SLICE_SECONDS
+        now = clock.now()
+        slice_end = time.monotonic() + constants.SLICE_SECONDS
         self.ready = collections.deque(each for each in self.ready if not each.acquisition.is_lost)
         has_time = True
         for raw in self._raw:
@@ -101,7 +109,8 @@ class ShareBuffer:
                 has_time = time.monotonic() < slice_end
         self._raw = [each for each in self._raw if each.records]
         if self._schema_error is not None and not self.ready:
-            error, self._schema_error = self._schema_error, None
+            error = self._schema_error
+            self._schema_error = None
             raise error
         return min([each.due for each in self._raw], default=math.inf)
 
@@ -112,7 +121,8 @@ class ShareBuffer:
         elif raw.running is None:
             values, obstacle = deserialize(decoder.record, raw.records.records(), time.monotonic, slice_end)
         else:
-            (value, obstacle), raw.running = raw.running.outcome(), None
+            (value, obstacle) = raw.running.outcome()
+            raw.running = None
             if raw.error is not None:
                 return self._discard(raw, obstacle)
             values = [value] if obstacle is None else []
@@ -131,7 +141,9 @@ class ShareBuffer:
         raw.running.future.add_done_callback(lambda _: self._wake())
 
     def _failed(self, raw: RawSlice, cause: Exception) -> None:
-        record, on_error, kind = next(raw.records.records()), self._client.on_error, classify(cause)
+        record = next(raw.records.records())
+        on_error = self._client.on_error
+        kind = classify(cause)
         if kind != BAD_RECORD:
             raw.hold = raw.hold or HoldStatus(self._holds, (record.topic, record.partition), record.offset)
             raw.retry_at = clock.now() + raw.hold.failed(cause, self._deserializer, raw.records.records())

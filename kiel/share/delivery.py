@@ -1,4 +1,5 @@
 """Runs the ``consume()`` calls of a ShareConsumer, and tracks the delivered batch."""
+
 from __future__ import annotations
 
 import asyncio
@@ -26,23 +27,30 @@ class ShareDelivery:
     """
 
     def __init__(self, fetcher: ShareFetcher, holds: Holds) -> None:
-        self._fetcher, self._client = fetcher, fetcher.client
+        self._fetcher = fetcher
+        self._client = fetcher.client
         self.buffer = ShareBuffer(holds, self._poll)
         self.member: Any = None
         self.call: Any = None
         self.batch: List[RecordSlice] = []
-        self.is_paused, self.returned_at = False, math.inf
+        self.is_paused = False
+        self.returned_at = math.inf
         self._index: Optional[Dict[Tuple[Any, ...], RecordSlice]] = None
         self._timer: Optional[asyncio.Handle] = None
         self._poll_end: Optional[asyncio.Handle] = None
-        self._limit, self._as_records, self._return_by = 0, False, math.inf
+        self._limit = 0
+        self._as_records = False
+        self._return_by = math.inf
 
     def start(self, limit: int, as_records: bool) -> Any:
         """Accept the previous batch, and return a Future of the next one."""
         self.settle(ACCEPT)
-        self.call = call = Handover()
+        call = Handover()
+        self.call = call
         self.call.on_cancel = self._end
-        self._limit, self._as_records, self._return_by = limit, as_records, math.inf
+        self._limit = limit
+        self._as_records = as_records
+        self._return_by = math.inf
         # The request goes first, so that the remaining work overlaps with the broker's.
         self._fetcher.dispatch()
         self._wait = WaitPolicy(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
@@ -100,7 +108,8 @@ class ShareDelivery:
             return self.fail(failure)
         if self.call is not call:  # A callback has closed the consumer.
             return
-        now, remaining = clock.now(), self._wait.remaining()
+        now = clock.now()
+        remaining = self._wait.remaining()
         if self.buffer.ready and not self.is_paused:
             self._return_by = min(self._return_by, now + AWAIT_SECONDS)
             remaining = min(remaining, self._return_by - now) if self.buffer.is_working else 0
@@ -113,7 +122,8 @@ class ShareDelivery:
     def _deliver(self) -> None:
         call = self.call
         result: List[Any] = []
-        self.batch = batch = self.buffer.take(0 if self.is_paused else self._limit)
+        batch = self.buffer.take(0 if self.is_paused else self._limit)
+        self.batch = batch
         for each in batch:
             result += each.records() if self._as_records else each.values
         self._count(1)
@@ -124,7 +134,8 @@ class ShareDelivery:
                 self.buffer.ready.extendleft(reversed(batch))
                 self.batch = []
 
-        call.give_back, self._index = give_back, None
+        call.give_back = give_back
+        self._index = None
         call.set_result(result)
         self._end(has_records=bool(batch))
 
@@ -140,7 +151,8 @@ class ShareDelivery:
 
     def _end(self, has_records: bool = False) -> None:
         self._cancel_timer()
-        self.call, self.returned_at = None, clock.now()
+        self.call = None
+        self.returned_at = clock.now()
         if has_records:
             # The caller resumes first. If it requests more immediately, the member sees one uninterrupted poll.
             self._poll_end = self._client.loop.asyncio_loop.call_soon(self._end_poll)
@@ -153,7 +165,8 @@ class ShareDelivery:
 
     def _continue_poll(self) -> bool:
         """Cancel the scheduled end of the previous poll, and return whether there was one."""
-        scheduled, self._poll_end = self._poll_end, None
+        scheduled = self._poll_end
+        self._poll_end = None
         if scheduled is not None:
             scheduled.cancel()
         return scheduled is not None
@@ -166,7 +179,9 @@ class ShareDelivery:
 
     def settle(self, kind: int, accepted: int = 0) -> None:
         """End the batch: accept its first `accepted` records, and acknowledge the rest as `kind`."""
-        batch, self.batch, self._index = self.batch, [], None
+        batch = self.batch
+        self.batch = []
+        self._index = None
         for each in batch:
             if accepted:
                 head = each.take(accepted)

@@ -1,4 +1,5 @@
 """Reads the number of deliveries after which the broker drops a record. No share group response reports it."""
+
 from __future__ import annotations
 
 from typing import Any, Callable, Union
@@ -13,12 +14,15 @@ from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfi
 log = escaping.logger(__name__)
 
 # Kafka's default, and its minimum
-DEFAULT_LIMIT, MIN_LIMIT = 5, 2
+DEFAULT_LIMIT = 5
+MIN_LIMIT = 2
 
 # Kafka's config resource types
-BROKER, GROUP = 4, 32
+BROKER = 4
+GROUP = 32
 
-GROUP_CONFIG, BROKER_CONFIG = "share.delivery.count.limit", "group.share.delivery.count.limit"
+GROUP_CONFIG = "share.delivery.count.limit"
+BROKER_CONFIG = "group.share.delivery.count.limit"
 
 
 def read_limit(response: Any) -> Union[int, KielError, None]:
@@ -36,8 +40,11 @@ class DeliveryLimit:
     """``value`` is the group's limit, or Kafka's default. ``is_ready`` means that the first lookup has ended."""
 
     def __init__(self, client: Any, tasks: Any, ready: Callable[[], None]) -> None:
-        self._client, self._tasks, self._ready = client, tasks, ready
-        self.value, self.is_ready = DEFAULT_LIMIT, False
+        self._client = client
+        self._tasks = tasks
+        self._ready = ready
+        self.value = DEFAULT_LIMIT
+        self.is_ready = False
 
     def is_last(self, delivery_count: int) -> bool:
         return delivery_count >= self.value
@@ -49,7 +56,8 @@ class DeliveryLimit:
     @gen.coroutine
     def follow(self) -> Any:
         """Read the limit now and every `metadata_max_age_ms`, until the client closes."""
-        client, failures = self._client, 0
+        client = self._client
+        failures = 0
         deadline = clock.now() + client.api_timeout_ms / 1000.0
         while not client.closing:
             result = yield self._describe(GROUP)

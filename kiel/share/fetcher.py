@@ -3,6 +3,7 @@
 Every fetch counts as a delivery attempt, so nothing is prefetched: the fetches in flight never request more records
 than the receiver could take when they were sent.
 """
+
 from __future__ import annotations
 
 import collections
@@ -24,7 +25,8 @@ log = escaping.logger(__name__)
 TP = Tuple[str, int]
 
 # A fetch blocks its session. close() waits for a long one; acknowledgements and other leaders wait for a brief one.
-LONG_WAIT_SECONDS, BRIEF_WAIT_SECONDS = 0.5, 0.05
+LONG_WAIT_SECONDS = 0.5
+BRIEF_WAIT_SECONDS = 0.05
 
 # After this long, the records that an unanswered fetch has requested may be requested from another leader.
 STALLED_SECONDS = 5.0
@@ -33,7 +35,8 @@ STALLED_SECONDS = 5.0
 QUIET_FAILURES = 8
 
 # A topic gets a warning when this many fetched bytes were over MAX_OVERFETCH times the size of the acquired records.
-OVERFETCH_SAMPLE_BYTES, MAX_OVERFETCH = 16 * 2**20, 20
+OVERFETCH_SAMPLE_BYTES = 16 * 2**20
+MAX_OVERFETCH = 20
 
 
 class Receiver(Protocol):
@@ -53,7 +56,9 @@ class ShareFetcher:
     receiver: Receiver
 
     def __init__(self, client: Any, tasks: Any) -> None:
-        self.client, self.tasks, self.member_id = client, tasks, ""
+        self.client = client
+        self.tasks = tasks
+        self.member_id = ""
         self.links: Dict[int, LeaderLink] = {}
         self.outcomes: Counter[str] = collections.Counter(dict.fromkeys([*OUTCOMES.values(), FAILED], 0))
         self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
@@ -70,12 +75,16 @@ class ShareFetcher:
         self._held: Set[TP] = set()
         self._retry_at: Dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
-        self._errors, self._warnings, self._changed = ErrorPacing(), TopicWarnings(log), futures.Bell()
+        self._errors = ErrorPacing()
+        self._warnings = TopicWarnings(log)
+        self._changed = futures.Bell()
         self._fatal: Optional[Exception] = None
         self._timer: Any = None
-        self._timer_due = self._route_at = math.inf
+        self._timer_due = math.inf
+        self._route_at = self._timer_due
         self._scheduled: Any = None
-        self._is_closing = self._was_renewal_refused = False
+        self._is_closing = False
+        self._was_renewal_refused = False
 
     # -- routing
 
@@ -127,17 +136,20 @@ class ShareFetcher:
         """Send each idle leader its next request."""
         if self._scheduled is not None:
             self._scheduled.cancel()
-        self._scheduled, now = None, clock.now()
+        self._scheduled = None
+        now = clock.now()
         if self.client.cluster.stopped:
             return
-        held, self._held = self._held, self.receiver.held()
+        held = self._held
+        self._held = self.receiver.held()
         if now >= self._route_at or held != self._held:
             self._route(now)
         can_fetch = []
         for link in self.links.values():
             if link.is_busy or now < link.not_before:
                 continue
-            acks, is_needed = link.locks.due(now), bool(link.assigned) and not self._is_closing
+            acks = link.locks.due(now)
+            is_needed = bool(link.assigned) and not self._is_closing
             if link.connection is None:
                 if is_needed:
                     link.connect()
@@ -155,7 +167,8 @@ class ShareFetcher:
     def _fetch(self, idle: List[Tuple[LeaderLink, Acks]]) -> None:
         """Leaders that had records split the demand, and the others get one record each."""
         demand = self.receiver.demand() if self.may_fetch and self.limit.is_ready else 0
-        recent, longest = clock.now() - STALLED_SECONDS, self.client.max_wait_time / 2000.0
+        recent = clock.now() - STALLED_SECONDS
+        longest = self.client.max_wait_time / 2000.0
         leaders = [link for link in self.links.values() if link.assigned and link.connection is not None]
         leaders = [link for link in leaders if not link.is_busy or link.sent_at > recent]
         active = sum(link.had_records for link in leaders)
@@ -200,10 +213,12 @@ class ShareFetcher:
                 due = min(due, link.fetched_at + STALLED_SECONDS)
         if due < self._timer_due:
             self.stop()
-            self._timer, self._timer_due = clock.call_at(self.client.loop, max(now, due), self._tick), due
+            self._timer = clock.call_at(self.client.loop, max(now, due), self._tick)
+            self._timer_due = due
 
     def _tick(self) -> None:
-        self._timer, self._timer_due = None, math.inf
+        self._timer = None
+        self._timer_due = math.inf
         self.dispatch()
 
     # -- results
@@ -245,8 +260,11 @@ class ShareFetcher:
             log.warning(
                 "share group %s: fetches from topic %s are %d times the size of the records that they acquire, because "
                 "the broker sends whole record batches; lower the producer's batch_size to about the number of records "
-                "that a worker handles at a time (this is logged once)", self.client.group_name, topic, ratio,
-            )  # fmt: skip
+                "that a worker handles at a time (this is logged once)",
+                self.client.group_name,
+                topic,
+                ratio,
+            )
 
     def throttled(self, broker_id: int, pause: float) -> None:
         text = "share group %s: broker %d throttled a fetch, which uses up a delivery of records that no member "
@@ -258,8 +276,13 @@ class ShareFetcher:
             offsets = "offset %d" % first if first == last else "offsets %d to %d" % (first, last)
             log.error(
                 "share group %s: the last delivery (%d) of %s[%d] at %s ended unfinished, so the broker may drop it: "
-                "%s", self.client.group_name, acquisition.delivery_count, *acquisition.tp[:2], offsets, reason,
-            )  # fmt: skip
+                "%s",
+                self.client.group_name,
+                acquisition.delivery_count,
+                *acquisition.tp[:2],
+                offsets,
+                reason,
+            )
 
     def back_off(self, tp: SharePartition, error: Any) -> None:
         failures = self._failures[tp[:2]]
@@ -304,7 +327,8 @@ class ShareFetcher:
         found: Dict[str, Dict[int, Dict[str, Any]]] = {}
         held = [each for link in self.links.values() for each in link.locks.acquisitions() if HELD in each.states]
         for each in sorted(held, key=lambda each: (each.since, each.first)):
-            offset, age = each.first + each.states.index(HELD), clock.now() - each.since
+            offset = each.first + each.states.index(HELD)
+            age = clock.now() - each.since
             oldest = {"records": 0, "oldest_offset": offset, "oldest_ms": age * 1000}
             status = found.setdefault(each.tp.topic, {}).setdefault(each.tp.partition, oldest)
             status["records"] += each.states.count(HELD)
@@ -320,8 +344,10 @@ class ShareFetcher:
 
     async def flush(self, deadline: float) -> Optional[Dict[TP, str]]:
         """Wait for the acknowledgements made so far. Return {partition: reason} of failures, or None on a timeout."""
-        pending, key = [each for link in self.links.values() for each in link.locks.pending], object()
-        failed = self._flushes[key] = dict(self._unreported)
+        pending = [each for link in self.links.values() for each in link.locks.pending]
+        key = object()
+        failed = dict(self._unreported)
+        self._flushes[key] = failed
         try:
             if not await self._until(lambda: not any(each in each.locks.pending for each in pending), deadline):
                 return None
@@ -350,5 +376,6 @@ class ShareFetcher:
         """Stop the timer, and wake those who wait for acknowledgements."""
         if self._timer is not None:
             self.client.loop.remove_timeout(self._timer)
-        self._timer, self._timer_due = None, math.inf
+        self._timer = None
+        self._timer_due = math.inf
         self._changed.ring()

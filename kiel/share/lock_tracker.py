@@ -6,6 +6,7 @@ There is no I/O and no clock here: callers pass `now` in seconds. Each offset mo
 
 A renewal changes only times, so its late response cannot undo an acknowledgement.
 """
+
 from __future__ import annotations
 
 import bisect
@@ -17,7 +18,8 @@ from typing import Callable, Counter, Dict, Iterable, List, NamedTuple, Optional
 
 # Kafka's acknowledgement types
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
-HELD, SETTLED = RENEW, 5
+HELD = RENEW
+SETTLED = 5
 
 OUTCOMES = {ACCEPT: "accepted", RELEASE: "released", REJECT: "rejected", RENEW: "renewed"}
 FAILED = "failed"
@@ -42,14 +44,31 @@ class Acquisition:
     """
 
     __slots__ = (
-        "locks", "tp", "first", "last", "delivery_count", "states", "since", "locked_at", "is_lost", "is_kept", "renews"
-    )  # fmt: skip
+        "locks",
+        "tp",
+        "first",
+        "last",
+        "delivery_count",
+        "states",
+        "since",
+        "locked_at",
+        "is_lost",
+        "is_kept",
+        "renews",
+    )
 
     def __init__(self, locks: LockTracker, tp: SharePartition, first: int, last: int, count: int, now: float) -> None:
-        self.locks, self.tp, self.first, self.last, self.delivery_count = locks, tp, first, last, count
+        self.locks = locks
+        self.tp = tp
+        self.first = first
+        self.last = last
+        self.delivery_count = count
         self.states = bytearray(_BYTE[HELD] * (last - first + 1))
-        self.since = self.locked_at = now
-        self.is_lost, self.is_kept, self.renews = False, False, True
+        self.since = now
+        self.locked_at = now
+        self.is_lost = False
+        self.is_kept = False
+        self.renews = True
 
     def acknowledge(self, kind: int, first: int, last: int) -> None:
         """Acknowledge the offsets from `first` to `last` that are still held."""
@@ -83,11 +102,18 @@ class LockTracker:
     """
 
     def __init__(
-        self, counts: Counter[str], changed: Callable[[], None], failed: Callable[[SharePartition, int, str], None],
-        unfinished: Callable[[Acquisition, int, int, str], None], max_idle: float = math.inf,
-    ) -> None:  # fmt: skip
+        self,
+        counts: Counter[str],
+        changed: Callable[[], None],
+        failed: Callable[[SharePartition, int, str], None],
+        unfinished: Callable[[Acquisition, int, int, str], None],
+        max_idle: float = math.inf,
+    ) -> None:
         self._unfinished = unfinished
-        self._counts, self._changed, self._failed, self._max_idle = counts, changed, failed, max_idle
+        self._counts = counts
+        self._changed = changed
+        self._failed = failed
+        self._max_idle = max_idle
         self.lock_seconds = 30.0
         self.held: Dict[SharePartition, Set[Acquisition]] = {}
         self.pending: Set[Acquisition] = set()
@@ -133,7 +159,8 @@ class LockTracker:
     def detached(self, acquisition: Acquisition) -> Acquisition:
         """Return a lost copy, for records that the application still has when they are released."""
         lost = copy.copy(acquisition)
-        lost.states, lost.is_lost = _without_pending(acquisition.states), True
+        lost.states = _without_pending(acquisition.states)
+        lost.is_lost = True
         return lost
 
     # -- requests
@@ -209,7 +236,8 @@ class LockTracker:
             if not (each.is_lost or each.is_kept):
                 self.report_unfinished(each, each.first, each.last, reason)
             count = each.states.count(ACCEPT) + each.states.count(REJECT)
-            each.states, each.is_lost = _without_pending(each.states), True
+            each.states = _without_pending(each.states)
+            each.is_lost = True
             self._remove(each)
             if count:
                 self._counts[FAILED] += count

@@ -1,4 +1,5 @@
 """Share group membership: the heartbeats of the consumer protocol, without exclusive ownership."""
+
 from __future__ import annotations
 
 from typing import Any, Callable, FrozenSet
@@ -16,7 +17,8 @@ from kiel.share.lock_tracker import SharePartition
 SESSION_SECONDS = 45.0
 
 # The heartbeat interval, and the shorter one after a change of the assignment. The broker may ask for less.
-HEARTBEAT_SECONDS, REBALANCE_CHECK_SECONDS = 3.0, 0.2
+HEARTBEAT_SECONDS = 3.0
+REBALANCE_CHECK_SECONDS = 0.2
 
 MAX_JOIN_FAILURES = 5
 
@@ -60,9 +62,14 @@ class ShareContext:
     """
 
     def __init__(self, fetcher: ShareFetcher, subscription: Any, on_absence: Callable[[], None]) -> None:
-        self.client, self.tasks, self.name = fetcher.client, fetcher.tasks, fetcher.client.group_name
-        self.subscription, self.ownership, self.rebalances = subscription, self, 0
-        self._fetcher, self._on_absence = fetcher, on_absence
+        self.tasks = fetcher.tasks
+        self.name = fetcher.client.group_name
+        self.client = fetcher.client
+        self.subscription = subscription
+        self.ownership = self
+        self.rebalances = 0
+        self._fetcher = fetcher
+        self._on_absence = on_absence
         self.assigned: FrozenSet[TP] = frozenset()
         self._was_in_doubt = False
         settings = Settings(
@@ -101,7 +108,8 @@ class ShareContext:
         done()
 
     def _assign(self, assigned: FrozenSet[TP]) -> None:
-        self.assigned, self._was_in_doubt = assigned, self.member.machine.is_in_doubt
+        self.assigned = assigned
+        self._was_in_doubt = self.member.machine.is_in_doubt
         ids = self.client.cluster.topic_ids
         # A recreated topic has no share state until the coordinator assigns it under its new id.
         current = [SharePartition(*tp, ids[tp[0]]) for tp in assigned if ids.get(tp[0]) in self.member.topic_ids]

@@ -1,4 +1,5 @@
 """Extracts the acquired records from a ShareFetch response, which holds whole record batches."""
+
 from __future__ import annotations
 
 import collections
@@ -42,8 +43,11 @@ class RecordSlice:
     __slots__ = "acquisition", "columns", "timestamp_type", "start", "values", "keys"
 
     def __init__(self, acquisition: Acquisition, columns: Any, timestamp_type: str, start: int, values: List[Any]):
-        self.acquisition, self.columns, self.timestamp_type = acquisition, columns, timestamp_type
-        self.start, self.values = start, values
+        self.acquisition = acquisition
+        self.columns = columns
+        self.timestamp_type = timestamp_type
+        self.start = start
+        self.values = values
         self.keys: List[Any] = []  # only if they are deserialized
 
     def __len__(self) -> int:
@@ -55,25 +59,35 @@ class RecordSlice:
     def take(self, count: int) -> RecordSlice:
         """Remove and return the first `count` records."""
         head = RecordSlice(self.acquisition, self.columns, self.timestamp_type, self.start, self.values[:count])
-        self.start, self.values = self.start + len(head), self.values[count:]
-        head.keys, self.keys = self.keys[:count], self.keys[count:]
+        self.start = self.start + len(head)
+        self.values = self.values[count:]
+        head.keys = self.keys[:count]
+        self.keys = self.keys[count:]
         return head
 
     def restore_raw_values(self) -> None:
-        self.keys, self.values = [], self.columns.values[self.start : self.start + len(self)]
+        self.keys = []
+        self.values = self.columns.values[self.start : self.start + len(self)]
 
     def acknowledge(self, kind: int) -> None:
         if self.values:
             self.acquisition.acknowledge(kind, self.offset(0), self.offset(len(self) - 1))
 
     def records(self) -> Iterator[ShareRecord]:
-        columns, tp, span = self.columns, self.acquisition.tp, slice(self.start, self.start + len(self))
+        columns = self.columns
+        tp = self.acquisition.tp
+        span = slice(self.start, self.start + len(self))
         rows = zip(
-            repeat(tp.topic), repeat(tp.partition), columns.offsets[span], columns.timestamps[span],
-            repeat(self.timestamp_type), self.keys or columns.keys[span], self.values,
+            repeat(tp.topic),
+            repeat(tp.partition),
+            columns.offsets[span],
+            columns.timestamps[span],
+            repeat(self.timestamp_type),
+            self.keys or columns.keys[span],
+            self.values,
             map(list, columns.headers[span]) if columns.headers else map(list, repeat(())),
             repeat(self.acquisition.delivery_count),
-        )  # fmt: skip
+        )
         return map(_new_record, rows)
 
 
@@ -85,16 +99,22 @@ class AcquiredDecoder:
     """
 
     def __init__(self, span: Any, acquisitions: List[Acquisition], max_decompressed_bytes: int) -> None:
-        self._span, self._limit = span, max_decompressed_bytes
-        self._remaining, self.tp = collections.deque(acquisitions), acquisitions[0].tp
-        self.size = self.acquired_size = len(span)
-        self._offset, self._end = acquisitions[0].first, acquisitions[-1].last + 1
+        self._span = span
+        self._limit = max_decompressed_bytes
+        self._remaining = collections.deque(acquisitions)
+        self.tp = acquisitions[0].tp
+        self.size = len(span)
+        self.acquired_size = self.size
+        self._offset = acquisitions[0].first
+        self._end = acquisitions[-1].last + 1
         self.slices: List[RecordSlice] = []
         self.error: Optional[CorruptRecordError] = None
 
     def steps(self) -> Iterator[None]:
         # The broker does not acquire aborted records.
-        span, aborted, size = self._span, records.AbortedTransactions([]), 0
+        span = self._span
+        aborted = records.AbortedTransactions([])
+        size = 0
         try:
             for size, next_offset, _ in records.ends(span):
                 self._estimate_acquired_size(size, next_offset)
@@ -130,7 +150,8 @@ class AcquiredDecoder:
 
     def _select(self, columns: Any, timestamp_type: str) -> None:
         while self._remaining:
-            acquisition, start = self._remaining[0], columns.find(self._offset)
+            acquisition = self._remaining[0]
+            start = columns.find(self._offset)
             if start == columns.count:
                 return
             if columns.offset(start) > self._offset:

@@ -1,4 +1,5 @@
 """Builds the requests of one broker's share session. There is no I/O and no clock here."""
+
 from __future__ import annotations
 
 from typing import Any, Dict, FrozenSet, Iterable, List
@@ -12,7 +13,9 @@ from kiel.protocol.share_acknowledge import (
 from kiel.protocol.share_fetch import ShareFetchRequest, ShareForgottenTopic
 from kiel.share.lock_tracker import RENEW, Acks, SharePartition
 
-OPEN_EPOCH, CLOSE_EPOCH, MAX_EPOCH = 0, -1, 2**31 - 1
+OPEN_EPOCH = 0
+CLOSE_EPOCH = -1
+MAX_EPOCH = 2**31 - 1
 
 # The acquire mode that honours max_records. The default mode locks whole record batches.
 RECORD_LIMIT = 1
@@ -25,7 +28,8 @@ class ShareSession:
     """
 
     def __init__(self, group: str, member_id: str) -> None:
-        self._group, self._member_id = group, member_id
+        self._group = group
+        self._member_id = member_id
         self.reset()
 
     def reset(self) -> None:
@@ -42,7 +46,8 @@ class ShareSession:
 
     def fetch(self, assigned: FrozenSet[SharePartition], acks: Acks, count: int, wait: float, max_bytes: int) -> Any:
         """Return a request that waits `wait` seconds to acquire up to `count` records."""
-        before, self.partitions = self.partitions, assigned
+        before = self.partitions
+        self.partitions = assigned
         added, removed = ((), ()) if assigned is before else (assigned - before, before - assigned)
         return ShareFetchRequest(
             max_wait_ms=int(wait * 1000),
@@ -73,7 +78,8 @@ class ShareSession:
         return request
 
     def _advance(self) -> Dict[str, Any]:
-        epoch, self.epoch = self.epoch, self.epoch % MAX_EPOCH + 1
+        epoch = self.epoch
+        self.epoch = self.epoch % MAX_EPOCH + 1
         return {"group_id": self._group, "member_id": self._member_id, "share_session_epoch": epoch}
 
 

@@ -1,4 +1,5 @@
 """Exchanges share session requests with one broker, one at a time on a dedicated connection."""
+
 from __future__ import annotations
 
 import math
@@ -32,12 +33,21 @@ class LeaderLink:
     """
 
     def __init__(self, fetcher: Any, broker_id: int, session: ShareSession, locks: LockTracker) -> None:
-        self._fetcher, self._client, self._broker_id = fetcher, fetcher.client, broker_id
-        self.session, self.locks = session, locks
+        self._fetcher = fetcher
+        self._client = fetcher.client
+        self._broker_id = broker_id
+        self.session = session
+        self.locks = locks
         self.assigned: FrozenSet[SharePartition] = frozenset()
-        self.is_busy = self.had_records = self.is_drained = False
-        self.requested = self._failures = 0
-        self.not_before = self.next_fetch = self.fetched_at = self.sent_at = -math.inf
+        self.is_busy = False
+        self.had_records = False
+        self.is_drained = False
+        self.requested = 0
+        self._failures = 0
+        self.not_before = -math.inf
+        self.next_fetch = self.not_before
+        self.fetched_at = self.not_before
+        self.sent_at = self.not_before
         self.connection: Any = None
         self._acks: Acks = {}
         self._decoders: List[AcquiredDecoder] = []
@@ -67,7 +77,8 @@ class LeaderLink:
 
     def fetch(self, acks: Acks, count: int, wait: float, idle_interval: float) -> None:
         """Acquire up to `count` records. If there are none, the next fetch follows after at least `idle_interval`."""
-        self.requested, self.fetched_at = count, clock.now()
+        self.requested = count
+        self.fetched_at = clock.now()
         self.next_fetch = self.fetched_at + idle_interval
         self._send(self.session.fetch(self.assigned, acks, count, wait, self._client.max_bytes), acks, wait)
 
@@ -82,7 +93,9 @@ class LeaderLink:
         self._send(self.session.close(), {})
 
     def _send(self, request: Any, acks: Acks, wait: float = 0.0) -> None:
-        self.is_busy, self._acks, self.sent_at = True, acks, clock.now()
+        self.is_busy = True
+        self._acks = acks
+        self.sent_at = clock.now()
         timeout_ms = self._client.request_timeout_ms + 1000 * wait
         self._fetcher.tasks.when_ended(self._client.send({self._broker_id: request}, timeout_ms, LANE), self._answered)
 
@@ -109,12 +122,16 @@ class LeaderLink:
             self._finish()
 
     def _finish(self) -> None:
-        decoders, self._decoders = self._decoders, []
+        decoders = self._decoders
+        self._decoders = []
         if self.requested:
-            self.had_records, self.is_drained = bool(decoders), not decoders
+            self.had_records = bool(decoders)
+            self.is_drained = not decoders
         if decoders:
             self.next_fetch = -math.inf
-        self.is_busy, self.requested, self._acks = False, 0, {}
+        self.is_busy = False
+        self.requested = 0
+        self._acks = {}
         self._fetcher.receive(decoders)
 
     # -- responses
@@ -131,7 +148,8 @@ class LeaderLink:
             name = names.get(topic.topic_id) or self._client.cluster.topic_names.get(topic.topic_id)
             for each in topic.partitions if name else ():
                 results[SharePartition(name, each.partition_index, topic.topic_id)] = each
-        is_fetch, failures = response.api == "share_fetch", self._failures
+        is_fetch = response.api == "share_fetch"
+        failures = self._failures
         for tp, ranges in self._acks.items():
             self._acknowledged(tp, ranges, results.get(tp), is_fetch, response)
         for tp, result in results.items() if is_fetch else ():

@@ -1,4 +1,5 @@
 """The test helpers that work on both an embedded and a real cluster."""
+
 import collections
 import itertools
 import os
@@ -26,7 +27,7 @@ if False:  # Python 2.7 has no typing module.
 
 REGISTRY_TIMEOUT_MS = 30000
 POLL_SECONDS = 0.02
-MAX_INT32 = 2 ** 31 - 1
+MAX_INT32 = 2**31 - 1
 
 
 class ClusterHelpers(object):
@@ -37,9 +38,12 @@ class ClusterHelpers(object):
 
     def __init__(self, executor):
         # type: (Any) -> None
-        self._executor, self._pid, self._is_closed = executor, os.getpid(), False
+        self._executor = executor
+        self._pid = os.getpid()
+        self._is_closed = False
         self._store = None  # type: Any
-        self._token, self._numbers = uuid.uuid4().hex[:12], itertools.count(1)
+        self._token = uuid.uuid4().hex[:12]
+        self._numbers = itertools.count(1)
         self.brokers = []  # type: List[str]
         self.bootstrap = ""
 
@@ -124,9 +128,16 @@ class ClusterHelpers(object):
     # Records
 
     def produce(
-        self, topic, message, key=None, partition=None, timestamp=None, headers=None, serializer=to_json,
+        self,
+        topic,
+        message,
+        key=None,
+        partition=None,
+        timestamp=None,
+        headers=None,
+        serializer=to_json,
         key_serializer=None,
-    ):  # fmt: skip
+    ):
         # type: (str, Any, Any, Optional[int], Any, Any, Callable[[Any], Any], Any) -> None
         """Append a record. The arguments are those of :meth:`kiel.Producer.produce`.
 
@@ -185,7 +196,8 @@ class ClusterHelpers(object):
         :param topics: a name or a list. Topics are checked in order, so list retry topics after their source
         :raises DeadlineError: the group still lags after `timeout_ms`, or a topic still does not exist
         """
-        wait, result = CatchUpWait(group, topics, timeout_ms), Future()  # type: CatchUpWait, Any
+        wait = CatchUpWait(group, topics, timeout_ms)  # type: CatchUpWait
+        result = Future()  # type: Any
 
         @gen.coroutine
         def poll():
@@ -211,7 +223,8 @@ class CatchUpWait(object):
 
     def __init__(self, group, topics, timeout_ms):
         # type: (str, Any, float) -> None
-        self._group, self._timeout_ms = settings.text("group", group), settings.number("timeout_ms", timeout_ms)
+        self._group = settings.text("group", group)
+        self._timeout_ms = settings.number("timeout_ms", timeout_ms)
         self._topics = list(topics) if isinstance(topics, (list, tuple, set)) and topics else [topics]
         for topic in self._topics:
             settings.check_topic(topic)
@@ -262,7 +275,8 @@ def _deserialize(records, deserializer, is_key):
     # type: (List[Any], Any, bool) -> List[Any]
     """Return the records with their keys or values deserialized."""
     field, name = ("key", "key_deserializer") if is_key else ("value", "deserializer")
-    is_serde, done = isinstance(deserializer, serde.Serde), []  # type: bool, List[Any]
+    is_serde = isinstance(deserializer, serde.Serde)  # type: bool
+    done = []  # type: List[Any]
 
     def decode(record, data):
         # type: (Any, bytes) -> Any

@@ -1,4 +1,5 @@
 """Runs a test cluster's operations on its event loop: one in a background thread, or the caller's."""
+
 import concurrent.futures
 import threading
 
@@ -47,7 +48,8 @@ class LoopThread(object):
     def __init__(self):
         # type: () -> None
         self._pending = set()  # type: Set[Any]
-        self._lock, self._is_stopped = threading.Lock(), False
+        self._lock = threading.Lock()
+        self._is_stopped = False
         started = concurrent.futures.Future()  # type: Any
         self._thread = threading.Thread(target=self._run, args=(started,), name="kiel-testing")
         self._thread.daemon = True

@@ -1,4 +1,5 @@
 """EmbeddedCluster's brokers, which add injected errors, latency and request tracking to the handlers."""
+
 import collections
 import socket
 
@@ -42,7 +43,8 @@ class EmbeddedBroker(BrokerServer):
     def __init__(self, cluster, node_id, faults):
         # type: (Any, int, FaultPlan) -> None
         super(EmbeddedBroker, self).__init__(cluster, node_id, apis.VERSIONS)
-        self.faults, self.rtt_ms = faults, 0
+        self.faults = faults
+        self.rtt_ms = 0
         self._reservation = None  # type: Optional[socket.socket]
 
     def serve(self, stream):
@@ -94,7 +96,8 @@ class EmbeddedConnection(AcceptedConnection):
 
     def receive(self, data):
         # type: (bytes) -> framing.Call
-        call, seen = super(EmbeddedConnection, self).receive(data), self.broker.faults.seen
+        call = super(EmbeddedConnection, self).receive(data)
+        seen = self.broker.faults.seen
         if seen is not None:
             seen.append(SeenRequest(self.broker.node_id, names.KEYS[call.api], call.api, clock.now() * 1000))
         return call
@@ -102,7 +105,8 @@ class EmbeddedConnection(AcceptedConnection):
     @gen.coroutine
     def respond(self, call):
         # type: (framing.Call) -> Any
-        code, response = self.broker.faults.next_error(names.KEYS[call.api], self.broker.node_id), CLOSE_CONNECTION
+        code = self.broker.faults.next_error(names.KEYS[call.api], self.broker.node_id)
+        response = CLOSE_CONNECTION
         if code != names.DISCONNECT:
             response = apis.HANDLERS[call.api](self.broker, call, InjectedError(code))
         if is_future(response):

@@ -1,4 +1,5 @@
 """Request and response headers on the broker's side."""
+
 import collections
 import struct
 
@@ -27,7 +28,7 @@ def parse_request(broker, data, time, connection):
     if request_class is None or request_class.api not in broker.versions:
         raise ProtocolError("API key %d is not supported" % key)
     start = _HEADER.size + max(0, length)
-    client_id = data[_HEADER.size:start].decode("utf-8", "replace") if length >= 0 else None
+    client_id = data[_HEADER.size : start].decode("utf-8", "replace") if length >= 0 else None
     lowest, highest = broker.versions[request_class.api]
     if lowest <= version <= highest:
         start = _skip_tagged_fields(data, start) if request_class.is_flexible(version) else start
@@ -53,7 +54,8 @@ def _skip_tagged_fields(data, position):
     while count:
         _, position = read_uvarint(data, position, len(data))
         size, position = read_uvarint(data, position, len(data))
-        count, position = count - 1, position + size
+        count = count - 1
+        position = position + size
     return position
 
 

@@ -1,4 +1,5 @@
 """The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``). It needs Admin, and so Python 3."""
+
 from tornado import gen, locks
 
 import kiel
@@ -54,12 +55,15 @@ class KafkaStore(object):
 
     def __init__(self, brokers, token):
         # type: (Any, str) -> None
-        self._brokers, self._token, self._is_connected = brokers, token, False
+        self._brokers = brokers
+        self._token = token
+        self._is_connected = False
         self._admin = kiel.Admin(brokers)
         self._producer = None  # type: Any
         self._producer_lock = locks.Lock()  # Several threads may call the helpers.
         self._created = set()  # type: Set[str]
-        self._reads, self._is_closing = set(), False  # type: Set[Any], bool
+        self._reads = set()  # type: Set[Any]
+        self._is_closing = False  # type: bool
 
     @gen.coroutine
     def connect(self):
@@ -100,7 +104,8 @@ class KafkaStore(object):
     def _close_producer(self):
         # type: () -> Any
         with (yield self._producer_lock.acquire()):
-            producer, self._producer = self._producer, None
+            producer = self._producer
+            self._producer = None
         if producer is not None:
             yield producer.close()
 

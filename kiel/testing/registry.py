@@ -1,4 +1,5 @@
 """An in-memory Schema Registry for tests."""
+
 import base64
 import collections
 import json
@@ -47,7 +48,8 @@ class RegistryState(object):
 
     def __init__(self, authorization):
         # type: (Optional[str]) -> None
-        self.authorization, self.is_down = authorization, False
+        self.authorization = authorization
+        self.is_down = False
         self.schemas = []  # type: List[Dict[str, Any]]
         self.subjects = {}  # type: Dict[str, List[int]]
         self.errors = collections.deque()  # type: Deque[Response]
@@ -57,7 +59,8 @@ class RegistryState(object):
         # type: (str, Dict[str, Any]) -> int
         if entry not in self.schemas:
             self.schemas.append(entry)
-        schema_id, versions = self.schemas.index(entry) + 1, self.subjects.setdefault(subject, [])
+        schema_id = self.schemas.index(entry) + 1
+        versions = self.subjects.setdefault(subject, [])
         if schema_id not in versions:
             versions.append(schema_id)
         return schema_id
@@ -162,7 +165,9 @@ class EmbeddedRegistry(object):
             auth = "Basic " + base64.b64encode(six.ensure_binary(":".join(auth))).decode()
         elif auth is not None:
             auth = "Bearer " + settings.secret("auth", auth)
-        self._state, self._thread, self._is_closed = RegistryState(auth), LoopThread(), False
+        self._state = RegistryState(auth)
+        self._thread = LoopThread()
+        self._is_closed = False
         port = self._thread.submit(self._listen, ssl_options).result()
         self.url = "%s://127.0.0.1:%d" % ("https" if ssl_options else "http", port)
 

@@ -1,4 +1,5 @@
 """A fake broker's listener, connections and timers, on the current event loop."""
+
 import collections
 import socket
 import struct
@@ -81,7 +82,8 @@ class BrokerServer(BrokerNode):
         if not self.is_up:
             family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
             sockets = netutil.bind_sockets(self.port, self.host, family)
-            self.port, self.is_up = sockets[0].getsockname()[1], True
+            self.port = sockets[0].getsockname()[1]
+            self.is_up = True
             self._listener = tcpserver.TCPServer(ssl_options=self.ssl_context)
             self._listener.handle_stream = lambda stream, address: self.serve(stream)
             self._listener.add_sockets(sockets)
@@ -108,8 +110,11 @@ class AcceptedConnection(object):
         # type: (Any, Any) -> None
         broker.clients.append(self)
         broker.accepted += 1
-        self.broker, self.stream, self.number = broker, stream, broker.accepted
-        self.changed, self.closed = locks.Condition(), False
+        self.broker = broker
+        self.stream = stream
+        self.number = broker.accepted
+        self.changed = locks.Condition()
+        self.closed = False
         self._calls = collections.deque()  # type: Deque[framing.Call]
         stream.set_nodelay(True)
         stream.set_close_callback(lambda: IOLoop.current().add_callback(self._drain))
@@ -131,7 +136,9 @@ class AcceptedConnection(object):
         # type: (Exception) -> None
         """Close the connection after an invalid request, as Kafka does, or after a bug in the broker."""
         log.warning(
-            "Embedded broker %d closed a connection: %s", self.broker.node_id, error,
+            "Embedded broker %d closed a connection: %s",
+            self.broker.node_id,
+            error,
             exc_info=not isinstance(error, ProtocolError),
         )
         self.close()

@@ -1,4 +1,5 @@
 """Kafka integration for Tornado web applications (Python 3.8 and later)."""
+
 from kiel.web.backpressure import ProducingMixin
 from kiel.web.health import HealthHandler
 from kiel.web.otel_metrics import instrument
@@ -8,6 +9,12 @@ from kiel.web.stream.handler import TopicStreamHandler
 from kiel.web.stream.topic_stream import TopicStream
 
 __all__ = [
-    "HealthHandler", "MetricsHandler", "ProducingMixin", "RecordsLostError", "TopicStream", "TopicStreamHandler",
-    "instrument", "run_until_stopped",
-]  # fmt: skip
+    "HealthHandler",
+    "MetricsHandler",
+    "ProducingMixin",
+    "RecordsLostError",
+    "TopicStream",
+    "TopicStreamHandler",
+    "instrument",
+    "run_until_stopped",
+]

@@ -1,4 +1,5 @@
 """Tracks an HTTP server's in-flight requests for graceful shutdown."""
+
 from __future__ import annotations
 
 import asyncio

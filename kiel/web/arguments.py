@@ -1,4 +1,5 @@
 """Validates the arguments that the health checks and metrics exporters share."""
+
 from __future__ import annotations
 
 from typing import Any, Iterable, Iterator, List

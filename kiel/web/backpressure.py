@@ -1,4 +1,5 @@
 """Turns producer backpressure and retriable errors into HTTP 503 responses."""
+
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Optional
@@ -26,7 +27,8 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
 
     def send_error(self, status_code: int = 500, **kwargs: Any) -> None:
         if _is_retriable(kwargs.get("exc_info", (None, None))[1]):
-            self._is_full, status_code = True, UNAVAILABLE
+            self._is_full = True
+            status_code = UNAVAILABLE
         super().send_error(status_code, **kwargs)
 
     def finish(self, chunk: Any = None) -> Any:

@@ -1,4 +1,5 @@
 """HTTP health checks for Kubernetes and other monitors."""
+
 from __future__ import annotations
 
 import weakref
@@ -22,12 +23,14 @@ from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
 # The probes: liveness and readiness
-ALIVE, READY = "alive", "ready"
+ALIVE = "alive"
+READY = "ready"
 
 STUCK_MS = 300000.0
 
 # Probes make an idle client contact a broker at this interval. It is not ready if no response arrives in the timeout.
-BROKER_CHECK_SECONDS, BROKER_TIMEOUT_SECONDS = 5.0, 10.0
+BROKER_CHECK_SECONDS = 5.0
+BROKER_TIMEOUT_SECONDS = 10.0
 
 MEMBERS = GroupConsumer, ShareConsumer
 
@@ -49,7 +52,8 @@ class StallTracker:
 
     def update(self, positions: Dict[TP, Any], now: float) -> Dict[TP, float]:
         """Return {(topic, partition): seconds stalled}, given the positions of the partitions with pending records."""
-        before, self._since = self._since, {}
+        before = self._since
+        self._since = {}
         for tp, position in positions.items():
             self._since[tp] = before[tp] if tp in before and before[tp][0] == position else (position, now)
         return {tp: now - since for tp, (_, since) in self._since.items()}
@@ -59,14 +63,18 @@ class BrokerCheck:
     """Detects an outage that an idle client would not notice. It never waits: a later probe gets the result."""
 
     def __init__(self) -> None:
-        self._responses, self._checked_at = 0, float("-inf")
+        self._responses = 0
+        self._checked_at = float("-inf")
         self._refreshing: Any = None
 
     def is_reachable(self, client: Any) -> bool:
         """Return whether a broker responds, and refresh metadata unless other traffic shows that."""
-        cluster, now, responses = client.cluster, clock.now(), client._durations.successes(REQUEST)
+        cluster = client.cluster
+        now = clock.now()
+        responses = client._durations.successes(REQUEST)
         if responses != self._responses:
-            self._responses, self._checked_at = responses, now
+            self._responses = responses
+            self._checked_at = now
         if self._refreshing is not None and not self._refreshing.done():
             # A consumer's request may be queued behind a long poll.
             if now - self._checked_at > BROKER_TIMEOUT_SECONDS + getattr(client, "max_wait_time", 0) / 1000:
@@ -76,7 +84,8 @@ class BrokerCheck:
             or now - self._checked_at >= BROKER_CHECK_SECONDS
             or not any(map(cluster.connected, cluster.brokers))
         ):
-            self._refreshing, self._checked_at = cluster.heal(), now
+            self._refreshing = cluster.heal()
+            self._checked_at = now
         return not cluster.is_out_of_reach
 
 
@@ -127,7 +136,8 @@ def problems(client: Union[Client, Table[Any, Any], TopicStream], stuck_ms: floa
 def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
-    group, is_share = consumer._group, isinstance(consumer, ShareConsumer)
+    group = consumer._group
+    is_share = isinstance(consumer, ShareConsumer)
     polling = consumer._delivery if is_share else group.polling
     if not (health["is_member"] or group.member is not None and group.member.is_rebalancing):
         yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
@@ -157,7 +167,8 @@ def _stalls(consumer: Any, positions: Dict[TP, Any], stuck_ms: float) -> Iterabl
 
 def _consuming_at(consumer: Any, health: Dict[str, Any], in_doubt: Iterable[TP] = ()) -> Dict[TP, Any]:
     """The position of each partition with pending records that the application could consume."""
-    excluded, readers = _deserializer_outages(health).union(in_doubt), consumer._fetcher.readers
+    excluded = _deserializer_outages(health).union(in_doubt)
+    readers = consumer._fetcher.readers
     excluded.update((topic, partition) for topic in readers for partition in consumer.paused(topic))
     return {
         (topic, partition): readers[topic][partition].position
@@ -227,7 +238,9 @@ class HealthHandler(web.RequestHandler):
     """
 
     def initialize(self, clients: Iterable[Any], stuck_ms: Optional[float] = STUCK_MS, details: bool = False) -> None:
-        self._clients, self._stuck_ms, self._details = client_list(clients), _stall_limit(stuck_ms), details
+        self._clients = client_list(clients)
+        self._stuck_ms = _stall_limit(stuck_ms)
+        self._details = details
 
     def get(self, question: str = READY) -> None:
         found = [

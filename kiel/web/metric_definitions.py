@@ -3,6 +3,7 @@
 The conventions cover record counts and durations; other metrics start with ``kiel.``. Both exporters use `gather`,
 which reads the dicts from ``metrics()`` and depends on neither Prometheus nor OpenTelemetry.
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -18,7 +19,9 @@ Attributes = Dict[str, Union[str, int]]
 # The value is a number or, for a HISTOGRAM, the result of kiel.metrics.latency_histograms.Histogram.snapshot().
 Sample = Tuple[Attributes, Any]
 
-COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
+COUNTER = "counter"
+GAUGE = "gauge"
+HISTOGRAM = "histogram"
 
 
 class Instrument(NamedTuple):
@@ -58,15 +61,42 @@ TABLE_SKIPPED = Instrument("kiel.table.skipped", COUNTER, "{message}", "Records 
 LOOP_DELAY = Instrument("kiel.loop.delay", HISTOGRAM, "s", "Event-loop lag")
 
 INSTRUMENTS = (
-    SENT, CONSUMED, OPERATIONS, PROCESSED, REFUSED, SENT_BYTES, SENT_BATCHES, RETRIES, QUEUED, UNSENT, BUFFERED,
-    FETCHED_BYTES, FETCHES, LAG, MEMBER, REBALANCES, COMMITS, HANDLERS, OUTCOMES, BROWSERS, LOOP_DELAY, ERRORS,
-    ACKNOWLEDGED, TABLE_KEYS, TABLE_STALENESS, TABLE_SKIPPED,
-)  # fmt: skip
+    SENT,
+    CONSUMED,
+    OPERATIONS,
+    PROCESSED,
+    REFUSED,
+    SENT_BYTES,
+    SENT_BATCHES,
+    RETRIES,
+    QUEUED,
+    UNSENT,
+    BUFFERED,
+    FETCHED_BYTES,
+    FETCHES,
+    LAG,
+    MEMBER,
+    REBALANCES,
+    COMMITS,
+    HANDLERS,
+    OUTCOMES,
+    BROWSERS,
+    LOOP_DELAY,
+    ERRORS,
+    ACKNOWLEDGED,
+    TABLE_KEYS,
+    TABLE_STALENESS,
+    TABLE_SKIPPED,
+)
 
 # {Instrument: its key in the per-partition dicts of metrics()}
 PRODUCED_NAMES = {
-    SENT: "records", SENT_BYTES: "bytes", SENT_BATCHES: "batches", RETRIES: "retries", QUEUED: "queued_seconds",
-}  # fmt: skip
+    SENT: "records",
+    SENT_BYTES: "bytes",
+    SENT_BATCHES: "batches",
+    RETRIES: "retries",
+    QUEUED: "queued_seconds",
+}
 CONSUMED_NAMES = {CONSUMED: "records", FETCHED_BYTES: "bytes", FETCHES: "fetches", LAG: "lag"}
 # Operation names from the Kafka semantic conventions
 OPERATION_NAMES = {SENT: "send", CONSUMED: "poll"}
@@ -82,8 +112,12 @@ INITIAL_REFUSALS = {"BufferFullError": 0, "DeadlineError": 0, "RecordTooLargeErr
 LAG_SECONDS = 0.5
 
 # Names of attributes
-SYSTEM, CLIENT, GROUP = "messaging.system", "messaging.client.id", "messaging.consumer.group.name"
-ERROR, OPERATION, OPERATION_TYPE = "error.type", "messaging.operation.name", "messaging.operation.type"
+SYSTEM = "messaging.system"
+CLIENT = "messaging.client.id"
+GROUP = "messaging.consumer.group.name"
+ERROR = "error.type"
+OPERATION = "messaging.operation.name"
+OPERATION_TYPE = "messaging.operation.type"
 
 
 def end_offset_lookups(clients: Iterable[Any]) -> List[Any]:

@@ -1,4 +1,5 @@
 """Exports client metrics through OpenTelemetry."""
+
 from __future__ import annotations
 
 import asyncio
@@ -132,7 +133,8 @@ class Total:
 
     def take(self, group: _LoopClients, samples: Iterable[Sample], last: Iterable[Sample]) -> None:
         """Update the totals from the `samples` of open clients and the `last` samples of closed ones."""
-        before, now = self._now.pop(group, {}), {_series(attributes): value for attributes, value in samples}
+        before = self._now.pop(group, {})
+        now = {_series(attributes): value for attributes, value in samples}
         ended = [(_series(attributes), value) for attributes, value in last]
         for series, _ in ended:
             before.pop(series, None)
@@ -183,7 +185,8 @@ class _LoopClients:
     def add(self, clients: Iterable[Any]) -> Dict[str, Any]:
         """Add clients, and return the new ones by name."""
         self._retire_closed()
-        known, before = {id(client) for client in self._named.values()}, set(self._named)
+        known = {id(client) for client in self._named.values()}
+        before = set(self._named)
         metric_definitions.add_names(self._named, [client for client in clients if id(client) not in known])
         return {name: client for name, client in self._named.items() if name not in before}
 
@@ -218,7 +221,8 @@ class _LoopClients:
             yield found, last, len(closed)
 
     def _take(self, found: Found, last: Found, count: int) -> None:
-        self.found, self.last = found, last
+        self.found = found
+        self.last = last
         del self._closed[:count]
 
     def _retire_closed(self) -> None:

@@ -1,4 +1,5 @@
 """Exports client metrics to Prometheus."""
+
 from __future__ import annotations
 
 import asyncio
@@ -30,7 +31,9 @@ class MetricsHandler(web.RequestHandler):
     """
 
     def initialize(self, clients: Iterable[Any], registry: Any = None, by_partition: bool = True) -> None:
-        self._clients, self._registry, self._by_partition = client_list(clients), registry, by_partition
+        self._clients = client_list(clients)
+        self._registry = registry
+        self._by_partition = by_partition
 
     async def get(self) -> None:
         with libraries.required("prometheus-client"):

@@ -1,4 +1,5 @@
 """Graceful shutdown: finishes accepted work, and leaves unprocessed records to other group members."""
+
 from __future__ import annotations
 
 import asyncio
@@ -82,7 +83,8 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
         with a non-zero exit status
     """
     if server is not None and not isinstance(server, HTTPServer):
-        server, parts = None, (server, *parts)
+        parts = (server, *parts)
+        server = None
     settings.number("timeout_ms", timeout_ms, 1)
     if settings.number("delay_ms", delay_ms) >= timeout_ms:
         raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
@@ -136,14 +138,22 @@ class _Shutdown:
     """The steps of a shutdown. Each has a deadline, and neither its failure nor its overrun prevents the next."""
 
     def __init__(
-        self, server: Optional[HTTPServer], streams: List[TopicStream], clients: List[Any],
-        tasks: List[asyncio.Future[Any]], delay: float, timeout: float,
-    ) -> None:  # fmt: skip
-        self._server, self._streams, self._tasks = server, streams, tasks
+        self,
+        server: Optional[HTTPServer],
+        streams: List[TopicStream],
+        clients: List[Any],
+        tasks: List[asyncio.Future[Any]],
+        delay: float,
+        timeout: float,
+    ) -> None:
+        self._server = server
+        self._streams = streams
+        self._tasks = tasks
         self._consumers = [each for each in clients if isinstance(each, (BaseConsumer, ShareConsumer))]
         self._others = [each for each in clients if each not in self._consumers]
         self._producers = [each for each in clients if isinstance(each, Producer)]
-        self._delay, self._timeout = delay, timeout
+        self._delay = delay
+        self._timeout = timeout
         self._closing: Dict[asyncio.Future[None], Any] = {}  # {task: the client or stream that it closes}
         self._errors: List[Exception] = []
         self._has_finished_task = False  # when the shutdown began
@@ -153,7 +163,8 @@ class _Shutdown:
         """Shut down, and return the errors that must fail the process."""
         # An aborted transaction loses nothing: its commit was never confirmed to the application.
         producers = [each for each in self._producers if each.transactional_id is None]
-        began, failed_before = clock.now(), sum(each._sent_counts.failed_records for each in producers)
+        began = clock.now()
+        failed_before = sum(each._sent_counts.failed_records for each in producers)
         self._has_finished_task = any(each.done() for each in self._tasks)
         _shutdowns.add(self)
         try:
@@ -251,7 +262,8 @@ def _pause_delivery(consumer: Any) -> List[str]:
 
 async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
-    polls, log_at = 0, clock.now() + MOMENT_SECONDS
+    polls = 0
+    log_at = clock.now() + MOMENT_SECONDS
     # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
         topics = ", ".join(_pause_delivery(consumer))

@@ -1,4 +1,5 @@
 """A consistent-hashing `allocator_fn` that moves few partitions when a member joins or leaves."""
+
 import bisect
 import zlib
 
@@ -9,7 +10,8 @@ if False:  # Python 2.7 has no typing module.
 
 # Points per member on the hash ring. More points balance the ring better, but take longer to compute.
 POINTS = 32
-MASK, SCATTERING = 0xFFFFFFFF, 0x9E3779B1
+MASK = 0xFFFFFFFF
+SCATTERING = 0x9E3779B1
 
 
 def steady_allocator(members, partitions):
@@ -24,8 +26,9 @@ def steady_allocator(members, partitions):
     """
     # Each partition hashes to a position on the ring and goes to the next member. If that member's quota is full, the
     # partition is rehashed. Adding or removing a member does not change the other positions.
-    ring = sorted(_scatter([(u"%s %d" % (member, at), member) for member in members for at in range(POINTS)]))
-    points, owners = [point for point, _ in ring], [member for _, member in ring]
+    ring = sorted(_scatter([("%s %d" % (member, at), member) for member in members for at in range(POINTS)]))
+    points = [point for point, _ in ring]
+    owners = [member for _, member in ring]
     least, more = divmod(len(partitions), len(members))
     counts = dict.fromkeys(members, 0)
     assignments = {member: {} for member in members}  # type: Dict[Text, Dict[Text, List[int]]]

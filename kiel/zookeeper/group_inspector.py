@@ -35,8 +35,11 @@ class Observer(object):
     def __init__(self, zk_hosts, zk_options, timeout_ms):
         # type: (Any, Optional[Dict[str, Any]], float) -> None
         self._hosts, chroot = check_hosts(zk_hosts)
-        self._root, self._seconds = chroot + "/kiel/groups", timeout_ms / 1000.0
-        self._state_change, self._is_connected, self._is_started = futures.Bell(), False, False
+        self._root = chroot + "/kiel/groups"
+        self._seconds = timeout_ms / 1000.0
+        self._state_change = futures.Bell()
+        self._is_connected = False
+        self._is_started = False
         self._is_stopped = False
         try:
             self._bridge = Bridge(self._hosts, SESSION_SECONDS, dict(zk_options or {}), self._state_changed)
@@ -81,7 +84,7 @@ class Observer(object):
         try:
             data, _ = yield self._request("get", path)
         except NoNodeError:
-            raise gen.Return(u"")
+            raise gen.Return("")
         raise gen.Return(data.decode("utf-8"))
 
     @gen.coroutine

@@ -1,4 +1,5 @@
 """Validates ZooKeeper addresses, options and znode names."""
+
 import re
 
 from kazoo.hosts import collect_hosts
@@ -42,7 +43,7 @@ def invalid_options(error):
 def check_name(what, name):
     # type: (str, str) -> str
     """Return `name`, or raise ConfigurationError if it is not a valid znode name."""
-    if not settings.text(what, name) or "/" in name or name in (".", "..") or min(name) < u" ":
+    if not settings.text(what, name) or "/" in name or name in (".", "..") or min(name) < " ":
         raise ConfigurationError(
             '%s must be a valid ZooKeeper node name: not empty, "." or "..", and without "/" or control characters'
             % what

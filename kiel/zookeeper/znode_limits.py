@@ -1,4 +1,5 @@
 """Size checks for znodes that grow with the cluster. ZooKeeper silently disconnects on an oversized request."""
+
 from kazoo.exceptions import ConnectionClosedError, ConnectionLoss
 from tornado import gen
 
@@ -11,7 +12,8 @@ if False:  # Python 2.7 has no typing module.
 log = escaping.logger(__name__)
 
 # ZooKeeper's default request size limit (jute.maxbuffer), and an upper bound on the overhead beyond data and path.
-MOST_BYTES, FRAME_BYTES = 0xFFFFF, 100
+MOST_BYTES = 0xFFFFF
+FRAME_BYTES = 100
 
 # Warn above this fraction of the limit.
 WARNING_FRACTION = 0.75
@@ -25,8 +27,11 @@ class Writer(object):
 
     def __init__(self, link, path, what):
         # type: (Any, str, str) -> None
-        self._link, self._path, self._what = link, path, what
-        self._refused_size, self._retry_at = None, 0.0  # type: Optional[int], float
+        self._link = link
+        self._path = path
+        self._what = what
+        self._refused_size = None  # type: Optional[int]
+        self._retry_at = 0.0  # type: float
         self._has_warned = False
 
     @gen.coroutine
@@ -44,7 +49,8 @@ class Writer(object):
         except (ConnectionClosedError, ConnectionLoss):
             if size <= MOST_BYTES:
                 raise
-            self._refused_size, self._retry_at = size, clock.now() + AGAIN_SECONDS
+            self._refused_size = size
+            self._retry_at = clock.now() + AGAIN_SECONDS
             raise self._too_large(size)
         raise gen.Return(result)
 

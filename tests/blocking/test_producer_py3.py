@@ -1,4 +1,5 @@
 """BlockingProducer in threads, across forks and at exit."""
+
 import concurrent.futures
 import itertools
 import linecache
@@ -102,11 +103,13 @@ def test_each_thread_keeps_its_order_through_a_small_buffer(cluster):
 
 
 def test_record_is_serialized_during_the_call(cluster):
-    value, header = {"id": "a"}, bytearray(b"before")
+    value = {"id": "a"}
+    header = bytearray(b"before")
     options = dict(linger_ms=100000, key_maker=lambda order: order["id"], key_serializer=str.upper)
     with kiel.BlockingProducer(cluster.brokers, **options) as producer:
         producer.produce("orders", value, headers={"state": header})
-        value["id"], header[:] = "b", b"after"
+        value["id"] = "b"
+        header[:] = b"after"
         producer.produce("orders", None, key="gone")
         producer.flush()
         found = [(each.key, each.value, each.headers) for each in cluster.records("orders")]

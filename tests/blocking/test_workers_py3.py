@@ -1,4 +1,5 @@
 """BlockingProducer in real Celery and Gunicorn workers, forked from a parent that has a pending record."""
+
 import concurrent.futures
 import contextlib
 import os

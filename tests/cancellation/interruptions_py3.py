@@ -1,4 +1,5 @@
 """The ways to cancel a call, and an event loop that triggers them at an exact iteration."""
+
 import asyncio
 import selectors
 
@@ -9,25 +10,31 @@ MANUAL_TIMEOUT = 10**7
 class _Selector(selectors.DefaultSelector):
     """asyncio calls select() once per iteration, so counting there needs no busy task."""
 
-    countdown, action = 0, None
+    countdown = 0
+    action = None
 
     def select(self, timeout=None):
         if self.action is not None:
             self.countdown -= 1
             if self.countdown <= 0:
-                action, self.action, timeout = self.action, None, 0
+                action = self.action
+                self.action = None
+                timeout = 0
                 action()
         return super().select(timeout)
 
 
 class SteppedLoop(asyncio.SelectorEventLoop):
     def __init__(self):
-        self._steps, self._timers, self.expire = _Selector(), {}, None
+        self._steps = _Selector()
+        self._timers = {}
+        self.expire = None
         super().__init__(self._steps)
 
     def after_iterations(self, count, action):
         """Call `action` between two iterations. None withdraws the previous action."""
-        self._steps.countdown, self._steps.action = count, action
+        self._steps.countdown = count
+        self._steps.action = action
 
     def call_at(self, when, callback, *args, **options):
         def run():
@@ -59,7 +66,8 @@ async def by_cancel(start, received, arm):
 
 
 async def by_wait_for(start, received, arm):
-    loop, timeout = asyncio.get_running_loop(), [MANUAL_TIMEOUT]
+    loop = asyncio.get_running_loop()
+    timeout = [MANUAL_TIMEOUT]
     loop.expire = lambda: timeout.append(0)
     call = start()
     arm(lambda: loop.expire())

@@ -1,4 +1,5 @@
 """For each public awaitable: how an application calls it, and what must hold after an interruption."""
+
 import asyncio
 import collections
 import contextlib
@@ -37,7 +38,8 @@ def scenario(kinds, covers=None, name=None, servers=(), stride=4):
     def register(run):
         for kind in kinds:
             needed = ("zookeeper",) if kind in ("GroupedConsumer", "PartitionAllocator") else servers
-            title, step = name or run.__name__, SERVER_STRIDE if needed else stride
+            title = name or run.__name__
+            step = SERVER_STRIDE if needed else stride
             SCENARIOS.append(Scenario(kind, title, covers or [title], run, needed, step))
         return run
 
@@ -183,7 +185,8 @@ async def query(trial, call):
 )
 async def consume(trial, call):
     """The first record is either received or redelivered, and is committed only if it was received."""
-    consumer, result = await trial.connected(), INTERRUPTED
+    consumer = await trial.connected()
+    result = INTERRUPTED
     with contextlib.suppress(StopAsyncIteration):
         result = await trial.interrupt(consumer, lambda: call(consumer))
     count = 1 if result is not INTERRUPTED and result else 0
@@ -240,7 +243,8 @@ async def commit_offsets(trial):
 @scenario(MEMBERS + SHARE, stride=7)
 async def process(trial, **options):
     """Only handled records are committed. The last handler closes the consumer, so shutdown is interrupted too."""
-    consumer, handled = trial.new(), []
+    consumer = trial.new()
+    handled = []
 
     async def handle(record):
         await asyncio.sleep(0)
@@ -269,7 +273,8 @@ async def process_in_transactions(trial):
 )
 async def share_consume(trial, call):
     """A record that was not received is not accepted, and the next call gets it without another delivery."""
-    consumer, rest = await trial.connected(), []
+    consumer = await trial.connected()
+    rest = []
     result = await trial.interrupt(consumer, lambda: call(consumer))
     count = 1 if result is not INTERRUPTED and result else 0
     if trial.has_closed:
@@ -302,7 +307,8 @@ async def share_commit(trial):
 )
 async def produce(trial, call):
     """An accepted record is sent once, and the other records of its batch are not affected."""
-    producer, source = await trial.connected(), iter([1])
+    producer = await trial.connected()
+    source = iter([1])
     neighbour = producer.produce("out", 0)
     await trial.interrupt(producer, lambda: call(producer, source))
     await neighbour
@@ -481,7 +487,8 @@ async def browse(trial, stream, route, expected):
     server.add_socket(listener)
 
     async def request():
-        loop, response = asyncio.get_running_loop(), b""
+        loop = asyncio.get_running_loop()
+        response = b""
         with socket.create_connection(("127.0.0.1", port)) as browser:
             browser.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
             readable = asyncio.Event()

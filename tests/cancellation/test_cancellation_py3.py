@@ -5,6 +5,7 @@ To save time, the cancellation methods take turns, and most scenarios skip itera
 The quick tests run a sample of each sweep that needs no real server.
 Set KIEL_EXHAUSTIVE=1 to run every method at every iteration.
 """
+
 import ast
 import asyncio
 import contextlib
@@ -102,7 +103,8 @@ def sweeps():
 @pytest.mark.parametrize("interruption", ["cancel", CLOSE])
 @pytest.mark.parametrize("scenario, is_sample", list(sweeps()))
 def test_interrupted_call_loses_and_leaks_nothing(scenario, is_sample, interruption, servers, logbook):
-    methods, too_late = [CLOSE] if interruption == CLOSE else list(CANCELLATIONS), {}
+    methods = [CLOSE] if interruption == CLOSE else list(CANCELLATIONS)
+    too_late = {}
 
     def run(method, iterations):
         if (method, iterations) not in too_late:
@@ -173,7 +175,8 @@ def public_functions():
 
 def test_every_public_awaitable_has_a_scenario():
     """A function counts as awaitable unless its declared return type rules that out."""
-    stubs, awaitables = stub_return_types(), set()
+    stubs = stub_return_types()
+    awaitables = set()
     for kind, name, function in public_functions():
         annotation = function.__annotations__.get("return")
         declared = [str(annotation)] if annotation else stubs.get(name, ["Any"])

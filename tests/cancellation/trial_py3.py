@@ -1,4 +1,5 @@
 """One interrupted call: its clients and cluster, and the check that nothing is left behind."""
+
 import asyncio
 import contextlib
 import os
@@ -28,7 +29,8 @@ CONSUMER = dict(CLIENT, auto_offset_reset="earliest", max_wait_time=20)
 
 async def until_empty(find, what):
     """Wait until find() returns nothing."""
-    deadline, attempts = time.monotonic() + HANG_SECONDS, 0
+    deadline = time.monotonic() + HANG_SECONDS
+    attempts = 0
     while find():
         assert time.monotonic() < deadline, "%s: %r" % (what, find())
         attempts += 1
@@ -55,8 +57,12 @@ class Trial:
     """
 
     def __init__(self, kind, method, iterations, servers):
-        self.kind, self.method, self.iterations, self.servers = kind, method, iterations, servers
-        self.cluster, self.group = scripted(), "cancel-" + uuid.uuid4().hex
+        self.kind = kind
+        self.method = method
+        self.iterations = iterations
+        self.servers = servers
+        self.cluster = scripted()
+        self.group = "cancel-" + uuid.uuid4().hex
         self.chroot = "/cancellation/" + self.group
         self.cluster.topics = {name: {0: 1} for name in ("in", "out", "dlq.%s.in" % self.group)}
         self.cluster.append("in", 0, batch([b"%d" % value for value in VALUES]))
@@ -67,7 +73,9 @@ class Trial:
             self.cluster.features["share.version"] = 1
             self.cluster.group_configs[self.group] = {"share.auto.offset.reset": "earliest"}
             self.cluster.brokers[0].versions.update(each for each in apis.VERSIONS.items() if "share" in each[0])
-        self.clients, self.was_too_late, self.has_closed = [], True, False
+        self.clients = []
+        self.was_too_late = True
+        self.has_closed = False
 
     def new(self, kind=None, **options):
         """Return an unconnected client, which is closed after the scenario unless it is removed from ``clients``."""
@@ -100,7 +108,9 @@ class Trial:
 
     async def interrupt(self, client, start):
         """Call start() and cancel it, or close `client`. Return what the caller received, or INTERRUPTED."""
-        loop, received, closing = asyncio.get_running_loop(), [], []
+        loop = asyncio.get_running_loop()
+        received = []
+        closing = []
 
         def arm(cancel):
             def fire():
@@ -133,7 +143,9 @@ class Trial:
 
     async def run(self, scenario):
         loop = asyncio.get_running_loop()
-        sockets, threads, tasks = open_sockets(), set(threading.enumerate()), asyncio.all_tasks()
+        sockets = open_sockets()
+        threads = set(threading.enumerate())
+        tasks = asyncio.all_tasks()
 
         def new_threads():
             # The loop's executor, which resolves host names, keeps its threads.
@@ -156,7 +168,8 @@ class Trial:
         await until_empty(new_threads, "threads remain")
         await until_empty(lambda: open_sockets() - sockets, "sockets remain")
         if "zookeeper" in self.servers:
-            kazoo, path = self.servers["kazoo"], "%s/kiel/groups/%s/members" % (self.chroot, self.group)
+            kazoo = self.servers["kazoo"]
+            path = "%s/kiel/groups/%s/members" % (self.chroot, self.group)
             assert not (kazoo.exists(path) and kazoo.get_children(path)), "a member remains in ZooKeeper"
 
     async def _run_and_close(self, scenario):

@@ -1,4 +1,5 @@
 """Every abbreviation that worked in commit 7f657d3, whose options released_options.txt lists, keeps its meaning."""
+
 import functools
 import pathlib
 

@@ -1,4 +1,5 @@
 """The commands that administer a cluster, as somebody types them: what they print, and their exit status."""
+
 import asyncio
 import json
 import os
@@ -27,8 +28,10 @@ def rows(text):
 
 def test_topics(run):
     assert run("topics create cli-a cli-b --partitions 2 --config retention.ms=60000") == (
-        0, "cli-a: created\ncli-b: created\n", "",
-    )  # fmt: skip
+        0,
+        "cli-a: created\ncli-b: created\n",
+        "",
+    )
     eventually(lambda: {"cli-a", "cli-b"} <= set(run("topics list")[1].split()))
     assert rows(run("topics describe cli-a")[1]) == [
         ["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE"],

@@ -1,4 +1,5 @@
 """``kiel consume`` as a shell runs it: what it prints to the byte, what it commits, and how it ends."""
+
 import asyncio
 import json
 import os
@@ -167,7 +168,7 @@ def test_stalled_pipe_does_not_block_shutdown(cluster, tmpdir):
         (["orders", "--until", "1714564800"], "looks like a timestamp; use --until @1714564800000 "),
         (["nowhere"], NOWHERE),
     ],
-)  # fmt: skip
+)
 def test_errors_say_what_is_wrong(cluster, arguments, problem, kiel_cli):
     status, out, err = kiel_cli(cluster, "consume", *arguments)
     assert (status, out) == (1, "") and re.fullmatch("kiel consume: .*%s.*\n" % problem, err)
@@ -186,12 +187,8 @@ def test_a_broker_that_is_not_there(kiel_cli):
 def test_a_full_disk(cluster, tmpdir):
     line = commands.line_of(cluster, "consume", "orders", *FROM_START)
     with open("/dev/full", "wb") as full:
-        ended = subprocess.run(
-            line, stdout=full, stderr=subprocess.PIPE, env=commands.environment(tmpdir), timeout=60
-        )  # fmt: skip
-    assert (ended.returncode, ended.stderr) == (
-        1, b"kiel consume: cannot write the output: No space left on device\n"
-    )  # fmt: skip
+        ended = subprocess.run(line, stdout=full, stderr=subprocess.PIPE, env=commands.environment(tmpdir), timeout=60)
+    assert (ended.returncode, ended.stderr) == (1, b"kiel consume: cannot write the output: No space left on device\n")
 
 
 # -- a real Kafka
@@ -199,7 +196,8 @@ def test_a_full_disk(cluster, tmpdir):
 
 def test_times_and_what_comes_on_a_quiet_topic(kafka, kiel_cli, tmpdir):
     kafka.create_topic("cli-times", config={"retention.ms": -1})
-    day, now = 86400000, int(time.time() * 1000)
+    day = 86400000
+    now = int(time.time() * 1000)
     records = [{"message": b"%d" % days, "timestamp": now - days * day} for days in (9, 5, 1)]
     commands.fill(kafka, "cli-times", records)
     assert consumed(kafka, kiel_cli, "cli-times", "--from", "6d", "--until", "2d") == b"5\n"
@@ -239,7 +237,8 @@ def test_a_group_that_goes_on_prints_what_has_come_to_partitions_that_were_empty
 
 def test_group_member_without_partitions_exits(kafka, kiel_cli):
     kafka.create_topic("cli-taken")
-    assigned, stop = threading.Event(), threading.Event()
+    assigned = threading.Event()
+    stop = threading.Event()
 
     async def hold_partition():
         # The range assignor gives a single partition to the member whose id sorts first.

@@ -1,4 +1,5 @@
 """``kiel copy`` as a shell runs it: records arrive as they are, in order and once; what fails can be gone on from."""
+
 import json
 import re
 import zlib
@@ -52,8 +53,11 @@ def test_records_stay_as_they_are(cluster, kiel_cli):
     found = contents(kiel_cli, cluster, "target")
     assert found == contents(kiel_cli, cluster, "source")
     assert [(each["partition"], each["offset"], each["timestamp"]) for each in found] == [
-        (0, 0, 1700000000001), (0, 1, 1700000000000), (2, 0, 5), (2, 1, 0)
-    ]  # fmt: skip
+        (0, 0, 1700000000001),
+        (0, 1, 1700000000000),
+        (2, 0, 5),
+        (2, 1, 0),
+    ]
     assert [each.get("key", "?") for each in found] == ["k", "deleted", "", None]
     assert [each.get("value", "?") for each in found] == ["plain", None, "?", ""]
     assert found[2]["headers"] == [{"name": "a", "value": "1"}, {"name": "a", "value": None}]
@@ -82,7 +86,7 @@ def test_another_cluster_and_a_part(cluster, ini, kiel_cli):
         (["source", "nowhere"], NOWHERE),
         (["nowhere", "small"], NOWHERE),
     ],
-)  # fmt: skip
+)
 def test_what_is_refused_before_anything_is_copied(cluster, arguments, problem, kiel_cli):
     is_there = "small" in arguments and "nowhere" not in arguments
     if is_there:
@@ -141,7 +145,8 @@ def test_librdkafka_partitioner(cluster, kiel_cli):
     keys = "abcdefgh"
     for topic in ("produced", "copied"):
         cluster.create_topic(topic, 7)
-    data, flags = "".join(key + ":1\n" for key in keys).encode(), ("--partitioner", "librdkafka")
+    data = "".join(key + ":1\n" for key in keys).encode()
+    flags = ("--partitioner", "librdkafka")
     assert kiel_cli(cluster, "produce", "produced", "-K:", *flags, data=data)[0] == 0
     assert "requires --any-partition" in kiel_cli(cluster, "copy", "produced", "copied", *flags)[2]
     copied(kiel_cli, cluster, "produced", "copied", "--any-partition", *flags)

@@ -1,4 +1,5 @@
 """Which records --filter and --where let through."""
+
 import argparse
 
 import pytest
@@ -9,7 +10,7 @@ from kiel.exc import ConfigurationError
 
 
 def passes(value, key=None, texts=(), fields=()):
-    (record,) = [Record(u"t", 0, 0, 0, "create", key, value, [])]
+    (record,) = [Record("t", 0, 0, 0, "create", key, value, [])]
     return all(holds(record) for holds in filters.of(argparse.Namespace(filter=texts, where=fields)))
 
 

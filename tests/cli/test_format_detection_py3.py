@@ -1,4 +1,5 @@
 """Files as people save them: each gives the records that it has, or an error that says what to do."""
+
 import codecs
 import json
 
@@ -7,7 +8,8 @@ import pytest
 from kiel.cli.commands.files import csv_to_json, format_detection, text_decoding
 from kiel.exc import ConfigurationError, UsageError
 
-ANN, BOB = {"id": "1", "name": "Ann"}, {"id": "2", "name": "Bob"}
+ANN = {"id": "1", "name": "Ann"}
+BOB = {"id": "2", "name": "Bob"}
 TABLE = "id,name\n1,Ann\n2,Bob\n"
 
 

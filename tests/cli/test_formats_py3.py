@@ -1,4 +1,5 @@
 """Records as they are printed: to the byte for files and pipes, harmless on a terminal."""
+
 import base64
 import json
 
@@ -8,12 +9,13 @@ from kiel import Record
 from kiel.cli.commands.records import formats
 from kiel.exc import ConfigurationError
 
-PIPE, TERMINAL = formats.shown_on(False), formats.shown_on(True)
+PIPE = formats.shown_on(False)
+TERMINAL = formats.shown_on(True)
 NASTY = b"a\x1b[2J\nb\xff\xc3\xa4"
 
 
 def record(value=b"v", key=b"k", headers=(), offset=7):
-    return Record(u"t", 2, offset, 1700000000123, "create", key, value, list(headers))
+    return Record("t", 2, offset, 1700000000123, "create", key, value, list(headers))
 
 
 @pytest.mark.parametrize(

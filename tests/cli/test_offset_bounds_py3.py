@@ -1,4 +1,5 @@
 """What --from and --until take: places, and what is none."""
+
 import datetime
 
 import pytest

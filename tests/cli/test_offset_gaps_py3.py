@@ -1,4 +1,5 @@
 """Commands on transactional and compacted topics, where not every offset holds a record."""
+
 import json
 
 import pytest
@@ -39,7 +40,8 @@ def begin(producer, topic, values):
 def test_markers_and_aborted_records(kafka, run):
     kafka.create_topic("cli-markers", 2)
     producer = transactional_producer(kafka, "cli-markers")
-    commit, abort = producer.commit_transaction, producer.abort_transaction
+    commit = producer.commit_transaction
+    abort = producer.abort_transaction
     for values, end in (("ab", commit), ("c", commit), ("x" * 1200, abort)):
         begin(producer, "cli-markers", values)
         end(60)

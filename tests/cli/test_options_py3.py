@@ -1,4 +1,5 @@
 """Argument parsing, help, and the sources of connection options. No test here opens a connection."""
+
 import pytest
 
 from kiel.cli import error_rewriting, help_examples, options
@@ -24,8 +25,11 @@ def completed(ini, parser):
 def test_flags_override_config_file(completed, monkeypatch):
     found = [completed(TWO, line) for line in ("", "--cluster far", "--brokers three", "--cluster far --timeout-ms 7")]
     assert [(each.brokers, each.tls, each.timeout_ms) for each in found] == [
-        ("one", True, 10000), ("two", True, 500), ("three", True, 10000), ("two", True, 7),
-    ]  # fmt: skip
+        ("one", True, 10000),
+        ("two", True, 500),
+        ("three", True, 10000),
+        ("two", True, 7),
+    ]
     monkeypatch.setenv("KIEL_BROKERS", "four")
     assert [completed(TWO, line).brokers for line in ("", "--cluster far")] == ["four", "two"]
 

@@ -1,4 +1,5 @@
 """``kiel produce`` as a shell runs it: which records there are in the end, what it says, and how it ends."""
+
 import asyncio
 import json
 import os
@@ -46,7 +47,8 @@ def there(cluster, name, count, seconds=60):
     """The first `count` records of a topic, by partition and offset; fewer if no more come in time."""
 
     async def main():
-        found, end = [], time.monotonic() + seconds
+        found = []
+        end = time.monotonic() + seconds
         async with SingleConsumer(addresses_of(cluster), deserializer=bytes, max_wait_time=100) as consumer:
             while len(found) < count and time.monotonic() < end:
                 found += await consumer.consume_records(name, None if found else SingleConsumer.BEGINNING)
@@ -105,7 +107,8 @@ def test_keys_as_kcat_has_them(cluster, request, kiel_cli):
 @pytest.mark.embedded
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_many_lines_keep_their_order(cluster, request, has_keys, kiel_cli, tmpdir):
-    name, count = topic(cluster, request), 40000
+    name = topic(cluster, request)
+    count = 40000
     source = tmpdir.join("lines")
     source.write("".join("%d:%d\n" % (number % 10, number) for number in range(count)))
     status, out, err = kiel_cli(cluster, "produce", name, source, *["--delimiter", ":"] if has_keys else [])
@@ -185,7 +188,8 @@ def test_each_line_is_sent_as_it_comes(cluster, request, number, status, tmpdir)
 
 @pytest.mark.embedded
 def test_stopping_within_a_chunk_sends_and_counts_all_its_lines(cluster, request):
-    name, lines = topic(cluster, request), range(1, 2001)
+    name = topic(cluster, request)
+    lines = range(1, 2001)
     records = Records([b"%0100d" % line for line in lines], None, lines, ())
 
     async def scenario():
@@ -323,8 +327,10 @@ def test_a_broker_that_is_not_there(kiel_cli):
 def test_a_standard_input_that_is_closed(cluster, tmpdir):
     line = commands.line_of(cluster, "produce", "events")
     assert commands.run(tmpdir, ["sh", "-c", '"$@" <&-', "sh"] + line) == (
-        1, b"", "kiel produce: cannot read standard input: Bad file descriptor\n"
-    )  # fmt: skip
+        1,
+        b"",
+        "kiel produce: cannot read standard input: Bad file descriptor\n",
+    )
 
 
 # -- a real Kafka

@@ -1,4 +1,5 @@
 """``kiel replay`` as a shell runs it: a group handles its dead letters once more, and each of them once."""
+
 import asyncio
 import json
 
@@ -20,7 +21,8 @@ def replayed(home, cluster, *arguments):
 def test_dead_letters_come_again_once(kafka, tmpdir, logbook, monkeypatch):
     monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.5)
     kafka.create_topic("baskets", 3)
-    seen, is_bad = [], True
+    seen = []
+    is_bad = True
 
     def handle(record):
         seen.append(record)

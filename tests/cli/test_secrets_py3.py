@@ -1,4 +1,5 @@
 """Commands do not print a password, token or key that was given in the wrong place."""
+
 import traceback
 
 import pytest

@@ -166,7 +166,8 @@ def test_close_ends_pending_call(api, call, kind):
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster, api_timeout_ms=3600000, request_timeout_ms=3600000)
         cluster.brokers[0].on(api, Never())
-        before, pending = len(cluster.seen(api)), asyncio.ensure_future(call(admin))
+        before = len(cluster.seen(api))
+        pending = asyncio.ensure_future(call(admin))
         yield until(lambda: len(cluster.seen(api)) > before)
         yield admin.close()
         assert isinstance((yield failure(pending)), kind)
@@ -263,7 +264,8 @@ def test_a_silent_broker_is_not_the_only_one():
 @on_loop()
 def test_topics_with_errors_are_there_all_the_same():
     with ScriptedCluster() as cluster:
-        cluster.topics, cluster.topic_errors = {"a": {0: None}, "b": {0: 1}}, {"a": code("LEADER_NOT_AVAILABLE")}
+        cluster.topics = {"a": {0: None}, "b": {0: 1}}
+        cluster.topic_errors = {"a": code("LEADER_NOT_AVAILABLE")}
         admin = yield admin_of(cluster)
         assert (yield admin.list_topics()) == ["a", "b"]
         assert list((yield admin.describe_topics())) == ["a", "b"]

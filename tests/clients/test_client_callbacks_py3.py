@@ -1,4 +1,5 @@
 """Awaitable results of response handlers, rebalance callbacks, assignors and allocators are awaited or refused."""
+
 import asyncio
 import concurrent.futures
 
@@ -78,7 +79,9 @@ def test_send_awaits_response_handler(wrap):
 @on_loop()
 def test_close_cancels_hanging_response_handler():
     with scripted_group(brokers=1) as cluster:
-        client, responses, never = Client(cluster.addresses), [], asyncio.Future()
+        client = Client(cluster.addresses)
+        responses = []
+        never = asyncio.Future()
         client.handle_metadata_response = lambda response: responses.append(response) or never
         yield client.connect()
         sending = client.send({1: MetadataRequest(topics=[])})

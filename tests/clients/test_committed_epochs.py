@@ -1,4 +1,5 @@
 """Members that start from what a group has committed, after a leader was elected that lacks records (KIP-320)."""
+
 import pytest
 from tornado import gen
 
@@ -11,7 +12,8 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.waiting import failure, until
 
-T0, T1 = ("t", 0), ("t", 1)
+T0 = ("t", 0)
+T1 = ("t", 1)
 
 
 @gen.coroutine
@@ -156,7 +158,8 @@ def test_metadata_of_a_leader_before_the_committed_offset_is_not_believed():
         cluster.move("t", 0, 2)
         append(cluster, 0, 6)
         yield left_off_at(cluster, {T0: (4, 1)})
-        now, before = cluster.topics["t"], {0: 1, 1: 2}
+        now = cluster.topics["t"]
+        before = {0: 1, 1: 2}
         late = clock.now() + 1
 
         def old_view(call):
@@ -176,7 +179,8 @@ def test_metadata_of_a_leader_before_the_committed_offset_is_not_believed():
 def left_off_at(cluster, offsets):
     """As if another member had committed {place: (offset, epoch)}."""
     for place, (offset, epoch) in offsets.items():
-        cluster.group("g").offsets[place], cluster.group("g").epochs[place] = (offset, "other"), epoch
+        cluster.group("g").offsets[place] = (offset, "other")
+        cluster.group("g").epochs[place] = epoch
 
 
 @on_loop()

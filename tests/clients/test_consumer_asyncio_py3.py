@@ -1,4 +1,5 @@
 """Consumers under asyncio.gather, and native coroutines as deserializer and on_error."""
+
 import asyncio
 
 import pytest
@@ -24,7 +25,8 @@ def test_cancelled_gather_neither_loses_nor_repeats_records(call, return_excepti
         with scripted_group(1) as cluster:
             cluster.topics = {"t": {0: 1}}
             append(cluster, 0, *range(100))
-            consumer, seen = await member_of(cluster), []
+            consumer = await member_of(cluster)
+            seen = []
 
             async def other():
                 for _ in range(3):
@@ -53,7 +55,8 @@ def test_cancelled_gather_neither_loses_nor_repeats_records(call, return_excepti
 def test_cancel_after_completion_leaves_the_result_with_the_caller():
     async def main():
         with scripted_group(1) as cluster:
-            consumer, seen = await single(cluster), []
+            consumer = await single(cluster)
+            seen = []
             while len(seen) < 5:
                 call = consumer.consume("t", max_records=1)
                 await asyncio.wait([call])
@@ -70,7 +73,8 @@ def test_close_right_after_cancel_acknowledges_only_received_records(call):
     async def main(iterations):
         with scripted_group(1) as cluster:
             cluster.topics = {"t": {0: 1}}
-            consumer, received = await member_of(cluster), []
+            consumer = await member_of(cluster)
+            received = []
             await consumer.determine_offsets("t")
             await until(lambda: consumer._fetcher.has_buffered("t"))
 
@@ -112,7 +116,9 @@ def test_iterator_awaits_each_record_once_and_in_order():
 @pytest.mark.parametrize("callback", ["deserializer", "on_error"])
 def test_interrupting_a_callback_leaves_the_record_and_no_task(callback, action):
     async def main():
-        started, release, before = asyncio.Event(), asyncio.Event(), asyncio.all_tasks()
+        started = asyncio.Event()
+        release = asyncio.Event()
+        before = asyncio.all_tasks()
 
         async def block(first, *_):
             started.set()

@@ -1,4 +1,5 @@
 """Asynchronous deserializers and deserializer outages, for all three consumers."""
+
 import concurrent.futures
 import errno
 import socket
@@ -23,7 +24,7 @@ REFUSED = socket.error(errno.ECONNREFUSED, "registry is down")
 
 @pytest.fixture(params=["single", "managed", pytest.param("grouped", marks=pytest.mark.kafka)])
 def connect(request):
-    group = u"deserializers-" + uuid.uuid4().hex
+    group = "deserializers-" + uuid.uuid4().hex
     if request.param == "grouped":
         zookeeper = request.getfixturevalue("zookeeper")
         return lambda cluster, **options: grouped_member_of(cluster, zookeeper, group, **options)
@@ -62,7 +63,8 @@ class Registry(object):
     """A deserializer that raises ``error`` for the value 2."""
 
     def __init__(self, error=REFUSED):
-        self.error, self.attempts = error, []
+        self.error = error
+        self.attempts = []
 
     def plain(self, data):
         if int(data) == 2:
@@ -101,7 +103,8 @@ def test_outage_holds_only_its_partition(connect, style, logbook):
 @on_loop()
 def test_pending_result_holds_only_its_partition(connect):
     with scripted_group(1) as cluster:
-        schema, seen = Future(), []
+        schema = Future()
+        seen = []
         consumer = yield connect(
             cluster, deserializer=lambda data: seen.append(int(data)) or (schema if data == b"2" else int(data))
         )

@@ -1,4 +1,5 @@
 """max_bytes and prefetch_bytes count decompressed bytes."""
+
 import pytest
 
 from kiel.protocol import records
@@ -11,13 +12,15 @@ from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
 
-GZIP, VALUE = 1, b"x" * 10000
+GZIP = 1
+VALUE = b"x" * 10000
 
 
 @pytest.mark.parametrize("magic", [0, 1, 2])
 @on_loop()
 def test_max_bytes_limits_the_decompressed_batch(magic):
-    builder, reader = records.builder(magic=magic, codec=GZIP), reader_at(0)
+    builder = records.builder(magic=magic, codec=GZIP)
+    reader = reader_at(0)
     for _ in range(20):
         builder.append(1000, None, VALUE)
     fed(reader, at(0 if magic == 2 else 19, builder.build()))
@@ -34,7 +37,8 @@ def test_partly_delivered_batches_stay_within_prefetch_bytes(pauses):
         for partition in list(range(10)) * 3:
             cluster.append("t", partition, batch([VALUE] * 4, codec=GZIP))
         consumer = yield single(cluster, deserializer=bytes, max_bytes=50000, prefetch_bytes=150000)
-        readers, seen = list(consumer._fetcher.readers["t"].values()), []
+        readers = list(consumer._fetcher.readers["t"].values())
+        seen = []
         yield until(lambda: all(reader.buffered for reader in readers))
         while len(seen) < 120:
             (record,) = yield gathered(consumer, "t", 1, start=None, records=True, max_records=1)

@@ -1,4 +1,5 @@
 """How long consume() waits, on the virtual clock."""
+
 import pytest
 from tornado import gen
 
@@ -42,7 +43,8 @@ def test_resume_and_close_wake_a_waiting_call():
         consumer = yield consumer_with_records(broker, 2, max_wait_time=5000)
         yield consumer.consume("t", start=SingleConsumer.BEGINNING, max_records=1)
         consumer.pause("t")
-        began, waiting = clock.now(), consumer.consume("t")
+        began = clock.now()
+        waiting = consumer.consume("t")
         yield gen.sleep(0.05)
         assert not waiting.done()
         consumer.resume("t")

@@ -1,4 +1,5 @@
 """A log that its broker can't read: the application hears where, and goes on elsewhere."""
+
 import time
 
 import pytest
@@ -13,11 +14,13 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Error, ScriptedBroker, ScriptedCluster
 from tests.support.waiting import failure, until
 
-CORRUPT_MESSAGE, UNKNOWN_SERVER_ERROR = 2, -1
+CORRUPT_MESSAGE = 2
+UNKNOWN_SERVER_ERROR = -1
 
 
 def corrupt_at(offset):
     """Fetches of t's partition 0 fail that would begin with this offset."""
+
     def answer(call):
         asked = [part.fetch_offset for topic in call.body.topics for part in topic.partitions if part.partition == 0]
         return Error(CORRUPT_MESSAGE, about=[("t", 0)]) if offset in asked else None
@@ -35,7 +38,8 @@ def test_a_log_that_the_broker_cannot_read():
         consumer = yield consumer_of(broker, deserializer=int)
         yield consumer.determine_offsets("t", consumer.BEGINNING)
         consumer.seek("t", 0, 1)
-        began, told = time.time(), []
+        began = time.time()
+        told = []
         while time.time() < began + 2.5:
             # The other partition goes on, and nothing of this one is skipped.
             broker.cluster.append("t", 1, batch([b"7"]))
@@ -51,7 +55,8 @@ def test_a_log_that_the_broker_cannot_read():
             for part in ("t[0] at offset 1", "CORRUPT_MESSAGE", "seek"):
                 assert part in str(error)
         asked = [
-            call.time for call in broker.seen("fetch")
+            call.time
+            for call in broker.seen("fetch")
             if any(part.partition == 0 for topic in call.body.topics for part in topic.partitions)
         ]
         assert max(sum(1 for other in asked if when <= other < when + 1) for when in asked) <= 2

@@ -1,4 +1,5 @@
 """Which classic groups a ManagedConsumer can join with its default assignors."""
+
 import asyncio
 
 import pytest

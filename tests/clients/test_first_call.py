@@ -1,4 +1,5 @@
 """The first call for a topic gives its records, however long it takes to find where they are; and ends all the same."""
+
 import pytest
 from tornado import gen
 

@@ -1,4 +1,5 @@
 """An application's tests may freeze the time: then no timer of the loop ends, and calls have to all the same."""
+
 import asyncio
 import time
 
@@ -45,6 +46,7 @@ def test_a_call_without_records_ends(cluster, monkeypatch, is_member):
 def test_what_is_produced_arrives_and_is_read(cluster, monkeypatch):
     async def main():
         async with Producer(cluster.brokers) as producer, SingleConsumer(cluster.brokers) as consumer:
+
             async def work():
                 await producer.produce("events", 1)
                 return await gathered(consumer, "events", 1)

@@ -1,4 +1,5 @@
 """give_back(): a handler has failed, and the rest of its batch comes again, with every kind of consumer."""
+
 import pytest
 from tornado import gen
 

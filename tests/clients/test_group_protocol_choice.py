@@ -1,4 +1,5 @@
 """How ManagedConsumer chooses its group protocol."""
+
 import pytest
 
 import kiel

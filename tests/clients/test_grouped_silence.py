@@ -1,4 +1,5 @@
 """GroupedConsumer while ZooKeeper is silent for longer than the session's time-out: all is kept, and stands still."""
+
 import itertools
 import time
 from contextlib import closing
@@ -33,7 +34,9 @@ class Valve(Relay):
 
     def __init__(self, port):
         super(Valve, self).__init__(port)
-        self.address, self._is_shut, self._streams = "127.0.0.1:%d" % self.port, False, set()
+        self.address = "127.0.0.1:%d" % self.port
+        self._is_shut = False
+        self._streams = set()
 
     def handle_stream(self, stream, address):
         self._streams.add(stream)
@@ -66,7 +69,9 @@ def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, 
         session_ms = SESSION_MS if how == "stands still" else LONG_SESSION_MS
         options = dict(post_rebalance_callback=lambda _, old, new: calls.append(new), zk_session_timeout_ms=session_ms)
         app = yield an_app_at_work(cluster, zookeeper, group, **options)
-        link, numbers, began = app.consumer.allocator.link, iter(range(10, 10 ** 6)), clock.now()
+        link = app.consumer.allocator.link
+        numbers = iter(range(10, 10**6))
+        began = clock.now()
         joined = link.session_id
         zookeeper.pause() if how == "stands still" else zookeeper.kill()
         if how == "is killed":
@@ -83,7 +88,8 @@ def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, 
         # A commit that was sent just before the silence may still be in flight.
         for _ in range(20):
             yield gen.moment
-        stopped, handled = time.time(), len(app.values)
+        stopped = time.time()
+        handled = len(app.values)
         feed(cluster, [next(numbers) for _ in range(10)])
         yield gen.sleep(1)
         assert len(app.values) == handled and commits_after(cluster, stopped) == []
@@ -244,7 +250,8 @@ def test_commits_that_are_asked_for_wait_while_the_session_is_in_doubt(zookeeper
 def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_be_over(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
         options = dict(connect_timeout_ms=30000, request_timeout_ms=30000)
-        consumer, values = (yield grouped_member_of(cluster, zookeeper, group, **options)), []
+        consumer = yield grouped_member_of(cluster, zookeeper, group, **options)
+        values = []
         while len(values) < 5:
             values += yield consumer.consume("t", max_records=5 - len(values))
         yield until(lambda: len(committed(cluster, group)) in (0, 1))

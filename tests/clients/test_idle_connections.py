@@ -1,4 +1,5 @@
 """Connections that are closed for being idle are opened again when they are needed, and nobody notices."""
+
 from tornado import gen
 
 from kiel import Producer

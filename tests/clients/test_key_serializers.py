@@ -1,4 +1,5 @@
 """Plain functions as key_serializer and key_deserializer."""
+
 import json
 
 import pytest
@@ -21,7 +22,9 @@ def test_keys_round_trip_and_bad_key_reaches_on_error(load):
     with EmbeddedCluster(threaded=False) as cluster:
         cluster.create_topic("orders")
         cluster.produce("orders", 0, key=b"{")
-        sent, records, bad = [({"id": 1}, 1), (None, 2), ([3], None)], [], []
+        sent = [({"id": 1}, 1), (None, 2), ([3], None)]
+        records = []
+        bad = []
         producer = kiel.Producer(cluster.brokers, key_serializer=json.dumps)
         consumer = kiel.SingleConsumer(
             cluster.brokers, deserializer=load, key_deserializer=load, on_error=lambda raw, _: bad.append(raw.key)

@@ -1,4 +1,5 @@
 """The life of a client under asyncio: connected again, on another loop, by ``async with``, or never closed."""
+
 import asyncio
 import contextlib
 import datetime
@@ -112,6 +113,7 @@ def test_a_connect_that_failed_can_be_made_again(logbook):
 
 def test_who_has_waited_too_long_finds_it_connected():
     """gen.with_timeout() cancels nothing, so the attempt goes on."""
+
     async def main():
         with scripted() as cluster:
             client = Producer(cluster.addresses, **TIMES)
@@ -147,6 +149,7 @@ def test_a_client_that_connects_before_its_loop_runs(cluster):
 
 def test_in_a_forked_child_it_is_closed_without_a_word(cluster):
     """What is the parent's stays as it is."""
+
     async def main():
         async with Producer(cluster.brokers, linger_ms=300, **TIMES) as producer:
             sent = producer.produce("events", 1)
@@ -170,7 +173,8 @@ def test_in_a_forked_child_it_is_closed_without_a_word(cluster):
 
 @of_each_kind
 def test_on_another_loop_it_says_so_and_gives_its_sockets_back(cluster, make):
-    client, before = make(cluster.brokers), open_files()
+    client = make(cluster.brokers)
+    before = open_files()
 
     async def first():
         await client.connect()
@@ -191,7 +195,9 @@ def test_on_another_loop_it_says_so_and_gives_its_sockets_back(cluster, make):
 
 @of_each_kind
 def test_in_another_thread_it_is_closed_where_it_lives(cluster, make):
-    client, ready, end = make(cluster.brokers), threading.Event(), []
+    client = make(cluster.brokers)
+    ready = threading.Event()
+    end = []
 
     def live():
         async def main():

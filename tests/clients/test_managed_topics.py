@@ -1,4 +1,5 @@
 """ManagedConsumer on scripted brokers: where it begins, and topics that are refused, deleted or made again."""
+
 import time
 
 import pytest
@@ -42,7 +43,8 @@ def test_a_topic_that_is_refused_fails_in_time_and_alone(error, kind):
         cluster.topic_errors = {"bad": error}
         began = time.time()
         consumer = yield member_of(cluster, topics=["bad", "t"])
-        good, bad = Bearing(consumer, "t"), Bearing(consumer, "bad")
+        good = Bearing(consumer, "t")
+        bad = Bearing(consumer, "bad")
         yield until(lambda: bad.told, 5)
         assert time.time() - began < 5 and len(cluster.seen("metadata")) <= 1 + 3
         assert type(bad.told[0]) is kind and bad.told[0].code == error and "bad" in str(bad.told[0])
@@ -69,7 +71,8 @@ def test_a_topic_is_deleted_while_others_flow_and_then_made_again(logbook):
         append(cluster, 0, 8, 9, topic="u")
         kept, gone = [
             Bearing(consumer, topic)
-            for consumer in [(yield member_of(cluster, topics=["t", "u"]))] for topic in ("t", "u")
+            for consumer in [(yield member_of(cluster, topics=["t", "u"]))]
+            for topic in ("t", "u")
         ]
         yield until(lambda: len(kept.values) == 5 and len(gone.values) == 2 and len(cluster.group("g").offsets) == 3)
         cluster.delete("u")

@@ -1,4 +1,5 @@
 """ManagedConsumer on scripted brokers: commits of partitions that the coordinator doesn't know, yet or any more."""
+
 import pytest
 from tornado import gen
 

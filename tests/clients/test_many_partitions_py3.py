@@ -1,4 +1,5 @@
 """A consumer's work grows linearly with the number of its partitions."""
+
 import asyncio
 import cProfile
 import os
@@ -18,7 +19,8 @@ async def read_all(partitions):
         for partition in range(partitions):
             cluster.append("t", partition, batch([b"1"]))
         patient = dict.fromkeys(("api_timeout_ms", "request_timeout_ms", "session_timeout_ms"), 60000)
-        consumer, seen = await member_of(cluster, **patient), set()
+        consumer = await member_of(cluster, **patient)
+        seen = set()
         while len(seen) < partitions:
             seen.update(record.partition for record in await consumer.consume_records(max_records=10))
         await consumer.close()

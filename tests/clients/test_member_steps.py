@@ -1,4 +1,5 @@
 """The steps that a group member's subclass overrides, offsets loaded by a callback, and idle members."""
+
 import pytest
 from tornado import autoreload, gen
 from tornado.concurrent import Future
@@ -62,7 +63,7 @@ def test_assigned_offset_combines_with_committed_offsets(member, order):
             yield Managed.determine_offsets(self, topic, start)
 
     with scripted_group(1) as cluster:
-        cluster.group("g").offsets["t", 1] = (1, u"")
+        cluster.group("g").offsets["t", 1] = (1, "")
         consumer = yield member(cluster, {"determine_offsets": determine_offsets}, auto_offset_reset="latest")
         assert (yield drained(Bearing(consumer, "t"), 2)) == [3, 5]
 
@@ -98,7 +99,8 @@ def test_hung_determine_offsets_does_not_delay_a_rebalance(member):
 
 @on_loop()
 def test_offset_loaded_before_a_reassignment_is_not_used_after_it(member):
-    loaded, calls = Future(), []
+    loaded = Future()
+    calls = []
 
     @gen.coroutine
     def determine_offsets(self, topic, start=None):
@@ -123,9 +125,11 @@ def test_running_partitions_are_not_rewound(member):
     def determine_offsets(self, topic, start=None):
         self.offsets[topic] = dict.fromkeys(self.allocation[topic], 0)
 
-    options = {} if clients.GROUP_OPTIONS["group_protocol"] == "consumer" else {
-        "membership_protocol": kiel.CooperativeStickyProtocol
-    }  # fmt: skip
+    options = (
+        {}
+        if clients.GROUP_OPTIONS["group_protocol"] == "consumer"
+        else {"membership_protocol": kiel.CooperativeStickyProtocol}
+    )
     with scripted_group(1) as cluster:
         other = Bearing((yield member(cluster, **options)), "t")
         app = Bearing((yield member(cluster, {"determine_offsets": determine_offsets}, **options)), "t")
@@ -172,9 +176,11 @@ def test_callback_cannot_move_a_running_partition(member):
     def load(consumer, old, new):
         return dict.fromkeys(new, 0)
 
-    options = {} if clients.GROUP_OPTIONS["group_protocol"] == "consumer" else {
-        "membership_protocol": kiel.CooperativeStickyProtocol
-    }  # fmt: skip
+    options = (
+        {}
+        if clients.GROUP_OPTIONS["group_protocol"] == "consumer"
+        else {"membership_protocol": kiel.CooperativeStickyProtocol}
+    )
     with scripted_group(1) as cluster:
         app = Bearing((yield member(cluster, post_rebalance_callback=load, **options)), "t")
         yield until(lambda: len(app.values) == 5)
@@ -202,7 +208,8 @@ def test_automatic_commits_go_through_the_override(member):
 
 @on_loop()
 def test_override_stores_only_acknowledged_offsets_and_is_retried(member, logbook):
-    stored, failures = {}, [IOError("down")]
+    stored = {}
+    failures = [IOError("down")]
 
     @gen.coroutine
     def commit_offsets(self):
@@ -347,7 +354,7 @@ def test_original_style_handler_sees_the_group_error_for_each_partition(member):
         return codes[-1] == errors.offsets_load_in_progress
 
     with scripted_group(1) as cluster:
-        cluster.group("g").offsets["t", 0] = (2, u"")
+        cluster.group("g").offsets["t", 0] = (2, "")
         cluster.brokers[0].on("offset_fetch", [Error(errors.offsets_load_in_progress)])
         consumer = yield member(cluster, {"handle_offset_fetch_response": handle_offset_fetch_response})
         assert (yield drained(Bearing(consumer, "t"), 3)) == [3, 4, 5]
@@ -361,7 +368,8 @@ def test_ignored_customizations_are_logged_once(member, logbook):
         values = []
         while len(values) < 5:
             values += yield consumer.consume("t", kiel.SingleConsumer.END)
-            consumer.group_name, consumer.coordinator_id = "other", 9
+            consumer.group_name = "other"
+            consumer.coordinator_id = 9
             consumer.topics_to_commit.add("t")
         yield consumer.close()
     for name in "allocation", "deserialize_messages", "`start`", "group_name", "coordinator_id", "topics_to_commit":
@@ -418,7 +426,7 @@ def test_member_leaves_before_autoreload(member):
 @on_loop()
 def test_offset_reset_is_logged_and_committed(member, reset, position, skipped, autocommit, logbook):
     with scripted_group(1) as cluster:
-        cluster.group("g").offsets.update({("t", 0): (1, u""), ("t", 1): (2, u"")})
+        cluster.group("g").offsets.update({("t", 0): (1, ""), ("t", 1): (2, "")})
         cluster.log("t", 0).start = 2
         consumer = yield member(cluster, auto_offset_reset=reset, autocommit=autocommit)
         yield until(lambda: consumer.offsets["t"].get(0) == position)

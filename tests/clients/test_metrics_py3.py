@@ -1,4 +1,5 @@
 """metrics(): what clients have counted is what has happened."""
+
 import asyncio
 import json
 from unittest.mock import ANY
@@ -110,7 +111,9 @@ def test_what_members_count_adds_up_over_a_rebalance(kiel_cluster, logbook):
                 return
 
     async def scene():
-        found, one, other = [], member(brokers), member(brokers)
+        found = []
+        one = member(brokers)
+        other = member(brokers)
         async with kiel.Producer(brokers) as producer:
             await one.connect()
             reading = [asyncio.ensure_future(read(one, found))]
@@ -168,7 +171,8 @@ def test_handlers_are_timed_by_their_errors(kiel_cluster, logbook):
 def test_a_handler_of_many_records_is_timed_once(kiel_cluster, logbook):
     for topic in "orders", "bills":
         kiel_cluster.create_topic(topic, 1)
-    brokers, runs = kiel_cluster.brokers, []
+    brokers = kiel_cluster.brokers
+    runs = []
 
     async def handle(records):
         runs.append({record.topic for record in records})
@@ -253,7 +257,8 @@ def test_what_was_counted_can_be_read_after_the_loop(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
 
     async def scene():
-        producer, consumer = kiel.Producer(kiel_cluster.brokers), kiel.SingleConsumer(kiel_cluster.brokers, **QUICK)
+        producer = kiel.Producer(kiel_cluster.brokers)
+        consumer = kiel.SingleConsumer(kiel_cluster.brokers, **QUICK)
         async with producer, consumer:
             await producer.produce("orders", 1)
             assert await consumer.consume("orders", start=consumer.BEGINNING) == [1]

@@ -1,4 +1,5 @@
 """What is committed stays, though no records come: on brokers that would forget it under the consumer that has it."""
+
 import pytest
 from tornado import gen
 
@@ -9,8 +10,9 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.waiting import until
 
-T0, T1 = ("t", 0), ("t", 1)
-OTHERS = {T0: (3, u"by another"), T1: (2, u"")}
+T0 = ("t", 0)
+T1 = ("t", 1)
+OTHERS = {T0: (3, "by another"), T1: (2, "")}
 
 
 def left(cluster, group=GROUP, epoch=-1):
@@ -26,9 +28,13 @@ def left(cluster, group=GROUP, epoch=-1):
 def test_a_member_that_kafka_does_not_know_of(zookeeper, autocommit):
     with scripted_group(brokers=1) as cluster:
         kept = left(cluster, "refreshed-%s" % autocommit, epoch=0)
-        app = Bearing((yield grouped_member_of(
-            cluster, zookeeper, "refreshed-%s" % autocommit, offset_refresh_ms=1000, autocommit=autocommit
-        )))
+        app = Bearing(
+            (
+                yield grouped_member_of(
+                    cluster, zookeeper, "refreshed-%s" % autocommit, offset_refresh_ms=1000, autocommit=autocommit
+                )
+            )
+        )
         yield until(lambda: len(kept.commits) >= 4)
         assert all({T0: 3, T1: 2}[place] == offset for each in kept.commits for place, offset in each.items())
         assert kept.offsets == OTHERS and kept.epochs == {T0: 0, T1: 0}
@@ -44,7 +50,7 @@ def test_a_member_before_kafka_2_1():
         yield until(lambda: len(cluster.group("g").commits) >= 3, 4)
         second = cluster.seen("offset_commit")[-1]
         assert second.time - first.time > 0.45 and committed(cluster) == {0: 3, 1: 2}
-        assert {text for _, text in cluster.group("g").offsets.values()} == {u"committed by %s" % app.consumer.name}
+        assert {text for _, text in cluster.group("g").offsets.values()} == {"committed by %s" % app.consumer.name}
         yield app.stop()
 
 
@@ -61,17 +67,17 @@ def test_since_then_kafka_keeps_the_offsets_of_its_members():
 @on_loop()
 def test_what_is_only_acknowledged_is_not_committed():
     with scripted_group(brokers=1, versions=scripted.KAFKA_2_0) as cluster:
-        cluster.group("g").offsets[T0] = (1, u"by another")
+        cluster.group("g").offsets[T0] = (1, "by another")
         consumer = yield member_of(cluster, offset_refresh_ms=1000, autocommit=False)
         count = 0
         while count < 4:
             values = yield consumer.consume("t")
             count += len(values)
-        yield consumer.commit_offsets({"t": {1: 1}}, u"by hand")
+        yield consumer.commit_offsets({"t": {1: 1}}, "by hand")
         consumer.acknowledge()
         commits = cluster.group("g").commits
         yield until(lambda: {T0: 1} in commits and {T1: 1} in commits[1:] or {T0: 1, T1: 1} in commits, 4)
-        assert cluster.group("g").offsets == {T0: (1, u"by another"), T1: (1, u"by hand")}
+        assert cluster.group("g").offsets == {T0: (1, "by another"), T1: (1, "by hand")}
         assert consumer.acknowledged == {"t": {0: 3, 1: 2}}
         yield consumer.close()
 
@@ -81,12 +87,12 @@ def test_what_somebody_has_reset_stays_so():
     with scripted_group(brokers=1, versions=scripted.KAFKA_2_0) as cluster:
         app = Bearing((yield member_of(cluster, offset_refresh_ms=1000)))
         yield until(lambda: committed(cluster) == {0: 3, 1: 2})
-        cluster.group("g").offsets[T0] = (0, u"reset")
+        cluster.group("g").offsets[T0] = (0, "reset")
         del cluster.group("g").offsets[T1]
         seen = len(cluster.seen("offset_fetch"))
         yield until(lambda: len(cluster.seen("offset_fetch")) > seen, 4)
         yield gen.sleep(0.3)
-        assert cluster.group("g").offsets == {T0: (0, u"reset")}
+        assert cluster.group("g").offsets == {T0: (0, "reset")}
         yield app.stop()
 
 

@@ -1,4 +1,5 @@
 """The arguments and extension points that kiel 0.9 documents."""
+
 import uuid
 
 import pytest
@@ -25,10 +26,17 @@ def one_topic(partitions=1):
     return cluster
 
 
-@pytest.mark.parametrize("key, stored, passed", [
-    (0, b"0", 0), (-7, b"-7", -7), (2**70, b"1180591620717411303424", 2**70),
-    (uuid.UUID(ID), ID.encode("ascii"), uuid.UUID(ID)), (u"\xe9", b"\xc3\xa9", b"\xc3\xa9"), (None, None, None),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "key, stored, passed",
+    [
+        (0, b"0", 0),
+        (-7, b"-7", -7),
+        (2**70, b"1180591620717411303424", 2**70),
+        (uuid.UUID(ID), ID.encode("ascii"), uuid.UUID(ID)),
+        (six.u("\xe9"), b"\xc3\xa9", b"\xc3\xa9"),
+        (None, None, None),
+    ],
+)
 @on_loop()
 def test_stored_key_and_partitioner_argument(key, stored, passed):
     seen = []

@@ -1,4 +1,5 @@
 """Producer callbacks are synchronous: an awaitable result fails its record."""
+
 import asyncio
 import concurrent.futures
 
@@ -10,9 +11,10 @@ from tests.support.transactional import producer_of, scripted
 
 
 @pytest.mark.parametrize(
-    "awaitable", [lambda: asyncio.sleep(0), asyncio.Future, concurrent.futures.Future],
+    "awaitable",
+    [lambda: asyncio.sleep(0), asyncio.Future, concurrent.futures.Future],
     ids=["coroutine", "asyncio", "executor"],
-)  # fmt: skip
+)
 @pytest.mark.parametrize("name", ["serializer", "key_maker", "partitioner", "key"])
 @on_asyncio
 async def test_awaitable_result_is_refused(name, awaitable, logbook):

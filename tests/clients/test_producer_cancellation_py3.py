@@ -1,4 +1,5 @@
 """Cancelling a producer call or a transaction at any event-loop iteration loses, duplicates and leaks nothing."""
+
 import asyncio
 import contextlib
 import itertools
@@ -19,6 +20,7 @@ WAYS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.versi
 
 async def interrupt(way, iterations, call):
     """Cancel ``await call()`` after so many iterations; return whether it had finished by then."""
+
     async def plain():
         await call()
 
@@ -37,7 +39,8 @@ async def interrupt(way, iterations, call):
         else:
             await call()
 
-    timeouts, task = [], asyncio.ensure_future(run())
+    timeouts = []
+    task = asyncio.ensure_future(run())
     for _ in range(iterations):
         await asyncio.sleep(0)
     is_finished = task.done()
@@ -65,7 +68,8 @@ async def test_cancelled_call_sends_accepted_records(name, way):
         return getattr(producer, name)("t", (value() for _ in range(3)) if name == "produce_many" else value())
 
     with scripted() as cluster:
-        producer, accepted = await connected(cluster, transactional_id=None), []
+        producer = await connected(cluster, transactional_id=None)
+        accepted = []
         for iterations in itertools.count():
             if await interrupt(way, iterations, call):
                 break
@@ -97,7 +101,8 @@ async def test_cancelled_transactions_process_each_record_once(style, way):
 
     with scripted() as cluster:
         values = [b"%d" % n for n in range(100)]
-        consumer, producer = await with_input(cluster, *values), await connected(cluster)
+        consumer = await with_input(cluster, *values)
+        producer = await connected(cluster)
         consumer.max_wait_time = 10  # each rewind waits for the fetch in flight
         for iterations in range(45):
             await until(lambda: consumer._fetcher.has_buffered("in") or not iterations)
@@ -140,7 +145,8 @@ async def test_cancelled_block_does_not_wait_for_coordinator():
             await asyncio.Future()
 
     with scripted() as cluster:
-        consumer, response = await with_input(cluster, b"a", b"b"), asyncio.Future()
+        consumer = await with_input(cluster, b"a", b"b")
+        response = asyncio.Future()
         producer = await connected(cluster, request_timeout_ms=60000)
         cluster.brokers[0].on("end_txn", [response])
         with pytest.raises(asyncio.CancelledError):

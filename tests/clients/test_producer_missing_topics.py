@@ -1,4 +1,5 @@
 """A missing topic affects no other topic, and its records wait for their whole delivery timeout."""
+
 import itertools
 
 import pytest
@@ -12,8 +13,10 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Error, ScriptedCluster
 from tests.support.waiting import failure, until
 
-BUFFER, VALUE = 20000, b"x" * 700
-UNKNOWN_TOPIC_OR_PARTITION, NOT_ENOUGH_REPLICAS = 3, 19
+BUFFER = 20000
+VALUE = b"x" * 700
+UNKNOWN_TOPIC_OR_PARTITION = 3
+NOT_ENOUGH_REPLICAS = 19
 
 
 def cluster_with(*names):
@@ -227,7 +230,8 @@ def test_no_record_fails_before_its_delivery_timeout(fault, key, linger_ms, logb
             cluster.move("t", 0, None)
         elif fault == "not enough replicas":
             cluster.brokers[0].on("produce", Error(NOT_ENOUGH_REPLICAS))
-        topic, waits = "missing" if fault == "missing topic" else "t", []
+        topic = "missing" if fault == "missing topic" else "t"
+        waits = []
         for _ in range(40):
             waits.append(seconds_until_failure(lambda: producer.produce(topic, VALUE, key=key)))
             yield gen.sleep(0.15)

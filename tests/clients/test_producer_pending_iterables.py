@@ -1,4 +1,5 @@
 """How flush(), close() and later records treat a produce_many() that is still reading."""
+
 import itertools
 
 import pytest
@@ -80,7 +81,7 @@ def test_closing_producer_rejects_new_collection():
 @on_loop()
 def test_close_aborts_transaction_without_reading_collection():
     with scripted() as cluster:
-        producer = yield small_producer(cluster, u"id")
+        producer = yield small_producer(cluster, "id")
         transaction = yield begun(producer)
         transaction.produce_many("t", VALUES)
         yield producer.flush()

@@ -1,4 +1,5 @@
 """Records without a key, where some brokers are slow or hang: the others take them."""
+
 import collections
 
 import pytest
@@ -113,10 +114,13 @@ def test_a_broker_that_is_back_gets_records_though_none_waited_for_it(logbook):
         yield producer.close()
 
 
-@pytest.mark.parametrize("options, seconds", [
-    (dict(), (0.15, 0.15, 0.15)),
-    (dict(partitioner_availability_timeout_ms=0), (0.15, 0, 0)),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "options, seconds",
+    [
+        (dict(), (0.15, 0.15, 0.15)),
+        (dict(partitioner_availability_timeout_ms=0), (0.15, 0, 0)),
+    ],
+)
 @on_loop(timeout=10)
 def test_where_all_are_slow_or_none_is_left_out_all_are_used(options, seconds):
     with three_brokers() as cluster:

@@ -1,4 +1,5 @@
 """A producer whose topics are deleted, and made again with other partitions, while it is in use."""
+
 import pytest
 from tornado import gen
 
@@ -22,7 +23,8 @@ def connected(cluster, **options):
 
 def with_topics(*names):
     cluster = ScriptedCluster()
-    cluster.topics, cluster.auto_create = {name: {0: 1} for name in names}, 1
+    cluster.topics = {name: {0: 1} for name in names}
+    cluster.auto_create = 1
     return cluster
 
 

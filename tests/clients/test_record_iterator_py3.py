@@ -1,4 +1,5 @@
 """``async for`` deserializes ahead, but positions, acknowledgements and commits follow the delivered records."""
+
 import asyncio
 import contextlib
 
@@ -43,7 +44,8 @@ async def take(iterator, count):
 
 @async_test
 async def test_most_records_need_no_call(monkeypatch):
-    calls, start = [], consume_call.ConsumeCall.start
+    calls = []
+    start = consume_call.ConsumeCall.start
     monkeypatch.setattr(consume_call.ConsumeCall, "start", lambda *args: calls.append(start(*args)))
     async with iterating(COUNT - 50):
         assert len(calls) < COUNT // 20
@@ -86,12 +88,15 @@ async def test_consume_continues_without_deserializing_again():
         assert seen == list(range(len(seen)))
 
 
-@pytest.mark.parametrize("change, following", [
-    (lambda consumer: consumer.seek("t", 0, 7), 7),
-    (lambda consumer: consumer.give_back(), 99),
-    (lambda consumer: consumer.acknowledge(), 100),
-    (lambda consumer: setattr(consumer, "deserializer", bytes), b"100"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "change, following",
+    [
+        (lambda consumer: consumer.seek("t", 0, 7), 7),
+        (lambda consumer: consumer.give_back(), 99),
+        (lambda consumer: consumer.acknowledge(), 100),
+        (lambda consumer: setattr(consumer, "deserializer", bytes), b"100"),
+    ],
+)
 @async_test
 async def test_change_in_the_loop_body_applies_to_the_next_record(change, following):
     async with iterating(100) as (_, consumer, iterator):
@@ -153,7 +158,8 @@ async def test_iterator_without_a_topic_reads_all_topics_in_order():
         cluster.topics = {"t": {0: 1}, "u": {0: 1}}
         for topic in "tu":
             append(cluster, 0, *range(300), topic=topic)
-        consumer, found = await member_of(cluster, topics=["t", "u"]), {"t": [], "u": []}
+        consumer = await member_of(cluster, topics=["t", "u"])
+        found = {"t": [], "u": []}
         async for record in consumer.records():
             found[record.topic].append(record.value)
             if sum(map(len, found.values())) == 600:

@@ -1,4 +1,5 @@
 """Validation of SingleConsumer's arguments."""
+
 import pytest
 
 from kiel import ConfigurationError, SingleConsumer

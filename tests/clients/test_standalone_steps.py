@@ -1,4 +1,5 @@
 """The steps and attributes through which a subclass steers a consumer without a group."""
+
 import copy
 import json
 import pickle
@@ -26,7 +27,8 @@ class Store(object):
     """Offsets by (topic, partition). Each load first raises the next of ``errors``."""
 
     def __init__(self, offsets=(), errors=()):
-        self.offsets, self.errors = dict(offsets), list(errors)
+        self.offsets = dict(offsets)
+        self.errors = list(errors)
 
     @gen.coroutine
     def load(self, topic, partition):
@@ -239,12 +241,15 @@ def test_position_set_before_the_first_call_overrides_start(how):
         yield consumer.close()
 
 
-@pytest.mark.parametrize("change, replacement", [
-    (lambda consumer: consumer.offsets["t"].update({0: 0}), "seek()"),
-    (lambda consumer: consumer.offsets.clear(), "seek()"),
-    (lambda consumer: consumer.synced_offsets.discard("t"), "determine_offsets()"),
-    (lambda consumer: consumer.allocation["t"].remove(0), "pause()"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "change, replacement",
+    [
+        (lambda consumer: consumer.offsets["t"].update({0: 0}), "seek()"),
+        (lambda consumer: consumer.offsets.clear(), "seek()"),
+        (lambda consumer: consumer.synced_offsets.discard("t"), "determine_offsets()"),
+        (lambda consumer: consumer.allocation["t"].remove(0), "pause()"),
+    ],
+)
 @on_loop()
 def test_change_without_effect_is_logged_once(change, replacement, logbook):
     with scripted_group(1) as cluster:

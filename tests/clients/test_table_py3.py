@@ -1,4 +1,5 @@
 """kiel.Table on the embedded cluster."""
+
 import asyncio
 
 import pytest
@@ -106,7 +107,9 @@ def test_catch_up_with_all_records_deleted(cluster):
 @pytest.mark.parametrize("count", [1, 3000])
 def test_recreated_topic_replaces_the_contents_in_one_step(cluster, count):
     async def main():
-        changes, states, new = [], set(), {str(number): number for number in range(count)}
+        changes = []
+        states = set()
+        new = {str(number): number for number in range(count)}
 
         def deserializer(data):
             if table.health()["loaded"]:

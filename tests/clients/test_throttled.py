@@ -1,4 +1,5 @@
 """A producer whose connection is throttled for longer than a request may take (KIP-219)."""
+
 import time
 
 from tornado import gen

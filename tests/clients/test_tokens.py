@@ -1,4 +1,5 @@
 """OAUTHBEARER: a token that a broker refuses is followed by the next one, unless it is clear that none helps."""
+
 import pytest
 from tornado import gen
 
@@ -19,7 +20,8 @@ class Guard(object):
     """Has a broker want tokens, and refuse the next so many of them."""
 
     def __init__(self, broker):
-        self.refusals, self.status = 0, "invalid_token"
+        self.refusals = 0
+        self.status = "invalid_token"
         broker.topics = {"t": {0: 1}}
         broker.on("sasl_handshake", lambda call: SaslHandshakeResponse(mechanisms=["OAUTHBEARER"]))
         broker.on("sasl_authenticate", self.answer)
@@ -33,6 +35,7 @@ class Guard(object):
 
 def provider(given):
     """Gives "token1", "token2" and so on, and keeps them in `given`."""
+
     def token():
         given.append("token%d" % (len(given) + 1))
         return given[-1]
@@ -43,11 +46,13 @@ def provider(given):
 @on_loop()
 def test_records_wait_for_the_next_token(logbook):
     with ScriptedBroker() as broker:
-        guard, given = Guard(broker), []
+        guard = Guard(broker)
+        given = []
         producer = Producer(broker.address, sasl=OAuthBearer(provider(given)))
         yield producer.connect()
         yield producer.produce("t", 0)
-        guard.refusals, before = 3, len(given)
+        guard.refusals = 3
+        before = len(given)
         broker.disconnect()
         yield [producer.produce("t", number) for number in range(20)]
         assert guard.refusals == 0 and len(given) == len(set(given)) >= before + 4
@@ -67,7 +72,8 @@ def test_a_consumer_goes_on_with_the_next_token(logbook):
         guard.refusals = 2
         broker.disconnect()
         broker.cluster.put_messages("t", 0, [b"2"])
-        found, end = [], clock.now() + 10
+        found = []
+        end = clock.now() + 10
         while not found and clock.now() < end:
             found = yield consumer.consume("t")
         assert found == [2]
@@ -82,7 +88,8 @@ def test_records_fail_at_once_where_no_token_helps(logbook):
         producer = Producer(broker.address, sasl=OAuthBearer(lambda: "token"))
         yield producer.connect()
         yield producer.produce("t", 0)
-        guard.refusals, guard.status = 1000, "insufficient_scope"
+        guard.refusals = 1000
+        guard.status = "insufficient_scope"
         broker.disconnect()
         yield until(lambda: producer.cluster.connected(1) is None)
         began = clock.now()

@@ -2,6 +2,7 @@
 
 A broker that has just started, or is cut off, is behind with what it knows. What it says moves no position.
 """
+
 import re
 import time
 

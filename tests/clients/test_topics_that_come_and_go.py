@@ -1,4 +1,5 @@
 """Members with a regular expression keep nothing of topics that are gone, however many there were."""
+
 import re
 
 import pytest
@@ -25,8 +26,10 @@ class Reader(object):
     """An application that asks for each topic that there is, by name, or for any."""
 
     def __init__(self, consumer, by_name):
-        self.consumer, self.by_name = consumer, by_name
-        self.values, self._running = [], True
+        self.consumer = consumer
+        self.by_name = by_name
+        self.values = []
+        self._running = True
         self.ended = self._run()
 
     @gen.coroutine
@@ -81,11 +84,14 @@ def grown(cluster, consumers, by_name):
         names = ["come-%d-%d" % (turn, number) for number in range(MANY)]
         sizes.append((yield come_and_go(cluster, readers, names)))
     yield [reader.stop() for reader in readers]
-    raise gen.Return({
-        where: (first[where], last[where])
-        for first, last in zip(sizes[0], sizes[-1]) for where in last
-        if last[where] - first[where] > MANY // 2
-    })
+    raise gen.Return(
+        {
+            where: (first[where], last[where])
+            for first, last in zip(sizes[0], sizes[-1])
+            for where in last
+            if last[where] - first[where] > MANY // 2
+        }
+    )
 
 
 @pytest.fixture(autouse=True)

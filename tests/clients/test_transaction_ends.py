@@ -1,4 +1,5 @@
 """How transactions end where something goes wrong: in time, for certain, and with nothing left behind."""
+
 import pytest
 from tornado import gen
 
@@ -12,6 +13,7 @@ from tests.support.waiting import failure, until
 
 def lost_after(broker):
     """An answer that doesn't come though the broker has done what was asked."""
+
     def answer(call):
         broker.usual(call)
         return HangUp()
@@ -58,7 +60,8 @@ def test_a_record_that_fails_makes_commit_fail_also_where_nobody_looks_at_it(bad
 def test_a_record_that_fails_gives_a_consumer_its_records_again(logbook):
     with scripted() as cluster:
         consumer, producer = yield [with_input(cluster, b"a"), connected(cluster)]
-        transaction, again = (yield begun(producer, consumer)), []
+        transaction = yield begun(producer, consumer)
+        again = []
         assert (yield consumer.consume("in")) == [b"a"]
         producer.produce("t", Unserializable())
         error = yield failure(transaction.commit())
@@ -67,7 +70,7 @@ def test_a_record_that_fails_gives_a_consumer_its_records_again(logbook):
         while not again:
             again = yield consumer.consume("in")
         yield transaction.commit()
-        assert again == [b"a"] and cluster.transactional(u"id").ended == [("committed", [], {("in", 0): 1})]
+        assert again == [b"a"] and cluster.transactional("id").ended == [("committed", [], {("in", 0): 1})]
         logbook.expect("cannot be sent")
         yield consumer.close()
         yield closed(producer, cluster)
@@ -81,7 +84,8 @@ def test_aborted_produce_many_does_not_join_next_transaction(protocol):
             yield b"x"
 
     with scripted(protocol) as cluster:
-        producer, is_over = (yield connected(cluster)), []
+        producer = yield connected(cluster)
+        is_over = []
         transaction = yield begun(producer)
         reading = producer.produce_many("t", endless())
         yield until(lambda: cluster.log("t").batches)
@@ -156,7 +160,8 @@ def test_abort_of_one_that_waits_to_begin_leaves_the_producer_to_the_next_one():
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
         cluster.brokers[0].on("end_txn", [Late(0.1)])
-        committing, given_up = transaction.commit(), producer.transaction()
+        committing = transaction.commit()
+        given_up = producer.transaction()
         beginning = given_up.begin()
         yield given_up.abort()
         yield sent(producer, b"y")
@@ -190,12 +195,16 @@ def test_abort_of_one_that_begins_leaves_the_producer_to_the_next_one(logbook):
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("answer, kind, state", [
-    (Late(0.05), exc.UsageError, "committed"),
-    (Late(0.05, Error(120)), None, "aborted"),  # TRANSACTION_ABORTABLE
-    (Never(), exc.UncertainError, None),
-    (Late(0.05, Error(90)), exc.FencedError, None),  # PRODUCER_FENCED
-], ids=["committed", "aborted", "in doubt", "fenced"])  # fmt: skip
+@pytest.mark.parametrize(
+    "answer, kind, state",
+    [
+        (Late(0.05), exc.UsageError, "committed"),
+        (Late(0.05, Error(120)), None, "aborted"),  # TRANSACTION_ABORTABLE
+        (Never(), exc.UncertainError, None),
+        (Late(0.05, Error(90)), exc.FencedError, None),  # PRODUCER_FENCED
+    ],
+    ids=["committed", "aborted", "in doubt", "fenced"],
+)
 @on_loop(timeout=10)
 def test_abort_waits_for_a_commit_and_says_if_it_may_have_been_made(answer, kind, state, protocol):
     with scripted(protocol) as cluster:

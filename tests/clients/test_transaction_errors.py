@@ -1,4 +1,5 @@
 """What follows from each error that a broker may have for a transaction."""
+
 import pytest
 from tornado import gen
 
@@ -12,24 +13,43 @@ from tests.support.waiting import failure, until
 
 # What follows: it is tried again, where the coordinator was or where it is by then, or nothing of it counts, or the
 # producer is over.
-AGAIN, LOOKED_UP, ABORTED, OVER, IN_DOUBT = "again", "looked up", "aborted", "over", "in doubt"
+AGAIN = "again"
+LOOKED_UP = "looked up"
+ABORTED = "aborted"
+OVER = "over"
+IN_DOUBT = "in doubt"
 
 OF_ALL = {
-    "COORDINATOR_LOAD_IN_PROGRESS": AGAIN, "CONCURRENT_TRANSACTIONS": AGAIN, "REQUEST_TIMED_OUT": AGAIN,
-    "COORDINATOR_NOT_AVAILABLE": LOOKED_UP, "NOT_COORDINATOR": LOOKED_UP,
-    "PRODUCER_FENCED": OVER, "INVALID_PRODUCER_EPOCH": OVER,
-    "TRANSACTION_ABORTABLE": ABORTED, "INVALID_TXN_STATE": ABORTED, "INVALID_PRODUCER_ID_MAPPING": ABORTED,
-    "UNKNOWN_PRODUCER_ID": ABORTED, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": ABORTED, "INVALID_REQUEST": ABORTED,
+    "COORDINATOR_LOAD_IN_PROGRESS": AGAIN,
+    "CONCURRENT_TRANSACTIONS": AGAIN,
+    "REQUEST_TIMED_OUT": AGAIN,
+    "COORDINATOR_NOT_AVAILABLE": LOOKED_UP,
+    "NOT_COORDINATOR": LOOKED_UP,
+    "PRODUCER_FENCED": OVER,
+    "INVALID_PRODUCER_EPOCH": OVER,
+    "TRANSACTION_ABORTABLE": ABORTED,
+    "INVALID_TXN_STATE": ABORTED,
+    "INVALID_PRODUCER_ID_MAPPING": ABORTED,
+    "UNKNOWN_PRODUCER_ID": ABORTED,
+    "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": ABORTED,
+    "INVALID_REQUEST": ABORTED,
     "UNKNOWN_SERVER_ERROR": ABORTED,
-}  # fmt: skip
+}
 OF_PARTITIONS = {
-    "TOPIC_AUTHORIZATION_FAILED": ABORTED, "UNKNOWN_TOPIC_OR_PARTITION": AGAIN, "OPERATION_NOT_ATTEMPTED": ABORTED,
-}  # fmt: skip
+    "TOPIC_AUTHORIZATION_FAILED": ABORTED,
+    "UNKNOWN_TOPIC_OR_PARTITION": AGAIN,
+    "OPERATION_NOT_ATTEMPTED": ABORTED,
+}
 OF_OFFSETS = {
-    "GROUP_AUTHORIZATION_FAILED": ABORTED, "TOPIC_AUTHORIZATION_FAILED": ABORTED, "UNKNOWN_TOPIC_OR_PARTITION": AGAIN,
-    "UNSUPPORTED_FOR_MESSAGE_FORMAT": ABORTED, "OFFSET_METADATA_TOO_LARGE": ABORTED, "ILLEGAL_GENERATION": ABORTED,
-    "UNKNOWN_MEMBER_ID": ABORTED, "FENCED_INSTANCE_ID": ABORTED,
-}  # fmt: skip
+    "GROUP_AUTHORIZATION_FAILED": ABORTED,
+    "TOPIC_AUTHORIZATION_FAILED": ABORTED,
+    "UNKNOWN_TOPIC_OR_PARTITION": AGAIN,
+    "UNSUPPORTED_FOR_MESSAGE_FORMAT": ABORTED,
+    "OFFSET_METADATA_TOO_LARGE": ABORTED,
+    "ILLEGAL_GENERATION": ABORTED,
+    "UNKNOWN_MEMBER_ID": ABORTED,
+    "FENCED_INSTANCE_ID": ABORTED,
+}
 
 
 # After these it isn't certain that a commit wasn't made.
@@ -81,10 +101,13 @@ def test_an_error_for_a_new_epoch(name, follows):
         yield producer.close()
 
 
-@pytest.mark.parametrize("name, kind", [
-    ("CLUSTER_AUTHORIZATION_FAILED", exc.AuthorizationError),
-    ("INVALID_TRANSACTION_TIMEOUT", exc.ConfigurationError),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "name, kind",
+    [
+        ("CLUSTER_AUTHORIZATION_FAILED", exc.AuthorizationError),
+        ("INVALID_TRANSACTION_TIMEOUT", exc.ConfigurationError),
+    ],
+)
 @on_loop(timeout=10)
 def test_an_error_for_the_first_epoch_alone(name, kind):
     with scripted() as cluster:
@@ -96,14 +119,17 @@ def test_an_error_for_the_first_epoch_alone(name, kind):
         yield producer.close()
 
 
-@pytest.mark.parametrize("name, follows", [
-    ("COORDINATOR_NOT_AVAILABLE", AGAIN),
-    ("COORDINATOR_LOAD_IN_PROGRESS", AGAIN),
-    ("TRANSACTIONAL_ID_AUTHORIZATION_FAILED", ABORTED),
-    ("INVALID_REQUEST", ABORTED),
-    ("TRANSACTION_ABORTABLE", ABORTED),
-    ("UNKNOWN_SERVER_ERROR", ABORTED),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "name, follows",
+    [
+        ("COORDINATOR_NOT_AVAILABLE", AGAIN),
+        ("COORDINATOR_LOAD_IN_PROGRESS", AGAIN),
+        ("TRANSACTIONAL_ID_AUTHORIZATION_FAILED", ABORTED),
+        ("INVALID_REQUEST", ABORTED),
+        ("TRANSACTION_ABORTABLE", ABORTED),
+        ("UNKNOWN_SERVER_ERROR", ABORTED),
+    ],
+)
 @on_loop(timeout=10)
 def test_an_error_for_who_the_coordinator_is(name, follows):
     with scripted() as cluster:
@@ -168,16 +194,29 @@ def test_the_partition_that_is_at_fault_is_named(logbook):
 
 
 OF_RECORDS = {
-    "NOT_LEADER_OR_FOLLOWER": AGAIN, "NOT_ENOUGH_REPLICAS": AGAIN, "CONCURRENT_TRANSACTIONS": AGAIN,
-    "COORDINATOR_LOAD_IN_PROGRESS": AGAIN, "NOT_COORDINATOR": AGAIN, "COORDINATOR_NOT_AVAILABLE": AGAIN,
+    "NOT_LEADER_OR_FOLLOWER": AGAIN,
+    "NOT_ENOUGH_REPLICAS": AGAIN,
+    "CONCURRENT_TRANSACTIONS": AGAIN,
+    "COORDINATOR_LOAD_IN_PROGRESS": AGAIN,
+    "NOT_COORDINATOR": AGAIN,
+    "COORDINATOR_NOT_AVAILABLE": AGAIN,
     "UNKNOWN_PRODUCER_ID": AGAIN,
     # (Whether the producer is over, the coordinator says.)
-    "INVALID_PRODUCER_EPOCH": ABORTED, "PRODUCER_FENCED": ABORTED, "INVALID_PRODUCER_ID_MAPPING": ABORTED,
-    "OUT_OF_ORDER_SEQUENCE_NUMBER": ABORTED, "INVALID_TXN_STATE": ABORTED, "TRANSACTION_ABORTABLE": ABORTED,
-    "TOPIC_AUTHORIZATION_FAILED": ABORTED, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": ABORTED,
-    "CLUSTER_AUTHORIZATION_FAILED": ABORTED, "MESSAGE_TOO_LARGE": ABORTED, "INVALID_RECORD": ABORTED,
-    "INVALID_TIMESTAMP": ABORTED, "UNSUPPORTED_FOR_MESSAGE_FORMAT": ABORTED, "UNKNOWN_SERVER_ERROR": ABORTED,
-}  # fmt: skip
+    "INVALID_PRODUCER_EPOCH": ABORTED,
+    "PRODUCER_FENCED": ABORTED,
+    "INVALID_PRODUCER_ID_MAPPING": ABORTED,
+    "OUT_OF_ORDER_SEQUENCE_NUMBER": ABORTED,
+    "INVALID_TXN_STATE": ABORTED,
+    "TRANSACTION_ABORTABLE": ABORTED,
+    "TOPIC_AUTHORIZATION_FAILED": ABORTED,
+    "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": ABORTED,
+    "CLUSTER_AUTHORIZATION_FAILED": ABORTED,
+    "MESSAGE_TOO_LARGE": ABORTED,
+    "INVALID_RECORD": ABORTED,
+    "INVALID_TIMESTAMP": ABORTED,
+    "UNSUPPORTED_FOR_MESSAGE_FORMAT": ABORTED,
+    "UNKNOWN_SERVER_ERROR": ABORTED,
+}
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
@@ -243,13 +282,14 @@ def check_offsets(cluster, api, name, follows):
         # (The consumer is over, too.)
         assert (yield failure(consumer.consume("in"))).name == name
     elif follows == ABORTED:
-        transaction, again = (yield begun(producer, consumer)), []
+        transaction = yield begun(producer, consumer)
+        again = []
         while not again:
             again = yield consumer.consume("in")
         assert again == [b"a", b"b"]
         yield transaction.commit()
     if follows != OVER and name != "FENCED_INSTANCE_ID":
-        assert cluster.transactional(u"id").ended[-1] == ("committed", [], {("in", 0): 2})
+        assert cluster.transactional("id").ended[-1] == ("committed", [], {("in", 0): 2})
     yield [consumer.close(), producer.close()]
 
 

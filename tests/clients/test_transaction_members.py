@@ -1,4 +1,5 @@
 """Offsets that a transaction couldn't commit at once, and what has become of it or of the member since."""
+
 import pytest
 
 from kiel import Producer

@@ -1,4 +1,5 @@
 """What an application does wrong with transactions says so at once."""
+
 import pytest
 
 from kiel import Producer, exc
@@ -17,17 +18,20 @@ def refusal(call, *arguments):
     return caught.value
 
 
-@pytest.mark.parametrize("settings, words", [
-    (dict(required_acks=1), 'required_acks "all"'),
-    (dict(required_acks=0), 'required_acks "all"'),
-    (dict(enable_idempotence=False), "enable_idempotence=False"),
-    (dict(transactional_id=u""), "must not be empty"),
-    (dict(transactional_id=5), "transactional_id"),
-    (dict(transaction_timeout_ms=0), "transaction_timeout_ms"),
-    (dict(transaction_timeout_ms="1 s"), "transaction_timeout_ms"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "settings, words",
+    [
+        (dict(required_acks=1), 'required_acks "all"'),
+        (dict(required_acks=0), 'required_acks "all"'),
+        (dict(enable_idempotence=False), "enable_idempotence=False"),
+        (dict(transactional_id=""), "must not be empty"),
+        (dict(transactional_id=5), "transactional_id"),
+        (dict(transaction_timeout_ms=0), "transaction_timeout_ms"),
+        (dict(transaction_timeout_ms="1 s"), "transaction_timeout_ms"),
+    ],
+)
 def test_a_setting_that_cannot_be_right_is_named(settings, words):
-    error = refusal(lambda: Producer("localhost:9092", **dict({"transactional_id": u"id"}, **settings)))
+    error = refusal(lambda: Producer("localhost:9092", **dict({"transactional_id": "id"}, **settings)))
     assert isinstance(error, exc.ConfigurationError) and words in str(error)
 
 
@@ -87,7 +91,8 @@ def test_one_transaction_is_open_at_a_time():
 def test_of_two_that_begin_at_once_one_is_refused():
     with scripted() as cluster:
         producer = yield connected(cluster)
-        first, second = producer.transaction(), producer.transaction()
+        first = producer.transaction()
+        second = producer.transaction()
         beginning = first.begin()
         assert isinstance((yield failure(second.begin())), exc.UsageError)
         yield beginning
@@ -103,7 +108,9 @@ def test_of_two_that_wait_for_the_same_end_one_is_refused(end):
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
         cluster.brokers[0].on("end_txn", [Late(0.05)])
-        ending, (first, second) = getattr(transaction, end)(), (producer.transaction(), producer.transaction())
+        ending = getattr(transaction, end)()
+        first = producer.transaction()
+        second = producer.transaction()
         beginning = first.begin()
         error = yield failure(second.begin())
         assert isinstance(error, exc.UsageError) and "one at a time" in str(error)
@@ -178,9 +185,10 @@ def test_a_consumer_without_a_group_takes_part_in_no_transaction():
         consumer, producer = yield [consumer_of(cluster), connected(cluster)]
         transaction = yield begun(producer)
         for error in (
-            refusal(producer.transaction, consumer), refusal(producer.transaction, "t"),
+            refusal(producer.transaction, consumer),
+            refusal(producer.transaction, "t"),
             (yield failure(transaction.send_offsets(consumer))),
-        ):  # fmt: skip
+        ):
             assert isinstance(error, exc.ConfigurationError) and "in a group" in str(error)
         yield transaction.commit()
         yield [consumer.close(), producer.close()]
@@ -190,9 +198,12 @@ def test_a_consumer_without_a_group_takes_part_in_no_transaction():
 def test_a_consumer_takes_part_in_one_transaction_at_a_time():
     with scripted() as cluster:
         consumer, first, second = yield [
-            with_input(cluster, b"a"), connected(cluster), connected(cluster, transactional_id=u"other"),
-        ]  # fmt: skip
-        transaction, other = (yield begun(first, consumer)), second.transaction(consumer)
+            with_input(cluster, b"a"),
+            connected(cluster),
+            connected(cluster, transactional_id="other"),
+        ]
+        transaction = yield begun(first, consumer)
+        other = second.transaction(consumer)
         error = yield failure(other.begin())
         assert isinstance(error, exc.UsageError) and "another transaction" in str(error)
         yield transaction.commit()
@@ -200,9 +211,16 @@ def test_a_consumer_takes_part_in_one_transaction_at_a_time():
         yield [consumer.close(), first.close(), second.close()]
 
 
-@pytest.mark.parametrize("offsets, metadata", [
-    ({"in": 5}, None), ({"in": {0: -1}}, None), ({"in": {"0": 1}}, None), ({5: {0: 1}}, None), (None, 5),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "offsets, metadata",
+    [
+        ({"in": 5}, None),
+        ({"in": {0: -1}}, None),
+        ({"in": {"0": 1}}, None),
+        ({5: {0: 1}}, None),
+        (None, 5),
+    ],
+)
 @on_loop(timeout=10)
 def test_offsets_that_cannot_be_right_end_nothing(offsets, metadata):
     with scripted() as cluster:

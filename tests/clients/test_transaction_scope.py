@@ -1,4 +1,5 @@
 """A transaction commits all of its own records and batches, and no others."""
+
 import pytest
 from tornado import gen
 from tornado.concurrent import Future
@@ -13,7 +14,8 @@ from tests.support.scripted import Error
 from tests.support.transactional import ID, begun, connected, ended, scripted, sent
 from tests.support.waiting import failure, until
 
-INVALID_PRODUCER_ID_MAPPING, TRANSACTION_ABORTABLE = 49, 120
+INVALID_PRODUCER_ID_MAPPING = 49
+TRANSACTION_ABORTABLE = 120
 
 
 def with_two_topics(cluster):
@@ -32,7 +34,8 @@ def committed_offsets(cluster):
 @on_loop()
 def test_commit_waits_for_produce_many(is_bound):
     with scripted() as cluster:
-        producer, values = (yield connected(cluster, buffer_bytes=4096, linger_ms=60000)), [b"x" * 100] * 200
+        producer = yield connected(cluster, buffer_bytes=4096, linger_ms=60000)
+        values = [b"x" * 100] * 200
         transaction = yield begun(producer)
         count = (transaction if is_bound else producer).produce_many("t", values)
         yield transaction.commit()
@@ -75,7 +78,8 @@ def test_bound_calls_never_join_next_transaction(end):
 def test_batch_fetched_during_failed_commit_is_not_committed(way):
     with scripted() as cluster:
         consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
-        first, response = (yield begun(producer, consumer)), Future()
+        first = yield begun(producer, consumer)
+        response = Future()
         yield one_by_one(consumer, 1)
         cluster.brokers[0].on("end_txn", [response])
         committing = futures.keep_quiet(first.commit())
@@ -118,7 +122,8 @@ def test_topics_argument_limits_commit_and_rewind():
 @on_loop()
 def test_expired_id_after_lost_response_is_not_reported_as_abort(is_same_call):
     with scripted() as cluster:
-        consumer, broker = (yield with_input(cluster, b"a")), cluster.brokers[0]
+        consumer = yield with_input(cluster, b"a")
+        broker = cluster.brokers[0]
         if is_same_call:
             producer = yield connected(cluster)
             transaction = yield begun(producer, consumer)

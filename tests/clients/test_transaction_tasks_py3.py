@@ -1,4 +1,5 @@
 """Several tasks share a transactional producer or a consumer."""
+
 import asyncio
 import contextlib
 
@@ -29,7 +30,9 @@ async def test_task_of_aborted_block_can_only_use_its_own_transactions(call, mes
             producer.produce("t", b"block")
 
     with scripted() as cluster:
-        opened, tried, finished = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        opened = asyncio.Event()
+        tried = asyncio.Event()
+        finished = asyncio.Event()
         async with producer_of(cluster) as producer:
             with contextlib.suppress(KeyError):
                 async with producer.transaction():
@@ -55,7 +58,8 @@ async def test_only_outside_task_is_warned_and_only_once(logbook):
 
     with scripted() as cluster:
         async with producer_of(cluster) as producer, producer_of(cluster, transactional_id="other") as other:
-            opened, task = asyncio.Event(), asyncio.ensure_future(outsider())
+            opened = asyncio.Event()
+            task = asyncio.ensure_future(outsider())
             async with producer.transaction(), other.transaction():
                 await asyncio.ensure_future(send())
                 assert logbook.lines() == []
@@ -82,8 +86,10 @@ async def test_task_per_topic_commits_and_rewinds_only_its_batch(aborted, commit
         await (asyncio.ensure_future(handle(topic)) if in_child_task else handle(topic))
 
     with scripted() as cluster:
-        consumer, producer = await with_two_topics(cluster), await connected(cluster)
-        lock, ready = asyncio.Lock(), {topic: asyncio.Event() for topic in "ab"}
+        consumer = await with_two_topics(cluster)
+        producer = await connected(cluster)
+        lock = asyncio.Lock()
+        ready = {topic: asyncio.Event() for topic in "ab"}
         await asyncio.gather(work("a"), work("b"))
         assert [offsets for offsets in committed_offsets(cluster)[0].items() if offsets[1]] == [((committed, 0), 1)]
         assert (consumer.position(aborted, 0), consumer.position(committed, 0)) == (0, 1)
@@ -103,7 +109,9 @@ async def test_one_transaction_commits_batches_of_several_topics(way, logbook):
         await queue.join()
 
     with scripted() as cluster:
-        consumer, producer, queue = await with_two_topics(cluster), await connected(cluster), asyncio.Queue()
+        consumer = await with_two_topics(cluster)
+        producer = await connected(cluster)
+        queue = asyncio.Queue()
         if way == "reader task":
             task = asyncio.ensure_future(reader())
             await queue.get()
@@ -130,7 +138,8 @@ async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
         assert (yield consumer.consume("b", max_records=1)) == [0]
 
     with scripted() as cluster:
-        consumer, producer = await with_two_topics(cluster), await connected(cluster)
+        consumer = await with_two_topics(cluster)
+        producer = await connected(cluster)
         await other()
         async with producer.transaction(consumer):
             await consumer.consume("a", max_records=1)

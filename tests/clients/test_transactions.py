@@ -1,4 +1,5 @@
 """What goes to brokers from the begin of a transaction to its end."""
+
 import pytest
 from tornado import gen
 
@@ -26,17 +27,21 @@ def test_a_transaction_of_records_is_told_to_the_coordinator_partition_by_partit
         yield producer.produce("t", b"more", partition=0)
         yield transaction.commit()
         assert apis(cluster) == [
-            ("group_coordinator", 6), ("init_producer_id", 5), ("add_partitions_to_txn", 3), ("produce", 11),
-            ("produce", 11), ("end_txn", 4),
-        ]  # fmt: skip
+            ("group_coordinator", 6),
+            ("init_producer_id", 5),
+            ("add_partitions_to_txn", 3),
+            ("produce", 11),
+            ("produce", 11),
+            ("end_txn", 4),
+        ]
         names = "init_producer_id", "add_partitions_to_txn", "end_txn"
         (asked,), (added,), (end,) = [[call.body for call in cluster.seen(name)] for name in names]
-        known = cluster.transactional(u"id")
-        assert (asked.transactional_id, asked.transaction_timeout_ms, asked.producer_id) == (u"id", 12345, -1)
+        known = cluster.transactional("id")
+        assert (asked.transactional_id, asked.transaction_timeout_ms, asked.producer_id) == ("id", 12345, -1)
         assert [(topic.name, topic.partitions) for topic in added.v3_and_below_topics] == [("t", [0, 1])]
         assert (added.v3_and_below_producer_id, added.v3_and_below_producer_epoch) == (known.producer_id, 0)
-        assert (end.transactional_id, end.producer_id, end.producer_epoch) == (u"id", known.producer_id, 0)
-        assert end.committed and {call.body.transactional_id for call in cluster.seen("produce")} == {u"id"}
+        assert (end.transactional_id, end.producer_id, end.producer_epoch) == ("id", known.producer_id, 0)
+        assert end.committed and {call.body.transactional_id for call in cluster.seen("produce")} == {"id"}
         ((state, values),) = ended(cluster)
         assert state == "committed" and sorted(values) == [b"0", b"1", b"2", b"3", b"more"]
         yield producer.close()
@@ -49,10 +54,14 @@ def test_with_kip_890_records_are_all_that_a_transaction_takes_and_each_has_its_
         yield sent(producer, b"a", b"b")
         yield sent(producer, b"c")
         assert apis(cluster) == [
-            ("group_coordinator", 6), ("init_producer_id", 5), ("produce", 12), ("end_txn", 5), ("produce", 12),
+            ("group_coordinator", 6),
+            ("init_producer_id", 5),
+            ("produce", 12),
             ("end_txn", 5),
-        ]  # fmt: skip
-        producer_id = cluster.transactional(u"id").producer_id
+            ("produce", 12),
+            ("end_txn", 5),
+        ]
+        producer_id = cluster.transactional("id").producer_id
         assert numbers_in(cluster.log("t")) == [(producer_id, 0, 0, 2), (producer_id, 1, 0, 1)]
         assert ended(cluster) == [("committed", [b"a", b"b"]), ("committed", [b"c"])]
         yield producer.close()
@@ -69,10 +78,13 @@ def test_without_kip_890_transactions_share_an_epoch_and_its_numbers(versions):
         yield producer.produce("t", b"no")
         yield transaction.abort()
         yield sent(producer, b"d")
-        producer_id = cluster.transactional(u"id").producer_id
+        producer_id = cluster.transactional("id").producer_id
         assert numbers_in(cluster.log("t")) == [
-            (producer_id, 0, 0, 2), (producer_id, 0, 2, 1), (producer_id, 0, 3, 1), (producer_id, 0, 4, 1),
-        ]  # fmt: skip
+            (producer_id, 0, 0, 2),
+            (producer_id, 0, 2, 1),
+            (producer_id, 0, 3, 1),
+            (producer_id, 0, 4, 1),
+        ]
         assert [state for state, _ in ended(cluster)] == ["committed", "committed", "aborted", "committed"]
         assert len(cluster.seen("init_producer_id")) == 1 and len(cluster.seen("add_partitions_to_txn")) == 4
         yield producer.close()
@@ -119,7 +131,7 @@ def test_the_coordinator_is_told_of_a_partition_once_whatever_comes_meanwhile():
                 futures.append(producer.produce("t", b"x"))
                 yield gen.moment
             yield transaction.commit()
-        assert len(cluster.seen("add_partitions_to_txn")) == 3 and cluster.transactional(u"id").state == "committed"
+        assert len(cluster.seen("add_partitions_to_txn")) == 3 and cluster.transactional("id").state == "committed"
         yield producer.close()
 
 
@@ -203,13 +215,13 @@ def test_what_a_consumer_hands_out_is_committed_with_the_records(protocol):
         values = yield consumer.consume("in")
         yield [producer.produce("t", value.upper()) for value in values]
         yield transaction.commit()
-        assert cluster.transactional(u"id").ended == [("committed", [b"A", b"B"], {("in", 0): 2})]
+        assert cluster.transactional("id").ended == [("committed", [b"A", b"B"], {("in", 0): 2})]
         assert consumer.topics_to_commit == set()
         (call,) = cluster.seen("txn_offset_commit")
-        group = cluster.group(u"g")
+        group = cluster.group("g")
         assert call.version == (5 if protocol == 2 else 4)
         assert (call.body.member_id, call.body.generation_id_or_member_epoch) == (group.leader, group.generation)
-        assert [call.body.group_id for call in cluster.seen("add_offsets_to_txn")] == ([] if protocol == 2 else [u"g"])
+        assert [call.body.group_id for call in cluster.seen("add_offsets_to_txn")] == ([] if protocol == 2 else ["g"])
         assert not cluster.seen("offset_commit")
         yield [consumer.close(), producer.close()]
 
@@ -220,14 +232,15 @@ def test_what_a_consumer_has_handed_out_comes_again_after_an_abort(protocol):
     with scripted(protocol) as cluster:
         consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
         transaction = yield begun(producer, consumer)
-        first, again = (yield consumer.consume("in")), []
+        first = yield consumer.consume("in")
+        again = []
         yield transaction.abort()
         transaction = yield begun(producer, consumer)
         while not again:
             again = yield consumer.consume("in")
         assert first == again == [b"a", b"b"]
         yield transaction.commit()
-        assert cluster.transactional(u"id").ended[-1] == ("committed", [], {("in", 0): 2})
+        assert cluster.transactional("id").ended[-1] == ("committed", [], {("in", 0): 2})
         yield [consumer.close(), producer.close()]
 
 
@@ -253,7 +266,7 @@ def test_all_batches_that_send_offsets_was_for_come_again_after_an_abort(protoco
         assert (yield one_by_one(consumer, 3)) == [b"a", b"b", b"c"]
         yield transaction.send_offsets(consumer)
         yield transaction.commit()
-        assert cluster.transactional(u"id").ended[1:] == [("committed", [], {("in", 0): 3})]
+        assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 3})]
         yield [consumer.close(), producer.close()]
 
 
@@ -276,7 +289,8 @@ def test_they_do_so_as_well_where_another_transaction_was_aborted_in_between():
 def test_what_is_in_hand_and_committed_already_does_not_come_again_after_an_abort(committed, again):
     with scripted() as cluster:
         consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
-        transaction, values = (yield begun(producer)), []
+        transaction = yield begun(producer)
+        values = []
         while not values:
             values = yield consumer.consume("in", max_records=2)
         yield transaction.send_offsets(consumer, {"in": {0: committed}})
@@ -328,7 +342,7 @@ def test_send_offsets_fails_where_an_earlier_batch_is_of_a_partition_that_was_lo
         assert (yield one_by_one(consumer, 1)) == [b"a"]
         yield transaction.send_offsets(consumer)
         yield transaction.commit()
-        assert cluster.transactional(u"id").ended == [("committed", [], {("in", 0): 1})]
+        assert cluster.transactional("id").ended == [("committed", [], {("in", 0): 1})]
         yield [consumer.close(), producer.close()]
 
 
@@ -344,7 +358,7 @@ def test_commit_waits_for_offsets_that_nobody_has_waited_for(protocol):
         yield until(lambda: cluster.seen("txn_offset_commit"))
         yield transaction.commit()
         yield sending
-        assert cluster.transactional(u"id").ended == [("committed", [], {("in", 0): 1})]
+        assert cluster.transactional("id").ended == [("committed", [], {("in", 0): 1})]
         yield [consumer.close(), producer.close()]
 
 
@@ -352,19 +366,21 @@ def test_commit_waits_for_offsets_that_nobody_has_waited_for(protocol):
 @on_loop(timeout=10)
 def test_offsets_wait_until_their_consumer_is_certain_of_its_partitions(protocol):
     """As a member of a group in ZooKeeper isn't that hasn't heard of that for a while."""
+
     def committer():
         asked.append(1)
         if len(asked) < 3:
             raise exc.DeadlineError("it isn't certain")
-        return GroupMetadata(-1, u"", None)
+        return GroupMetadata(-1, "", None)
 
     with scripted(protocol) as cluster:
         cluster.topics["in"] = {0: 1}
-        producer, asked = (yield connected(cluster)), []
+        producer = yield connected(cluster)
+        asked = []
         transaction = yield begun(producer)
-        yield producer._transactor.commit_offsets(u"g", committer, {("in", 0): Committed(5, -1, u"")}, lambda _: False)
+        yield producer._transactor.commit_offsets("g", committer, {("in", 0): Committed(5, -1, "")}, lambda _: False)
         yield transaction.commit()
-        assert cluster.transactional(u"id").ended == [("committed", [], {("in", 0): 5})]
+        assert cluster.transactional("id").ended == [("committed", [], {("in", 0): 5})]
         yield producer.close()
 
 
@@ -381,9 +397,9 @@ def test_before_kafka_2_5_each_partition_takes_a_producer_of_its_own():
         error = yield failure(transaction.send_offsets(consumer, {"in": {0: 2, 1: 5}}))
         assert isinstance(error, exc.UsageError) and "in[0], in[1]" in str(error) and "2.5" in str(error)
         yield transaction.commit()
-        assert cluster.transactional(u"id").ended == [("committed", [], {("in", 0): 1})]
+        assert cluster.transactional("id").ended == [("committed", [], {("in", 0): 1})]
         (call,) = cluster.seen("txn_offset_commit")
-        assert call.version == 2 and call.body.member_id == u""
+        assert call.version == 2 and call.body.member_id == ""
         yield [consumer.close(), producer.close()]
 
 
@@ -439,7 +455,7 @@ def test_a_topic_that_was_not_used_for_long_costs_no_epoch(is_open):
             transaction = yield begun(producer)
         yield producer.produce("t", b"c")
         yield transaction.commit()
-        producer_id = cluster.transactional(u"id").producer_id
+        producer_id = cluster.transactional("id").producer_id
         assert numbers_in(cluster.log("t")) == [(producer_id, 0, 0, 2), (producer_id, 0, 2, 1)]
         assert len(cluster.seen("init_producer_id")) == 1
         assert b"".join(value for _, values in ended(cluster) for value in values) == b"abc"

@@ -1,4 +1,5 @@
 """What becomes of a transaction, and of its consumer's records, where nobody hears whether it is committed."""
+
 import pytest
 from tornado import gen
 from tornado.concurrent import Future
@@ -28,7 +29,8 @@ def in_doubt(cluster, answer, consumer=None):
 @gen.coroutine
 def consumed_by_another(cluster, consumer):
     """What the consumer gives next, in a transaction of another producer."""
-    other, values = (yield connected(cluster)), []
+    other = yield connected(cluster)
+    values = []
     transaction = yield begun(other, consumer)
     cluster.put_messages("in", 0, [b"b"])
     while not values:
@@ -52,7 +54,7 @@ def test_close_finds_out_what_has_become_of_it(is_done, protocol):
         yield producer.close()
         assert ended(cluster) == [("committed", [b"x"])]
         assert (yield consumed_by_another(cluster, consumer)) == [b"b"]
-        assert cluster.transactional(u"id").ended[1:] == [("committed", [], {("in", 0): 2})]
+        assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 2})]
         yield consumer.close()
 
 
@@ -72,7 +74,7 @@ def test_records_come_again_if_it_turns_out_that_it_was_not_committed(is_done, a
         cluster.brokers[0].on("end_txn", None)
         assert (yield consumed_by_another(cluster, consumer)) == again
         assert ended(cluster)[0] == ("committed" if is_done else "aborted", [b"x"])
-        assert cluster.transactional(u"id").ended[1:] == [("committed", [], {("in", 0): 2})]
+        assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 2})]
         yield consumer.close()
 
 
@@ -80,7 +82,8 @@ def test_records_come_again_if_it_turns_out_that_it_was_not_committed(is_done, a
 @on_loop(timeout=10)
 def test_who_is_fenced_after_the_commit_was_made_does_not_have_its_records_again(protocol):
     with scripted(protocol) as cluster:
-        (consumer, producer), asked_again = (yield [with_input(cluster, b"a"), connected(cluster)]), Future()
+        (consumer, producer) = yield [with_input(cluster, b"a"), connected(cluster)]
+        asked_again = Future()
         transaction = yield begun(producer, consumer)
         assert (yield consumer.consume("in")) == [b"a"]
         yield producer.produce("t", b"x")

@@ -1,4 +1,5 @@
 """Transactions with async with, and calls of them that are cancelled."""
+
 import asyncio
 
 import pytest
@@ -13,6 +14,7 @@ from tests.support.waiting import until
 
 def on_asyncio(test):
     """Run a native coroutine, and see that it leaves no task behind."""
+
     async def run(*args, **kwargs):
         await asyncio.wait_for(test(*args, **kwargs), 10)
         left = asyncio.all_tasks() - {asyncio.current_task()}
@@ -21,7 +23,8 @@ def on_asyncio(test):
     def begin(*args, **kwargs):
         asyncio.run(run(*args, **kwargs))
 
-    begin.__wrapped__, begin.__name__ = test, test.__name__
+    begin.__wrapped__ = test
+    begin.__name__ = test.__name__
     return begin
 
 
@@ -53,8 +56,11 @@ async def test_a_transaction_is_committed_at_its_end_or_aborted_where_something_
                 producer.produce("t", b"once")
                 await transaction.commit()
         assert ended(cluster) == [
-            ("committed", [b"yes"]), ("aborted", [b"no"]), ("aborted", [b"neither"]), ("committed", [b"once"]),
-        ]  # fmt: skip
+            ("committed", [b"yes"]),
+            ("aborted", [b"no"]),
+            ("aborted", [b"neither"]),
+            ("committed", [b"once"]),
+        ]
 
 
 @on_asyncio
@@ -203,7 +209,8 @@ async def test_a_block_that_is_cancelled_while_it_is_committed_ends_as_cancelled
             await asyncio.sleep(60)
 
     with scripted() as cluster:
-        producer, committing = await connected(cluster), []
+        producer = await connected(cluster)
+        committing = []
         cluster.brokers[0].on("end_txn", [Late(0.1)])
         working = asyncio.ensure_future(work())
         await until(lambda: committing)
@@ -266,7 +273,8 @@ async def test_requests_that_take_turns_go_on_after_some_that_have_timed_out(log
             await producer.produce("t", value)
 
     with scripted(1) as cluster:
-        producer, lock = await connected(cluster), asyncio.Lock()
+        producer = await connected(cluster)
+        lock = asyncio.Lock()
         # (One record fails, and its transaction takes a while to end.)
         cluster.brokers[0].on("produce", [Error(-1)])
         cluster.brokers[0].on("end_txn", [Late(0.3)])

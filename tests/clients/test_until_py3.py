@@ -1,4 +1,5 @@
 """end_offsets() and records(until=)."""
+
 import asyncio
 
 import pytest
@@ -8,7 +9,8 @@ from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch, empty
 from tests.support.transactional import scripted
 
-BEGINNING, END = kiel.SingleConsumer.BEGINNING, kiel.SingleConsumer.END
+BEGINNING = kiel.SingleConsumer.BEGINNING
+END = kiel.SingleConsumer.END
 
 # A loop that ends only when a call times out would exceed the limit of run().
 PATIENT = {"max_wait_time": 200000}

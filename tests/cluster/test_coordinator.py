@@ -1,4 +1,5 @@
 """Finding a group's coordinator: one broker's word isn't final."""
+
 from tornado import gen
 
 from kiel import clock
@@ -56,7 +57,8 @@ def test_what_is_looked_for_is_told_to_the_broker_and_in_the_error():
     with ScriptedCluster(brokers=1) as cluster:
         cluster.brokers[0].on("group_coordinator", [Error(COORDINATOR_NOT_AVAILABLE), Error(COORDINATOR_NOT_AVAILABLE)])
         client = yield member(cluster)
-        of_group, of_transaction = (yield client.find()), (yield client.find(TRANSACTION))
+        of_group = yield client.find()
+        of_transaction = yield client.find(TRANSACTION)
         assert "group g:" in str(of_group) and "transactional id g:" in str(of_transaction)
         assert [call.body.key_type for call in cluster.seen("group_coordinator")] == [GROUP, TRANSACTION]
         yield client.close()
@@ -68,7 +70,8 @@ def test_a_broker_that_names_the_coordinator_of_before_is_followed_by_another():
         lagging = cluster.brokers[0]
 
         def answer_of_before(call):
-            now, cluster.coordinator = cluster.coordinator, 2
+            now = cluster.coordinator
+            cluster.coordinator = 2
             try:
                 return lagging.usual(call)
             finally:

@@ -1,10 +1,12 @@
 """What is missing in metadata is gone only if it stays so."""
+
 from kiel import clock
 from kiel.cluster.deletion_tracker import GONE_SECONDS, DeletionTracker
 
 
 def test_what_is_gone_was_missing_for_a_while_and_in_a_later_answer_too(monkeypatch):
-    absences, now = DeletionTracker(), 100.0
+    absences = DeletionTracker()
+    now = 100.0
 
     def lasting(seconds, missing, answers):
         monkeypatch.setattr(clock, "now", lambda: now + seconds)

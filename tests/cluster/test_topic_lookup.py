@@ -1,4 +1,5 @@
 """Cluster.topic() requests only the topics that callers wait for."""
+
 from kiel import clock
 from kiel.cluster import REFRESHES_PER_SECOND
 from kiel.exc import KielError, UnknownTopicError

@@ -1,4 +1,5 @@
 """Which metadata of topics is believed: what a broker that lags tells changes nothing, and a topic made again does."""
+
 import pytest
 
 from kiel.cluster import topic_metadata as believing
@@ -7,9 +8,14 @@ from kiel.protocol.metadata import MetadataResponsePartition, MetadataResponseTo
 from kiel.protocol.primitives import NO_UUID
 from kiel.protocol.produce import LeaderIdAndEpoch
 
-OLD, NEW = b"o" * 16, b"n" * 16
-LATEST, WITHOUT_IDS, WITHOUT_EPOCHS = 13, 9, 8
-UNKNOWN_TOPIC, INVALID_REPLICATION_FACTOR, NOT_ALLOWED = 3, 38, 29
+OLD = b"o" * 16
+NEW = b"n" * 16
+LATEST = 13
+WITHOUT_IDS = 9
+WITHOUT_EPOCHS = 8
+UNKNOWN_TOPIC = 3
+INVALID_REPLICATION_FACTOR = 38
+NOT_ALLOWED = 29
 
 
 def told(leaders, topic_id=OLD, code=0):
@@ -95,7 +101,8 @@ def test_without_ids_two_brokers_have_to_tell_that_epochs_begin_anew(is_alone):
 
 
 def test_without_ids_a_word_that_is_contradicted_counts_no_more():
-    old, new = told([(2, 0)], NO_UUID), told([(1, 5)], NO_UUID)
+    old = told([(2, 0)], NO_UUID)
+    new = told([(1, 5)], NO_UUID)
     assert leaders(after((new, "a"), (old, "b"), (new, "a"), (old, "c"), version=WITHOUT_IDS)) == [(1, 5)]
 
 

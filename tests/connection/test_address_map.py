@@ -1,4 +1,5 @@
 """Connections to advertised addresses that are reachable only through a tunnel."""
+
 import pytest
 
 import kiel

@@ -1,4 +1,5 @@
 """A name with several addresses: what is dead, silent or hangs up is followed by the next one."""
+
 import contextlib
 import socket
 import time
@@ -22,7 +23,8 @@ from tests.support.scripted import HangUp, Never, ScriptedBroker
 from tests.support.waiting import failure, until
 
 SETTINGS = connection.Settings("kiel", "1.0", request_timeout=2.0, connect_timeout=2.0)
-NAME, OTHER = "broker.test", "127.0.0.2"
+NAME = "broker.test"
+OTHER = "127.0.0.2"
 
 
 class Peer(tcpserver.TCPServer):
@@ -30,7 +32,8 @@ class Peer(tcpserver.TCPServer):
 
     def __init__(self, port, hangs_up, host=OTHER):
         super(Peer, self).__init__()
-        self.hangs_up, self.streams = hangs_up, []
+        self.hangs_up = hangs_up
+        self.streams = []
         self.add_sockets(netutil.bind_sockets(port, host))
 
     def handle_stream(self, stream, address):
@@ -67,7 +70,8 @@ def connect(broker, settings=SETTINGS):
 
 @on_loop()
 def test_close_ends_a_tcp_connect_in_progress(monkeypatch):
-    streams, alive = [], set()
+    streams = []
+    alive = set()
     monkeypatch.setattr(BrokerStream, "connect", lambda self, _: streams.append(self) or Future())
     opening = failure(attempts.connect(OTHER, 9092, SETTINGS, alive))
     yield until(lambda: streams)

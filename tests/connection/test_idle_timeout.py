@@ -1,4 +1,5 @@
 """Connections that nothing uses: probed by the system, and closed before somebody on the way forgets them."""
+
 import socket
 
 import pytest

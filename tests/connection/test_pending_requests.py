@@ -1,4 +1,5 @@
 """Throttling (KIP-219): a broker that reads nothing for a while isn't late, and nothing is written twice for it."""
+
 import time
 
 from tornado import gen
@@ -49,7 +50,8 @@ def test_after_the_throttle_a_request_has_its_time_out_again():
         broker.throttle_ms = 500
         broker.on("metadata", [None, Never()])
         began = time.time()
-        first, second = opened.send(ask()), opened.send(ask())
+        first = opened.send(ask())
+        second = opened.send(ask())
         yield first
         error = yield failure(second)
         assert isinstance(error, RequestTimeoutError) and 0.9 < time.time() - began < 3
@@ -62,7 +64,8 @@ def test_what_could_not_be_sent_in_time_fails_alone():
         opened = yield connected(broker)
         broker.throttle_ms = 1500
         broker.on("metadata", [None, Late(1.5)])
-        first, second = opened.send(ask()), opened.send(ask())
+        first = opened.send(ask())
+        second = opened.send(ask())
         yield first
         error = yield failure(opened.send(ask()))
         assert isinstance(error, RequestTimeoutError) and "throttling" in str(error)
@@ -77,7 +80,7 @@ def test_a_throttle_without_an_end_is_not_believed():
     requests = pending_requests.PendingRequests(IOLoop.current(), None, None)
     now = clock.now()
     requests.add(1, pending_requests.PendingRequest(Future(), now + 1, ask(), 9))
-    requests.throttle(2.0 ** 31)
+    requests.throttle(2.0**31)
     limit = now + pending_requests.MAX_THROTTLE_SECONDS
     assert limit <= requests.held_until < limit + 5
     assert requests.sent[1].deadline == now + 1 + pending_requests.MAX_THROTTLE_SECONDS

@@ -1,4 +1,5 @@
 """Broker traffic passes through Tornado's IOStream, complete and in order."""
+
 import contextlib
 import os
 import select
@@ -37,7 +38,9 @@ class Pair(object):
             listener.listen(1)
             self.stream = BrokerStream(socket.create_connection(listener.getsockname()))
             self.peer = iostream.IOStream(listener.accept()[0])
-        self.received, self.errors, self._buffer = [], [], bytearray(100)
+        self.received = []
+        self.errors = []
+        self._buffer = bytearray(100)
 
     def __enter__(self):
         return self
@@ -92,7 +95,8 @@ def test_produced_and_fetched_bytes_pass_through_iostream(use_tls, size, authori
 
     for name in traffic:
         record(name)
-    value, options = LARGE[:size], {"ca_certs": authority.path} if use_tls else None
+    value = LARGE[:size]
+    options = {"ca_certs": authority.path} if use_tls else None
     broker = ScriptedBroker(host="localhost")
     broker.topics = {"t": {0: 1}}
     broker.ssl_context = server_context(authority.issue("server"), None) if use_tls else None

@@ -1,4 +1,5 @@
 """The garbage collector is paused only within a slice of a large batch."""
+
 import gc
 import os
 
@@ -13,7 +14,8 @@ from tests.support.loop import on_loop
 @pytest.mark.parametrize("count", [5, 300])
 @on_loop()
 def test_collector_is_restored_after_each_slice(is_enabled, count):
-    now, between = [0.0], []
+    now = [0.0]
+    between = []
 
     def deserializer(_):
         now[0] += 0.0001

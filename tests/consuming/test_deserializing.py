@@ -1,4 +1,5 @@
 """Which deserializer errors count as an outage."""
+
 import errno
 import subprocess
 import sys

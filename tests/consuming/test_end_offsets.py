@@ -1,4 +1,5 @@
 """How far behind a consumer is: the number as it is now, or None."""
+
 import pytest
 from tornado import gen
 

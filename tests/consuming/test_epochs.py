@@ -1,4 +1,5 @@
 """Which epoch goes with an offset that is committed: a model of what was handed out, and a few cases by name."""
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -7,7 +8,8 @@ from kiel.consuming.epochs import MAX_RUNS, UNKNOWN, Epochs
 
 def passed(*steps):
     """(Epochs, position) after going from 0 on, by (number of records, their epoch)."""
-    epochs, position = Epochs(), 0
+    epochs = Epochs()
+    position = 0
     epochs.move(None, 0, UNKNOWN)
     for count, epoch in steps:
         if epoch != epochs.last:
@@ -59,13 +61,18 @@ def test_reading_the_same_again_and_again_pushes_nothing_out():
 @given(st.lists(st.tuples(st.booleans(), st.integers(1, 9)), max_size=MAX_RUNS))
 def test_whatever_is_read_and_read_again_has_its_own_epoch(steps):
     """The log has another epoch every three records."""
-    epochs, position, most, read_last, runs = Epochs(), 0, 0, (), 0
+    epochs = Epochs()
+    position = 0
+    most = 0
+    read_last = ()
+    runs = 0
     epochs.move(None, 0, UNKNOWN)
     for is_back, count in steps:
         if is_back:
             to = max(0, position - count)
             epochs.move(position, to)
-            position, runs = to, runs + 1
+            position = to
+            runs = runs + 1
             continue
         read_last = range(position + 1, position + count + 1)
         for _ in range(count):

@@ -1,4 +1,5 @@
 """One table of deserializer failures, applied to every way of consuming."""
+
 import asyncio
 
 import pytest
@@ -44,14 +45,22 @@ async def process(consumer, handle):
     await consumer.process(handle, concurrency=1, on_failure="skip")
 
 
-@pytest.mark.parametrize("create, consume", [
-    (group_member, batches), (group_member, iterate), (group_member, process),
-    (share_member, share_batches), (share_member, process),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "create, consume",
+    [
+        (group_member, batches),
+        (group_member, iterate),
+        (group_member, process),
+        (share_member, share_batches),
+        (share_member, process),
+    ],
+)
 @pytest.mark.parametrize("error, kind", FAILURES, ids=[type(error).__name__ for error, _ in FAILURES])
 @async_test
 async def test_only_a_bad_record_is_skipped(kiel_cluster, logbook, create, consume, error, kind):
-    attempts, handled, raised = [], [], []
+    attempts = []
+    handled = []
+    raised = []
 
     def deserializer(raw):
         if raw == b"2" and len(attempts) < 2:

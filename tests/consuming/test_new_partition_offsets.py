@@ -1,4 +1,5 @@
 """Where a partition begins that came up later, by what its broker answers to look-ups of offsets."""
+
 import pytest
 from tornado import gen
 

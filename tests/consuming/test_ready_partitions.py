@@ -1,4 +1,5 @@
 """Whose turn it is to hand something out."""
+
 import pytest
 
 from kiel.consuming.partition import Gate, PartitionReader
@@ -21,8 +22,10 @@ class Asked(frozenset):
 
 
 def test_each_has_its_turn_and_one_turn_does_not_go_through_all():
-    ready, gate = ReadyPartitions(), Gate()
-    gate.withheld = asked = Asked([("t", 3)])
+    ready = ReadyPartitions()
+    gate = Gate()
+    asked = Asked([("t", 3)])
+    gate.withheld = asked
     for partition in range(100):
         reader = PartitionReader("t", partition, gate=gate)
         reader.watcher = ready.look_at

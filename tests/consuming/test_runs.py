@@ -1,4 +1,5 @@
 """The compiled decoder reads runs of batches exactly as the Python decoder reads them one by one."""
+
 import random
 import struct
 
@@ -29,7 +30,8 @@ def random_record(chance, delta, keys):
         encoded(chance.choice([b"", b"trace", b"\xc3\xa4", b"n" * 70])) + encoded(chance.choice(contents))
         for _ in range(chance.choice([0, 0, 1, 3]))
     ]
-    key, value = encoded(chance.choice(keys or contents)), encoded(chance.choice(contents))
+    key = encoded(chance.choice(keys or contents))
+    value = encoded(chance.choice(contents))
     return craft.record(chance.randint(-5, 99999), delta, key, value, varints.encode(len(headers)) + b"".join(headers))
 
 
@@ -40,17 +42,25 @@ def random_batch(chance, offset, epoch):
     attributes = chance.choice([0, 0, APPEND_TIME, TRANSACTIONAL, TRANSACTIONAL, TRANSACTIONAL | CONTROL])
     keys = [struct.pack(">hh", 0, kind) for kind in (ABORT, ABORT, COMMIT, 9)] + [b""] if attributes & CONTROL else None
     deltas = sorted(chance.sample(range(5), chance.choice([0, 1, 1, 1, 3])))
-    last, codec = max(deltas or [0]) + chance.choice([0, 0, 2]), chance.choice([0, 0] + craft.codecs())
+    last = max(deltas or [0]) + chance.choice([0, 0, 2])
+    codec = chance.choice([0, 0] + craft.codecs())
     data = craft.batch(
         compression.compress(codec, b"".join(random_record(chance, delta, keys) for delta in deltas)),
-        base_offset=offset, last_offset_delta=last, count=len(deltas), attributes=attributes | codec,
-        leader_epoch=epoch, producer_id=chance.randint(1, 2), base_timestamp=chance.choice([offset, 2**63 - 1]),
-    )  # fmt: skip
+        base_offset=offset,
+        last_offset_delta=last,
+        count=len(deltas),
+        attributes=attributes | codec,
+        leader_epoch=epoch,
+        producer_id=chance.randint(1, 2),
+        base_timestamp=chance.choice([offset, 2**63 - 1]),
+    )
     return data, offset + last + 1
 
 
 def random_log(chance):
-    batches, offset, epoch = [], 0, 0
+    batches = []
+    offset = 0
+    epoch = 0
     for _ in range(chance.randint(1, 20)):
         epoch += chance.random() < 0.2
         data, offset = random_batch(chance, max(0, offset + chance.choice([0, 0, 0, 7, -1])), epoch)
@@ -128,7 +138,8 @@ def random_bytes(size):
 
 @pytest.mark.parametrize("codec", COMPRESSED)
 def test_known_compression_ratio_admits_larger_batches_to_a_run(codec):
-    reader, value = reader_at(0), random_bytes(20000) + b"x" * 40000
+    reader = reader_at(0)
+    value = random_bytes(20000) + b"x" * 40000
     batches = compressed_log(codec, value)
     fed(reader, batches[0])
     assert taken(reader) == [(0, value)]
@@ -139,7 +150,8 @@ def test_known_compression_ratio_admits_larger_batches_to_a_run(codec):
 @pytest.mark.parametrize("codec", COMPRESSED)
 def test_batches_too_large_for_a_run_are_decompressed_once(codec, monkeypatch):
     monkeypatch.setattr(compression, "decompressor", lambda *_: pytest.fail("a run tried to decompress a batch"))
-    reader, value = reader_at(0), random_bytes(20000) + b"x" * 300000
+    reader = reader_at(0)
+    value = random_bytes(20000) + b"x" * 300000
     fed(reader, b"".join(compressed_log(codec, value)))
     assert taken(reader) == [(offset, value) for offset in range(4)]
 

@@ -1,4 +1,5 @@
 """Repeated warnings are logged once per interval and counted."""
+
 import logging
 
 from kiel.consuming.topic_warnings import INTERVAL_SECONDS, TopicWarnings

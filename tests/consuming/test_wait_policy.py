@@ -1,4 +1,5 @@
 """How long a call waits: `max_wait_time`, and the first one besides until it is known where to read."""
+
 from kiel.consuming import wait_policy
 from kiel.consuming.wait_policy import FETCHES, MAX_READERS_PER_CHECK, POSITIONS, Awaited, WaitPolicy
 
@@ -18,7 +19,8 @@ def test_a_later_call_has_its_time_and_no_more(monkeypatch):
 
 
 def test_the_first_call_has_it_from_when_positions_are_known(monkeypatch):
-    clock, awaited = Clock(monkeypatch), [POSITIONS]
+    clock = Clock(monkeypatch)
+    awaited = [POSITIONS]
     call = WaitPolicy(2000, lambda: awaited[0])
     clock.time += 3
     assert 0 < call.remaining() < 0.1
@@ -29,7 +31,8 @@ def test_the_first_call_has_it_from_when_positions_are_known(monkeypatch):
 
 
 def test_what_was_looked_up_at_once_takes_nothing_off_it(monkeypatch):
-    clock, awaited = Clock(monkeypatch), [FETCHES]
+    clock = Clock(monkeypatch)
+    awaited = [FETCHES]
     call = WaitPolicy(2000, lambda: awaited[0])
     clock.time += 1.5
     call.looked_up()
@@ -42,7 +45,8 @@ def test_what_was_looked_up_at_once_takes_nothing_off_it(monkeypatch):
 
 def test_it_is_not_endless(monkeypatch):
     clock = Clock(monkeypatch)
-    call, waited = WaitPolicy(50, lambda: POSITIONS), 0
+    call = WaitPolicy(50, lambda: POSITIONS)
+    waited = 0
     while call.remaining() > 0:
         clock.time += 0.05
         waited += 0.05
@@ -50,7 +54,8 @@ def test_it_is_not_endless(monkeypatch):
 
 
 def test_a_short_call_waits_for_its_first_fetch(monkeypatch):
-    clock, awaited = Clock(monkeypatch), [FETCHES]
+    clock = Clock(monkeypatch)
+    awaited = [FETCHES]
     call = WaitPolicy(50, lambda: awaited[0])
     clock.time += 0.9
     assert call.remaining() > 0
@@ -66,7 +71,8 @@ class Reader(object):
     """Counts how often it is looked at."""
 
     def __init__(self):
-        self.state, self.looks = POSITIONS, 0
+        self.state = POSITIONS
+        self.looks = 0
 
     @property
     def awaits(self):
@@ -83,16 +89,19 @@ def test_all_readers_are_gone_through_once_and_a_few_at_a_time():
             reader.state = state
     assert awaited() is None
     assert sum(reader.looks for reader in readers) <= 4 * len(readers)
-    awaited, before = Awaited(lambda: readers), sum(reader.looks for reader in readers)
+    awaited = Awaited(lambda: readers)
+    before = sum(reader.looks for reader in readers)
     assert awaited() == POSITIONS
     assert sum(reader.looks for reader in readers) - before == MAX_READERS_PER_CHECK
 
 
 def test_readers_count_from_when_the_share_is_known():
-    reader, share = Reader(), [False]
+    reader = Reader()
+    share = [False]
     awaited = Awaited(lambda: [reader] if share[0] else [], lambda: share[0])
     assert awaited() == POSITIONS
-    share[0], reader.state = True, FETCHES
+    share[0] = True
+    reader.state = FETCHES
     assert awaited() == FETCHES
     reader.state = None
     assert awaited() is None

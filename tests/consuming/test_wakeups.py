@@ -1,4 +1,5 @@
 """Waking the call that waits for a topic."""
+
 from tornado import gen
 
 from kiel.consuming.wakeups import TopicWakeups
@@ -7,7 +8,8 @@ from tests.support.waiting import until
 
 
 def waiting(**seconds):
-    wakeups, woken = TopicWakeups(), []
+    wakeups = TopicWakeups()
+    woken = []
     for name, wait in seconds.items():
         wakeups.set_callback(None if name == "any" else name, wait, lambda name=name: woken.append(name))
     return wakeups, woken

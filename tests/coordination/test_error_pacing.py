@@ -1,4 +1,5 @@
 """The pace at which errors of a group are told."""
+
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import AllocationError
 from kiel.protocol import errors

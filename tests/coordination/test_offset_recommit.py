@@ -1,9 +1,12 @@
 """What is committed again, so that the broker doesn't forget it: which partitions are next, and how many at once."""
+
 import collections
 
 from kiel.coordination.offset_recommit import AT_A_TIME, STEPS, RefreshSchedule
 
-A, B, C = ("t", 0), ("t", 1), ("t", 2)
+A = ("t", 0)
+B = ("t", 1)
+C = ("t", 2)
 
 
 def test_nothing_is_committed_again_before_it_is_old():
@@ -51,11 +54,13 @@ def test_what_fails_again_and_again_keeps_no_other_waiting():
 
 def test_ten_thousand_partitions_make_no_burst_and_none_gets_too_old():
     """In steps of a minute, for six hours; all were committed at once at first, and one is committed all the time."""
-    due, hour = RefreshSchedule(3600), 3600
+    due = RefreshSchedule(3600)
+    hour = 3600
     tps = [("t", number) for number in range(10000)]
     for tp in tps:
         due.note(tp, 1, 0, True)
-    last, counts = dict.fromkeys(tps, 0), collections.Counter()
+    last = dict.fromkeys(tps, 0)
+    counts = collections.Counter()
     for step in range(1, 6 * STEPS + 1):
         now = step * hour / STEPS
         due.note(A, step, now, True)

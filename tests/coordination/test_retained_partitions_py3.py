@@ -1,4 +1,5 @@
 """A cooperative rebalance never pauses the partitions that a member keeps."""
+
 import asyncio
 import contextlib
 import itertools
@@ -48,7 +49,9 @@ def process(consumer, handle):
 def test_retained_partition_is_delivered_throughout_a_rebalance(options, read, monkeypatch):
     # No fetch times out, and a delay between two fetches would outlast the test.
     monkeypatch.setattr("kiel.consuming.broker_loop.HELD_BACK_SECONDS", 3600)
-    values, numbers, readers = [], itertools.count(6), []
+    values = []
+    numbers = itertools.count(6)
+    readers = []
 
     async def join(cluster):
         consumer = await member_of(cluster, max_wait_time=600000, **options)
@@ -61,7 +64,9 @@ def test_retained_partition_is_delivered_throughout_a_rebalance(options, read, m
         await until(lambda: value in values, 10)
 
     async def rebalance(cluster):
-        member, steps, retained = await join(cluster), Checkpoints(), {0, 1}
+        member = await join(cluster)
+        steps = Checkpoints()
+        retained = {0, 1}
 
         def on_revoked(consumer, revoked):
             retained.difference_update(partition for _, partition in revoked)
@@ -79,7 +84,8 @@ def test_retained_partition_is_delivered_throughout_a_rebalance(options, read, m
         await deliver(cluster, *other.allocation["t"])
         await check()
 
-        member.pre_rebalance_callback, member.post_rebalance_callback = None, steps.suspend
+        member.pre_rebalance_callback = None
+        member.post_rebalance_callback = steps.suspend
         cluster.brokers[0].on("offset_fetch", [steps.suspend])
         await other.close(acknowledge=True)
         await steps.during_next(check)

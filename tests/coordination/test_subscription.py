@@ -1,4 +1,5 @@
 """Which topics a member shares, and what of them came up after it had begun."""
+
 import re
 
 from kiel.coordination.subscription import Subscription
@@ -24,7 +25,8 @@ def new_ones(subscription, topic, count=3):
 
 
 def test_what_the_first_metadata_tells_is_not_new():
-    at_first, later = Metadata(t=(None, 2)), Metadata(t=(None, 3), u=(None, 1))
+    at_first = Metadata(t=(None, 2))
+    later = Metadata(t=(None, 3), u=(None, 1))
     subscription = told(Subscription(["t", "u"]), at_first, later)
     assert new_ones(subscription, "t") == [2]
     assert new_ones(subscription, "u") == [0, 1, 2]

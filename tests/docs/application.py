@@ -1,4 +1,5 @@
 """What the manual's programs run in."""
+
 import ast
 import asyncio
 import contextlib
@@ -17,7 +18,8 @@ class Application(object):
     """What blocks call their own: it serves until it has handled at least three records."""
 
     def __init__(self, brokers, zookeeper="localhost:2181"):
-        self.brokers, self.zookeeper = brokers, zookeeper
+        self.brokers = brokers
+        self.zookeeper = zookeeper
         self.handled = []
 
     def __bool__(self):
@@ -29,9 +31,16 @@ class Application(object):
     async def play(self, code, **names):
         """Run a block as in a coroutine of this application; gives the names that it leaves."""
         names = dict(
-            names, asyncio=asyncio, gen=gen, kiel=kiel, log=logging.getLogger("application"), brokers=self.brokers,
-            serving=self, zk_hosts=[self.zookeeper], BROKERS=self.brokers,
-        )  # fmt: skip
+            names,
+            asyncio=asyncio,
+            gen=gen,
+            kiel=kiel,
+            log=logging.getLogger("application"),
+            brokers=self.brokers,
+            serving=self,
+            zk_hosts=[self.zookeeper],
+            BROKERS=self.brokers,
+        )
         names.setdefault("handle", self.handle)
         code = code.replace("localhost:9092", self.brokers[0]).replace("localhost:2181", self.zookeeper)
         awaited = eval(compile(code, "<block>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)

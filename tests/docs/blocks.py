@@ -1,4 +1,5 @@
 """The code that the README and the manual show, as it stands there."""
+
 import os
 import re
 import textwrap
@@ -26,6 +27,7 @@ def python(name):
     """The blocks of Python on that page, each as it can be pasted."""
     found = re.findall(MARKDOWN if name.endswith(".md") else RST, page(name), re.DOTALL if name.endswith(".md") else 0)
     return [textwrap.dedent(block).strip("\n") + "\n" for block in found]
+
 
 # What each block of some pages has, and no other one there
 TRANSACTIONS = '"shop-1"', '"sums", ["numbers"]', "async def convert", "gen.coroutine", "async def add_up"

@@ -1,4 +1,5 @@
 """Every block of Python in the README and the manual, run as it stands there."""
+
 import asyncio
 import datetime
 import json
@@ -199,7 +200,9 @@ def test_readme_handler_serves_concurrent_requests(application, code):
         listener, port = bind_unused_port()
         server = httpserver.HTTPServer(site)
         server.add_socket(listener)
-        client, url, numbers = httpclient.AsyncHTTPClient(), "http://127.0.0.1:%d/orders" % port, []
+        client = httpclient.AsyncHTTPClient()
+        url = "http://127.0.0.1:%d/orders" % port
+        numbers = []
         async with application.sending("orders"):
             while len(numbers) < 3:
                 for response in await asyncio.gather(client.fetch(url), client.fetch(url)):

@@ -1,4 +1,5 @@
 """The manual's patterns for consuming in child tasks, cancelled at every event-loop iteration."""
+
 import ast
 import asyncio
 
@@ -17,7 +18,8 @@ from tests.support.waiting import until
 def test_cancelled_parent_neither_loses_nor_repeats_records(marker, topics):
     (block,) = [block for block in blocks.python("docs/integration.rst") if marker in block]
     code = compile(block, "integration.rst", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-    sent, stored = [], []
+    sent = []
+    stored = []
 
     async def store(values):
         await asyncio.sleep(0)

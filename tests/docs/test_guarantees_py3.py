@@ -1,4 +1,5 @@
 """The manual's recipes keep their delivery guarantees through rebalances and crashes, with every group protocol."""
+
 import asyncio
 import contextlib
 import itertools
@@ -63,7 +64,8 @@ class SqliteStore:
     ]
 
     def __init__(self, database, member):
-        self._database, self._member = database, member
+        self._database = database
+        self._member = member
 
     async def next_offset(self, tp):
         self._database.execute(self.INSERT, {"topic": tp[0], "partition": tp[1]})
@@ -109,7 +111,8 @@ def test_consume_loop_loses_nothing(trial, page, text):
 
 
 def test_give_back_loses_nothing(trial):
-    handled, calls = set(), itertools.count(1)
+    handled = set()
+    calls = itertools.count(1)
 
     async def program(member):
         async def handle(amount):
@@ -127,7 +130,8 @@ def test_give_back_loses_nothing(trial):
 
 @pytest.mark.parametrize("text", ["def store_next", "def poll"])
 def test_cancelled_child_tasks_lose_nothing(trial, text):
-    handled, calls = set(), itertools.count(1)
+    handled = set()
+    calls = itertools.count(1)
 
     async def program(member):
         async def store(amounts):
@@ -229,9 +233,14 @@ def test_one_producer_per_partition_is_exact(trial):
         member.trial.cluster.set_api_versions("txn_offset_commit", 0, 2)
         names = await member.play(recipe("docs/transactions.rst", "async def add_up"), sum=sum_as_work(member))
         consumer = kiel.ManagedConsumer(
-            names["BROKERS"], "sums", ["numbers"], autocommit=False, auto_offset_reset="earliest",
-            pre_rebalance_callback=names["before"], post_rebalance_callback=names["after"],
-        )  # fmt: skip
+            names["BROKERS"],
+            "sums",
+            ["numbers"],
+            autocommit=False,
+            auto_offset_reset="earliest",
+            pre_rebalance_callback=names["before"],
+            post_rebalance_callback=names["after"],
+        )
         await consumer.connect()
         while member:
             await names["add_up"](consumer, await consumer.consume_records("numbers"))

@@ -1,4 +1,5 @@
 """kiel installed in fresh environments outside the checkout, in each way that there is: the README's program runs."""
+
 import os
 import re
 import shutil
@@ -28,9 +29,12 @@ def call(*command, **environment):
     with tempfile.TemporaryDirectory() as kept["TMPDIR"]:
         try:
             return subprocess.check_output(
-                [str(each) for each in command], env=dict(kept, **environment), stderr=subprocess.STDOUT, text=True,
+                [str(each) for each in command],
+                env=dict(kept, **environment),
+                stderr=subprocess.STDOUT,
+                text=True,
                 cwd="/",
-            )  # fmt: skip
+            )
         except subprocess.CalledProcessError as error:
             raise AssertionError("%s: %s" % (" ".join(map(str, command)), error.output))
 
@@ -73,7 +77,9 @@ def test_what_a_package_index_shows(clone):
 @pytest.mark.parametrize("from_git", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["wheel", "git"])
 def test_each_way_to_install_it(clone, version, from_git, tmp_path):
     call(interpreter(version), "-m", "venv", tmp_path / "env")
-    python, program, packages = tmp_path / "env/bin/python", tmp_path / "program.py", clone / "dist"
+    python = tmp_path / "env/bin/python"
+    program = tmp_path / "program.py"
+    packages = clone / "dist"
     program.write_text(blocks.python("README.md")[0])
     (sdist,) = packages.glob("*.tar.gz")
     (pure,) = packages.glob("*-py2.py3-none-any.whl")

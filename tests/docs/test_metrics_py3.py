@@ -1,4 +1,5 @@
 """The programs of docs/metrics.rst, and the dashboard that it names."""
+
 import asyncio
 import json
 import os

@@ -1,4 +1,5 @@
 """The README's Tornado service, run as a process of its own."""
+
 import asyncio
 import signal
 

@@ -1,4 +1,5 @@
 """The manual's quotations and the README's links refer to things that exist."""
+
 import pathlib
 import re
 

@@ -1,9 +1,11 @@
 """Runs the examples in docs/schemas.rst."""
+
 from tests.docs import blocks
 
 
 def test_examples(kiel_cluster, kiel_registry, capsys):
-    code, names = "\n".join(blocks.python("docs/schemas.rst")), {}
+    code = "\n".join(blocks.python("docs/schemas.rst"))
+    names = {}
     code = code.replace("localhost:9092", kiel_cluster.bootstrap).replace("http://localhost:8081", kiel_registry.url)
     # The later examples would replace the registry with one that does not exist.
     code = code.replace("registry = Registry(\n", "secured = Registry(\n")
@@ -11,7 +13,8 @@ def test_examples(kiel_cluster, kiel_registry, capsys):
     assert capsys.readouterr().out == "ada lamp\n"
     kiel_cluster.delete_topic("orders")
     names["test_orders"](kiel_cluster, kiel_registry)
-    paid, refunded = names["Paid"](1), names["Refunded"](1)
+    paid = names["Paid"](1)
+    refunded = names["Refunded"](1)
     kiel_cluster.produce_many("events", [paid, refunded], serializer=names["events"])
     assert kiel_cluster.values("events", names["events"]) == [paid, refunded]
     kiel_cluster.produce("refunds", refunded, serializer=names["refunds"])

@@ -1,4 +1,5 @@
 """docs/settings.rst has each setting of each client, with the default that it has in the code."""
+
 import ast
 import inspect
 import re
@@ -60,7 +61,8 @@ def on_page():
 
 @pytest.mark.parametrize("section", sorted(SECTIONS))
 def test_the_defaults_are_those_of_the_code(section):
-    said, real = on_page()[section], in_code(SECTIONS[section])
+    said = on_page()[section]
+    real = in_code(SECTIONS[section])
     assert said == {name: real.get(name) for name in said}
 
 

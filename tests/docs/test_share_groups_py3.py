@@ -1,4 +1,5 @@
 """Runs the examples and commands of docs/share_groups.rst."""
+
 import asyncio
 import re
 import signal
@@ -19,7 +20,9 @@ def command(cluster, *words):
 
 
 def test_handler_enqueues_and_workers_process(kiel_cluster):
-    page, brokers, sent = blocks.namespace(PAGE), kiel_cluster.brokers, []
+    page = blocks.namespace(PAGE)
+    brokers = kiel_cluster.brokers
+    sent = []
     for line in re.findall(r"^    kiel ((?:topics|configs) .*)", blocks.page(PAGE), re.MULTILINE):
         command(kiel_cluster, *line.split()).check_returncode()
 

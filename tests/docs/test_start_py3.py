@@ -1,4 +1,5 @@
 """What a stranger reads first: the first programs, as they are pasted, and the figures of the README."""
+
 import asyncio
 import os
 import subprocess

@@ -1,4 +1,5 @@
 """Runs every Python block of docs/testing.rst."""
+
 import subprocess
 import sys
 import textwrap

@@ -1,4 +1,5 @@
 """A trace goes from an HTTP request through Kafka to a handler in another process, by the programs of the manual."""
+
 import asyncio
 import json
 import secrets
@@ -24,7 +25,8 @@ def code(text):
 
 def exported(log):
     """{name: [span]} of what a ConsoleSpanExporter has printed."""
-    spans, decoder = {}, json.JSONDecoder()
+    spans = {}
+    decoder = json.JSONDecoder()
     start = log.find("{\n")
     while start >= 0:
         try:
@@ -44,17 +46,19 @@ def ids(span):
 def test_a_trace_goes_from_a_request_to_a_handler_in_another_process(kiel_cluster):
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)
-    shop, worker = WebApplication(code("class Orders"), kiel_cluster.brokers[0]), process.Server("worker-")
+    shop = WebApplication(code("class Orders"), kiel_cluster.brokers[0])
+    worker = process.Server("worker-")
     callers = set()
 
     async def scene():
         async def has_billed():
-            trace_id, span_id = secrets.token_hex(16), secrets.token_hex(8)
+            trace_id = secrets.token_hex(16)
+            span_id = secrets.token_hex(8)
             headers = {"traceparent": "00-%s-%s-01" % (trace_id, span_id)}
             try:
                 await httpclient.AsyncHTTPClient().fetch(
                     shop.url + "/orders", method="POST", headers=headers, body="item=book"
-                )  # fmt: skip
+                )
                 callers.add(("0x" + trace_id, "0x" + span_id))
             except ConnectionRefusedError:
                 # (It isn't there yet.)
@@ -70,16 +74,19 @@ def test_a_trace_goes_from_a_request_to_a_handler_in_another_process(kiel_cluste
         asyncio.run(scene())
         # Both end in order, and have exported all by then.
         assert worker.stop(signal.SIGTERM) == 0 and shop.stop(signal.SIGTERM) == 0
-        sent, handled = exported(shop.log()), exported(worker.log())
+        sent = exported(shop.log())
+        handled = exported(worker.log())
     finally:
         shop.close()
         worker.close()
 
     by_id = {ids(span): span for spans in (sent, handled) for each in spans.values() for span in each}
-    chain, span = [], handled["charge"][0]
+    chain = []
+    span = handled["charge"][0]
     while span is not None:
         chain.append(span["name"])
-        trace_id, parent = span["context"]["trace_id"], span["parent_id"]
+        trace_id = span["context"]["trace_id"]
+        parent = span["parent_id"]
         if span["name"] == "process orders":
             assert [ids(link) for link in span["links"]] == [(trace_id, parent)]
         span = by_id.get((trace_id, parent))

@@ -1,4 +1,5 @@
 """The programs of docs/transactions.rst, against Apache Kafka: the embedded cluster has but a part of transactions."""
+
 import asyncio
 import collections
 
@@ -122,9 +123,14 @@ def test_a_producer_for_each_partition(kafka, sums):
         await fill(kafka.bootstrap, "parted", range(30))
         names = await Application(kafka.bootstrap).play(code("async def add_up"), collections=collections)
         consumer = kiel.ManagedConsumer(
-            kafka.bootstrap, "parted", ["parted"], autocommit=False, auto_offset_reset="earliest",
-            pre_rebalance_callback=names["before"], post_rebalance_callback=names["after"],
-        )  # fmt: skip
+            kafka.bootstrap,
+            "parted",
+            ["parted"],
+            autocommit=False,
+            auto_offset_reset="earliest",
+            pre_rebalance_callback=names["before"],
+            post_rebalance_callback=names["after"],
+        )
         async with consumer:
             seen = 0
             while seen < 30:

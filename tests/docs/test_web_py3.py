@@ -1,4 +1,5 @@
 """The programs of docs/web.rst."""
+
 import asyncio
 import json
 
@@ -30,7 +31,8 @@ def test_a_page_with_a_topic(kiel_cluster):
     site = WebApplication(code("PAGE"), kiel_cluster.brokers[0])
 
     async def visit():
-        client, seen = httpclient.AsyncHTTPClient(), asyncio.Event()
+        client = httpclient.AsyncHTTPClient()
+        seen = asyncio.Event()
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             await producer.produce("flights", {"carrier": "UA"})
 
@@ -96,7 +98,8 @@ def test_per_user_feed_and_logout(kiel_cluster):
         names = await Application(kiel_cluster.brokers).play(code("def routing_keys") + code("def log_out"), **given)
         async with names["stream"] as stream, kiel.Producer(kiel_cluster.brokers) as producer:
             site = Site(stream, names["SessionFeed"], get_signed_cookie=lambda self, _: self.get_cookie("u").encode())
-            ann, bob = EventSource(site, Cookie="u=ann"), EventSource(site, Cookie="u=bob")
+            ann = EventSource(site, Cookie="u=ann")
+            bob = EventSource(site, Cookie="u=bob")
             await producer.produce("notifications", 1, key="ann")
             await ann.until(1)
             await until(lambda: bob.last)
@@ -126,7 +129,8 @@ def test_handlers_of_the_application_s_own(kiel_cluster):
             listener, port = bind_unused_port()
             server = HTTPServer(web.Application(routes, producer=producer))
             server.add_socket(listener)
-            fetch, url = httpclient.AsyncHTTPClient().fetch, "http://127.0.0.1:%d" % port
+            fetch = httpclient.AsyncHTTPClient().fetch
+            url = "http://127.0.0.1:%d" % port
             assert (await fetch(url + "/orders", method="POST", body='{"item": "book"}')).code == 202
             came = []
             while not came:

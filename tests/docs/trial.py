@@ -1,4 +1,5 @@
 """Runs a recipe of the manual as several group members, through rebalances, crashes and a network partition."""
+
 import ast
 import asyncio
 import collections
@@ -25,7 +26,9 @@ PROTOCOLS = {
 # The API keys of OffsetCommit and EndTxn
 COMMITS = 8, 26
 # The points at which a member can fail
-HANDLER, BEFORE_COMMIT, AFTER_COMMIT = "in the handler", "before the commit", "before the commit's response"
+HANDLER = "in the handler"
+BEFORE_COMMIT = "before the commit"
+AFTER_COMMIT = "before the commit's response"
 
 current = contextvars.ContextVar("member")
 
@@ -79,11 +82,17 @@ class Member:
     """One process of the application. It is true while it should keep serving."""
 
     def __init__(self, trial, name):
-        self.trial, self.name = trial, name
-        self.consumer, self.producers, self.handled = None, [], 0
-        self.fails_at, self._crashes = None, False
-        self.has_failed = self.has_crashed = False
-        self.stopping, self.connected = asyncio.Event(), asyncio.Event()
+        self.trial = trial
+        self.name = name
+        self.consumer = None
+        self.producers = []
+        self.handled = 0
+        self.fails_at = None
+        self._crashes = False
+        self.has_failed = False
+        self.has_crashed = False
+        self.stopping = asyncio.Event()
+        self.connected = asyncio.Event()
         self.connected.set()
         self.link = Link(int(trial.cluster.brokers[0].rpartition(":")[2]), self)
         self.task = asyncio.ensure_future(self._run())
@@ -116,7 +125,8 @@ class Member:
 
     def reach(self, point):
         if point == self.fails_at:
-            self.fails_at, self.has_failed = None, True
+            self.fails_at = None
+            self.has_failed = True
             self.link.cut()
             self.connected.clear()
             if self._crashes:
@@ -137,7 +147,8 @@ class Member:
         await self.connected.wait()
 
     async def fail(self, point, crashes):
-        self.fails_at, self._crashes = point, crashes
+        self.fails_at = point
+        self._crashes = crashes
         await self.trial.until(lambda: self.fails_at is None, "%s is %s" % (self.name, point))
 
     def reconnect(self):
@@ -149,9 +160,16 @@ class Trial:
     """``await program(member)`` is the application. ``sent`` has the amount of every record produced to `topic`."""
 
     def __init__(self, cluster, monkeypatch, protocol, group, topic, program, value=lambda amount: amount):
-        self.cluster, self.group, self.topic, self.program, self._value = cluster, group, topic, program, value
-        self.sent, self._members, self._running = [], [], {}
-        consumer_class, producer_class = kiel.ManagedConsumer, kiel.Producer
+        self.cluster = cluster
+        self.group = group
+        self.topic = topic
+        self.program = program
+        self._value = value
+        self.sent = []
+        self._members = []
+        self._running = {}
+        consumer_class = kiel.ManagedConsumer
+        producer_class = kiel.Producer
 
         def route(member):
             return {"address_map": {cluster.brokers[0]: "127.0.0.1:%d" % member.link.port}}
@@ -226,7 +244,8 @@ class Trial:
 
     async def _isolate(self, point):
         """Disconnect a member until another has taken over its partitions, then let it finish its stale work."""
-        zombie, other = self._running["b"], self._running["a"]
+        zombie = self._running["b"]
+        other = self._running["a"]
         await zombie.fail(point, crashes=False)
         await self.until(lambda: len(other.partitions) == PARTITIONS, "the isolated member is expelled")
         goal = other.handled + 2 * PARTITIONS

@@ -1,4 +1,5 @@
 """A program of the manual that is a web application, as a process of its own."""
+
 import asyncio
 import json
 import sys

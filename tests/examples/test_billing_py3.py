@@ -98,7 +98,8 @@ class Worker(process.Server):
 
 
 def test_workers_on_a_real_kafka_go_on_where_one_has_ended(kafka):
-    topic, brokers = "to-be-billed", kafka.bootstrap
+    topic = "to-be-billed"
+    brokers = kafka.bootstrap
     kafka.create_topic(topic, partitions=3)
     workers = []
 

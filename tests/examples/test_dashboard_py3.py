@@ -1,4 +1,5 @@
 """The dashboard, as whoever starts it, or opens it in a browser, sees it."""
+
 import asyncio
 import json
 import os
@@ -300,7 +301,9 @@ def test_flights_are_sent_and_ctrl_c_ends_it(start):
 
     async def visit():
         await dashboard.serves()
-        client, events, url = httpclient.AsyncHTTPClient(), [], "http://127.0.0.1:%d/" % dashboard.port
+        client = httpclient.AsyncHTTPClient()
+        events = []
+        url = "http://127.0.0.1:%d/" % dashboard.port
         reading = client.fetch(url + "events", streaming_callback=events.append, request_timeout=0)
         await until(lambda: b"".join(events).count(b'data: {"') > 100)
         told = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b'data: {"')]

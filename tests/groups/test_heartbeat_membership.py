@@ -1,4 +1,5 @@
 """The KIP-848 state machine, without sockets or clocks."""
+
 import random
 
 import pytest
@@ -11,12 +12,22 @@ from kiel.groups.machine import Settings
 from kiel.protocol import errors
 
 SETTINGS = Settings(
-    group="g", topics=["t"], cooperative=True, static=False, session_timeout=30, heartbeat_interval=3,
-    rebalance_check=0.2, max_poll_interval=300, max_retries=3, retry_backoff=lambda attempt: 0.5,
-    rebalance_backoff=lambda attempt: 2, coordinator_timeout=20,
-)  # fmt: skip
+    group="g",
+    topics=["t"],
+    cooperative=True,
+    static=False,
+    session_timeout=30,
+    heartbeat_interval=3,
+    rebalance_check=0.2,
+    max_poll_interval=300,
+    max_retries=3,
+    retry_backoff=lambda attempt: 0.5,
+    rebalance_backoff=lambda attempt: 2,
+    coordinator_timeout=20,
+)
 DISCONNECTED = BrokerConnectionError("broker 1", "read", "the broker closed the connection")
-ID, NEW_ID = b"id", b"new id"
+ID = b"id"
+NEW_ID = b"new id"
 
 
 def error(name):
@@ -25,7 +36,9 @@ def error(name):
 
 class MachineDriver(object):
     def __init__(self):
-        self.machine, self.now, self.actions = HeartbeatMembership(SETTINGS, "me"), 0, []
+        self.machine = HeartbeatMembership(SETTINGS, "me")
+        self.now = 0
+        self.actions = []
         for event in events.TopicsNamed({ID: "t"}), events.Start(), events.ApplicationBack():
             self.post(event)
 
@@ -170,18 +183,27 @@ def random_event(chance, machine):
             return events.GroupHeartbeatAnswered(action.attempt, 1, 5, chance.choice([None, assignment]))
         is_leave = isinstance(action, actions.SendLeave)
         return events.Left(action.attempt) if is_leave else events.CoordinatorFound(action.attempt, 1)
-    return chance.choice([
-        events.Tick(), events.Tick(), events.ApplicationBack(), events.ApplicationTook(),
-        events.SubscriptionChanged(["t"]), events.TopicsNamed({chance.choice([ID, NEW_ID]): "t"}),
-        events.CommitFailed(1, chance.choice(FAILURES)),
-    ])  # fmt: skip
+    return chance.choice(
+        [
+            events.Tick(),
+            events.Tick(),
+            events.ApplicationBack(),
+            events.ApplicationTook(),
+            events.SubscriptionChanged(["t"]),
+            events.TopicsNamed({chance.choice([ID, NEW_ID]): "t"}),
+            events.CommitFailed(1, chance.choice(FAILURES)),
+        ]
+    )
 
 
 def test_random_events_keep_the_invariants():
     """A member reports all that it consumes, never adopts a partition twice, and always finishes leaving."""
     states = {"idle"}
     for seed in range(300):
-        chance, machine, now, consumed = random.Random(seed), MachineDriver().machine, 0, set()
+        chance = random.Random(seed)
+        machine = MachineDriver().machine
+        now = 0
+        consumed = set()
         for step in range(400):
             now += chance.choice([0, 0.1, 0.1, 1, 1, 3, 200])
             event = events.Leave() if step == 60 else random_event(chance, machine)

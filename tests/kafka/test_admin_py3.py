@@ -133,7 +133,8 @@ def test_throttled_reassignment_is_under_replicated(kafka_cluster):
     name = "admin-throttled"
     config = {"follower.replication.throttled.replicas": "*", "min.insync.replicas": 1}
     kafka_cluster.place_topic(name, [[1], [1]], config)
-    admin, producer = (yield admin_of(kafka_cluster)), Producer(kafka_cluster.bootstrap)
+    admin = yield admin_of(kafka_cluster)
+    producer = Producer(kafka_cluster.bootstrap)
     yield producer.connect()
     yield [producer.produce(name, "x" * 900000, partition=0) for _ in range(12)]
     yield producer.close()
@@ -188,7 +189,8 @@ def test_cached_metadata_is_refreshed(kafka):
 def test_offsets_are_found_by_time_set_and_restored(kafka):
     name = "admin-undo"
     kafka.create_topic(name, partitions=2)
-    admin, producer = (yield admin_of(kafka)), Producer(kafka.bootstrap)
+    admin = yield admin_of(kafka)
+    producer = Producer(kafka.bootstrap)
     yield producer.connect()
     yield [producer.produce(name, 0, partition=0, timestamp=each) for each in (1000, 2000, 3000)]
     yield producer.close()
@@ -208,7 +210,8 @@ def test_offsets_are_found_by_time_set_and_restored(kafka):
 
 @on_loop(timeout=90)
 def test_active_group_blocks_only_what_kafka_refuses(kafka):
-    busy, idle = "admin-busy", "admin-idle"
+    busy = "admin-busy"
+    idle = "admin-idle"
     for name in busy, idle:
         kafka.create_topic(name)
     admin = yield admin_of(kafka)
@@ -230,7 +233,8 @@ def test_active_group_blocks_only_what_kafka_refuses(kafka):
 @on_loop(timeout=90)
 def test_quotas_are_set_filtered_and_removed(kafka):
     admin = yield admin_of(kafka)
-    user, clients = QuotaEntity("admin-quota"), QuotaEntity("admin-quota", DEFAULT_ENTITY)
+    user = QuotaEntity("admin-quota")
+    clients = QuotaEntity("admin-quota", DEFAULT_ENTITY)
     quotas = {user: {"producer_byte_rate": 1024}, clients: {"request_percentage": 12.5}}
     invalid = QuotaEntity(client_id="admin-quota")
     error = yield failure(admin.alter_quotas({**quotas, invalid: {"speed": 1}}))
@@ -345,9 +349,15 @@ def test_groups_are_as_kafka_consumer_groups_shows_them(kafka):
     yield member.close()
     noon = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc)
     for given, offset in (
-        (dict(to=Admin.BEGINNING), 0), (dict(to=Admin.END), 10), (dict(to=4), 4), (dict(by=3), 7), (dict(by=-100), 0),
-        (dict(to=1000), 10), (dict(to=noon), 0), (dict(to=datetime.timedelta(0)), 10),
-    ):  # fmt: skip
+        (dict(to=Admin.BEGINNING), 0),
+        (dict(to=Admin.END), 10),
+        (dict(to=4), 4),
+        (dict(by=3), 7),
+        (dict(by=-100), 0),
+        (dict(to=1000), 10),
+        (dict(to=noon), 0),
+        (dict(to=datetime.timedelta(0)), 10),
+    ):
         planned = yield admin.reset_offsets("admin-g", {"admin-groups": [0]}, dry_run=True, **given)
         assert planned == {"admin-groups": {0: offset}}
         assert (yield admin.reset_offsets("admin-g", {"admin-groups": [0]}, **given)) == planned
@@ -464,8 +474,9 @@ def test_users_get_passwords(secured_kafka):
     yield eventually(admin.scram_users, lambda found: found.get("carl") == expected)
     output = secured_kafka.tool(TOOLS + "ConfigCommand", ["--describe", "--user", "carl"]).decode("utf-8")
     assert sorted(re.findall(r"(SCRAM-SHA-\d+)=iterations=(\d+)", output)) == [
-        ("SCRAM-SHA-256", "4096"), ("SCRAM-SHA-512", "8192"),
-    ]  # fmt: skip
+        ("SCRAM-SHA-256", "4096"),
+        ("SCRAM-SHA-512", "8192"),
+    ]
     yield admin.delete_scram_password("carl", "SCRAM-SHA-512")
     yield eventually(lambda: admin.scram_users(["carl", "carl"]), {"carl": {"SCRAM-SHA-256": 4096}})
     error = yield failure(admin.delete_scram_password("dora"))
@@ -723,8 +734,9 @@ def test_the_command_line_with_an_older_kafka(old, tmpdir):
         json.loads(line) for line in typed("consume copies --from beginning --until end --format json").splitlines()
     ]
     assert sorted((each["key"], json.loads(each["value"])) for each in records) == [
-        ("1", {"id": "1", "name": "Ann"}), ("2", {"id": "2", "name": "Bob"}),
-    ]  # fmt: skip
+        ("1", {"id": "1", "name": "Ann"}),
+        ("2", {"id": "2", "name": "Bob"}),
+    ]
     assert len(typed("consume people --from beginning --until end --group readers").splitlines()) == 2
     assert sum(int(line.split()[-1]) for line in typed("groups lag readers").splitlines()[1:]) == 0
     assert "retention.ms" in typed("configs describe topic people --all")

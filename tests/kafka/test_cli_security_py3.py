@@ -1,4 +1,5 @@
 """The command line against a real broker with SASL_SSL and an authorizer."""
+
 import json
 
 import pytest
@@ -7,7 +8,9 @@ from tests.cli import conftest
 from tests.support.commands import eventually
 from tests.support.secrets import PASSWORD
 
-ini, parser, kiel_cli = conftest.ini, conftest.parser, conftest.kiel_cli
+ini = conftest.ini
+parser = conftest.parser
+kiel_cli = conftest.kiel_cli
 
 pytestmark = pytest.mark.parametrize("secured_kafka", ["4.4.0"], indirect=True)
 
@@ -28,7 +31,8 @@ def superuser(secured_kafka, kiel_cli):
 
 
 def test_command_config_with_only_topic_and_group_acls(secured_kafka, superuser, kiel_cli, ini, monkeypatch, tmpdir):
-    security, path = secured_kafka.security, tmpdir.join("client.properties")
+    security = secured_kafka.security
+    path = tmpdir.join("client.properties")
     (address,) = security.brokers("SASL_SSL")
     path.write(PROPERTIES % (address, security.authority.path, PASSWORD))
     secured_kafka.create_topic("cli-tenant")

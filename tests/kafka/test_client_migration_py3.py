@@ -1,4 +1,5 @@
 """A running group migrates from another Python client to kiel and back, with each client's default assignors."""
+
 import asyncio
 import itertools
 import threading
@@ -22,7 +23,10 @@ class Member:
     """Runs one client's consume loop in a thread. ``partitions`` is its assignment."""
 
     def __init__(self, consume, brokers, topic):
-        self.brokers, self.topic, self.handled, self.partitions = brokers, topic, [], set()
+        self.brokers = brokers
+        self.topic = topic
+        self.handled = []
+        self.partitions = set()
         self.stopping = threading.Event()
         self.ended = asyncio.get_running_loop().run_in_executor(None, self._run, consume)
 
@@ -77,8 +81,11 @@ def with_confluent_kafka(member):
 
 class Deployment:
     def __init__(self, brokers, topic):
-        self.brokers, self.topic = brokers, topic
-        self.members, self.live, self.sent = [], [], set()
+        self.brokers = brokers
+        self.topic = topic
+        self.members = []
+        self.live = []
+        self.sent = set()
 
     async def send(self, producer, stopping):
         for number in itertools.takewhile(lambda _: not stopping.is_set(), itertools.count()):
@@ -122,7 +129,8 @@ def test_members_are_replaced_one_by_one_and_back(kafka, other, logbook):
     topic = "migration-" + other.__name__
 
     async def scene():
-        deployment, stopping = Deployment(",".join(kafka.bootstrap), topic), asyncio.Event()
+        deployment = Deployment(",".join(kafka.bootstrap), topic)
+        stopping = asyncio.Event()
         async with kiel.Admin(kafka.bootstrap) as admin, kiel.Producer(kafka.bootstrap) as producer:
             await admin.reset_offsets(topic, topic, to=0)
             traffic = asyncio.ensure_future(deployment.send(producer, stopping))

@@ -1,4 +1,5 @@
 """Runs the group tests that apply to both protocols with the consumer protocol (KIP-848)."""
+
 import pytest
 
 from tests.kafka.test_managed import (  # noqa: F401

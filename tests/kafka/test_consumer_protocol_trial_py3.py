@@ -1,4 +1,5 @@
 """Members of a KIP-848 group join, close, die and freeze while records flow."""
+
 import asyncio
 import time
 from contextlib import closing
@@ -22,7 +23,8 @@ class FreezingTrial(Trial):
     """
 
     async def run(self, members, comes, goes, kills, freezes):
-        self.thawed, self._interrupted = set(), {}
+        self.thawed = set()
+        self._interrupted = {}
         async with kiel.Admin(self._servers.bootstrap) as admin:
             await admin.alter_configs("group", {self._settings["group"]: {"consumer.session.timeout.ms": SESSION_MS}})
         await self._begin(members)
@@ -45,7 +47,8 @@ class FreezingTrial(Trial):
         await self._until(self._is_balanced, "the assignment is balanced")
         member = self._pick()
         member.pause()
-        committed, frozen = self.committed(), time.time()
+        committed = self.committed()
+        frozen = time.time()
         await asyncio.sleep(0.1)
         self._read_logs()
         self._note(dict(time=time.time(), member=member.name, kind="killed", committed=committed))

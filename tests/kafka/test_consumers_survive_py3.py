@@ -2,6 +2,7 @@
 
 The short round kills one group coordinator. The full trial kills each broker twice, in a seeded order.
 """
+
 import random
 
 import pytest
@@ -26,7 +27,9 @@ class Group:
     """A group with members of one kind, each a process of its own."""
 
     def __init__(self, name, topic, directory, brokers, options, **program):
-        self.name, self.topic, self.events = name, topic, []
+        self.name = name
+        self.topic = topic
+        self.events = []
         settings = {"brokers": brokers, "group": name, "topic": topic, "options": options}
         if not program:
             settings.update(protocol=None, on_trial=True)
@@ -67,8 +70,7 @@ class Group:
         port = servers.port(admin.coordinator_of(servers.port(1), self.name))
         committed = admin.committed(port, self.name, self.topic, range(PARTITIONS))
         missing = {
-            partition: last + 1 - (committed[partition] or 0)
-            for partition, (last, _) in self._standing.handled.items()
+            partition: last + 1 - (committed[partition] or 0) for partition, (last, _) in self._standing.handled.items()
         }
         return ["[%d] %d" % each for each in sorted(missing.items()) if each[1]]
 
@@ -111,13 +113,15 @@ class Account:
     """What became of a group. `handled` is when the first of all groups had each record."""
 
     def __init__(self, group, servers, flow, deaths, handled):
-        events, uncommitted = group.events, group.uncommitted(servers)
+        events = group.events
+        uncommitted = group.uncommitted(servers)
         self.name = group.name
         # It says more of the group than the pause does, of which most is the cluster's.
         self.behind = group_log.longest(group_log.waits(events, handled))
         self.pause = group_log.longest(group_log.waits(events, flow.appended))
         self.coordinator_deaths = sum(group.name in death.coordinated for death in deaths)
-        repeats, disorders = group_log.repeats(events), group_log.disorders(events)
+        repeats = group_log.repeats(events)
+        disorders = group_log.disorders(events)
         # {what: (how much of it, as texts)}
         self.faults = {
             "lost": (group_log.lost(events, flow.appended), group_log.losses(events, flow.appended)),
@@ -129,7 +133,10 @@ class Account:
 
     def __str__(self):
         text = "%s: its coordinator died %d times; longest pause %.1f s, at most %.1f s behind the first group; " % (
-            self.name, self.coordinator_deaths, group_log.seconds(self.pause), group_log.seconds(self.behind)
+            self.name,
+            self.coordinator_deaths,
+            group_log.seconds(self.pause),
+            group_log.seconds(self.behind),
         )
         faults = ", ".join("%d %s" % (count, what) for what, (count, _) in self.faults.items())
         return text + faults

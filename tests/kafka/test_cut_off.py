@@ -1,4 +1,5 @@
 """A member is cut off from whoever keeps its group for longer than the session, and another takes over."""
+
 import time
 
 import pytest
@@ -27,10 +28,15 @@ class CutOff(object):
     """
 
     def __init__(self, servers, name, relays):
-        self.topic, self._name, self._relays = "cut-off-%s" % name, name, relays
+        self.topic = "cut-off-%s" % name
+        self._name = name
+        self._relays = relays
         servers.create_topic(self.topic, PARTITIONS, 3, {"message.timestamp.type": "LogAppendTime"})
         self.flow = Flow(servers.bootstrap, self.topic)
-        self._apps, self.share, self.cut_at, self.mended_at = {}, frozenset(), None, None
+        self._apps = {}
+        self.share = frozenset()
+        self.cut_at = None
+        self.mended_at = None
 
     @gen.coroutine
     def run(self):
@@ -92,7 +98,8 @@ class CutOff(object):
 
     def _during_the_cut(self, member):
         return [
-            each for each in group_log.handlings(self.events)
+            each
+            for each in group_log.handlings(self.events)
             if each.member == member and each.partition in self.share and self.cut_at < each.time < self.mended_at
         ]
 
@@ -100,41 +107,57 @@ class CutOff(object):
         """Faults: a partition went to and fro more often than it was taken over and given back."""
         events = [event for event in self.events if event["time"] > self.cut_at]
         return [
-            "[%d] was handed out by %s" % (partition, ", ".join(
-                "%s from %+.3f to %+.3f" % (turn[0].member, turn[0].time - self.cut_at, turn[-1].time - self.cut_at)
-                for turn in turns
-            ))
+            "[%d] was handed out by %s"
+            % (
+                partition,
+                ", ".join(
+                    "%s from %+.3f to %+.3f" % (turn[0].member, turn[0].time - self.cut_at, turn[-1].time - self.cut_at)
+                    for turn in turns
+                ),
+            )
             for partition, turns in sorted(group_log.turns(events).items())
             if len(turns) > 3
         ]
 
     def figures(self):
         return "Network partition, %s: last delivery after %.2f s, takeover after %.2f s; %s" % (
-            self._name, self.stopped, self.began, group_log.summary(self.events, self.flow.appended)
+            self._name,
+            self.stopped,
+            self.began,
+            group_log.summary(self.events, self.flow.appended),
         )
 
     def undue_repeats(self):
         """Faults: what the far member could have committed came again, or it had nothing to do with the cut."""
-        return group_log.told([
-            each for each in group_log.repeats(self.events)
-            if (each.before.member, each.again.member) != ("far", "near")
-            or each.offset < self.committed[each.partition]
-            or not self.cut_at < each.again.time < self.mended_at
-        ], since=self.cut_at)
+        return group_log.told(
+            [
+                each
+                for each in group_log.repeats(self.events)
+                if (each.before.member, each.again.member) != ("far", "near")
+                or each.offset < self.committed[each.partition]
+                or not self.cut_at < each.again.time < self.mended_at
+            ],
+            since=self.cut_at,
+        )
 
 
 class FromCoordinator(CutOff):
     """The far member reaches each broker by way of a relay."""
 
     def __init__(self, servers, protocol):
-        self._addresses, self._by_broker = {"near": servers.bootstrap, "far": servers.relayed}, servers.relays()
+        self._addresses = {"near": servers.bootstrap, "far": servers.relayed}
+        self._by_broker = servers.relays()
         self._protocol = protocol
         super(FromCoordinator, self).__init__(servers, protocol.name, list(self._by_broker.values()))
 
     def _consumer(self, name):
         return kiel.ManagedConsumer(
-            self._addresses[name], "group of " + self.topic, [self.topic], membership_protocol=self._protocol,
-            session_timeout_ms=SESSION * 1000, auto_offset_reset="earliest",
+            self._addresses[name],
+            "group of " + self.topic,
+            [self.topic],
+            membership_protocol=self._protocol,
+            session_timeout_ms=SESSION * 1000,
+            auto_offset_reset="earliest",
         )
 
     def _line(self):
@@ -145,14 +168,19 @@ class FromZooKeeper(CutOff):
     """The far member reaches ZooKeeper by way of a relay."""
 
     def __init__(self, servers, zookeeper):
-        self._servers, relay = servers, Relay(zookeeper.port)
+        self._servers = servers
+        relay = Relay(zookeeper.port)
         self._addresses = {"near": zookeeper.address, "far": "127.0.0.1:%d" % relay.port}
         super(FromZooKeeper, self).__init__(servers, "zookeeper", [relay])
 
     def _consumer(self, name):
         return kiel.GroupedConsumer(
-            self._servers.bootstrap, "group of " + self.topic, self._addresses[name], topics=[self.topic],
-            zk_session_timeout_ms=SESSION * 1000, auto_offset_reset="earliest",
+            self._servers.bootstrap,
+            "group of " + self.topic,
+            self._addresses[name],
+            topics=[self.topic],
+            zk_session_timeout_ms=SESSION * 1000,
+            auto_offset_reset="earliest",
         )
 
     def _line(self):
@@ -174,9 +202,13 @@ def prove(trial, record_property):
     assert trial.undue_repeats() == []
 
 
-@pytest.mark.parametrize("protocol", [
-    kiel.RangeProtocol, pytest.param(kiel.CooperativeStickyProtocol, marks=pytest.mark.soak),
-])
+@pytest.mark.parametrize(
+    "protocol",
+    [
+        kiel.RangeProtocol,
+        pytest.param(kiel.CooperativeStickyProtocol, marks=pytest.mark.soak),
+    ],
+)
 @on_loop(timeout=120)
 def test_member_stops_when_cut_off_from_coordinator(kafka_cluster, protocol, logbook, record_property):
     yield prove(FromCoordinator(kafka_cluster, protocol), record_property)

@@ -1,4 +1,5 @@
 """A rolling deploy of a consumer group. benchmarks/suites/web_deployment.py measures its stalls."""
+
 import asyncio
 
 import pytest

@@ -1,4 +1,5 @@
 """The retry and dead-letter topics of process() against Apache Kafka."""
+
 import asyncio
 import contextlib
 import os
@@ -34,7 +35,8 @@ def fill(kafka, name, values, config=None):
 
 def process(kafka, name, handler, kind="done", count=1, client=None, **options):
     """Run process() until it has reported `count` events of `kind`. Return the values that succeeded."""
-    done, kinds = [], []
+    done = []
+    kinds = []
 
     def handle(record):
         handler(record)
@@ -68,7 +70,8 @@ def test_offset_reset_keeps_key_order(kafka, name, is_waiting, monkeypatch):
     # Partitions then start after the rebalance, as they do after a long scan.
     monkeypatch.setattr(retry_consumer, "SCAN_SECONDS", 0)
     fill(kafka, name, range(5))
-    failures, delay = [3], 3600000 if is_waiting else 200
+    failures = [3]
+    delay = 3600000 if is_waiting else 200
 
     def fail_once(record):
         if record.value in failures:
@@ -90,7 +93,8 @@ def test_stranded_and_expired_retries_are_logged(kafka, name, logbook):
         logbook.expect(text)
 
     fill(kafka, name, range(5))
-    options, retries = dict(retry_later_ms=3600000, retry_topic="{topic}-retry-{delay}"), name + "-retry-3600s"
+    options = dict(retry_later_ms=3600000, retry_topic="{topic}-retry-{delay}")
+    retries = name + "-retry-3600s"
     process(kafka, name, fail, "put_off", 5, **options)
     asyncio.run(wait_for_warning("5 records are left waiting in retry topic " + retries, False))
     kafka.delete_records(retries, 0, 3)
@@ -127,7 +131,9 @@ def test_name_that_kafka_considers_taken_is_refused(kafka, name):
 @pytest.mark.parametrize("secured_kafka", ["4.4.0"], indirect=True)
 @pytest.mark.parametrize("missing", ["Create", "Alter", "Read", "Write"])
 def test_missing_permission_is_named(secured_kafka, name, logbook, missing):
-    kafka, retries, user = secured_kafka, name + "-retry-10ms", "User:" + secured.OUTSIDER
+    kafka = secured_kafka
+    retries = name + "-retry-10ms"
+    user = "User:" + secured.OUTSIDER
     acls = [kiel.Acl(user, "all", kind, name, pattern="prefixed") for kind in ("topic", "group")]
     asyncio.run(grant(kafka, acls + [kiel.Acl(user, missing.lower(), "topic", retries, permission="deny")]))
     if missing == "Alter":

@@ -1,4 +1,5 @@
 """A running group migrates from the classic protocol to KIP-848 and back."""
+
 import asyncio
 import time
 from contextlib import closing
@@ -18,7 +19,8 @@ class MigrationTrial(Trial):
         classic = {"partition.assignment.strategy": strategy, "heartbeat.interval.ms": 200}
         self.root = earlier
         await self._begin(1)
-        ours, theirs = await self._add_kiel(), await self._add_confluent(classic)
+        ours = await self._add_kiel()
+        theirs = await self._add_confluent(classic)
         await self._expect("classic")
         ours = await self._add_kiel(ours, "auto")
         await self._expect("consumer")

@@ -2,6 +2,7 @@
 
 What members log is the same for both, and so is what that proves (tests/support/group_log.py).
 """
+
 import sys
 import time
 
@@ -20,9 +21,7 @@ WHERE = "import kiel, tests.support.group_member as member; print(kiel.__file__)
 SEED = 11912
 MORE_PARTITIONS = PARTITIONS + 2
 SESSION_SECONDS = 6
-OPTIONS = dict(
-    zk_session_timeout_ms=SESSION_SECONDS * 1000, auto_offset_reset="earliest", metadata_max_age_ms=1000
-)
+OPTIONS = dict(zk_session_timeout_ms=SESSION_SECONDS * 1000, auto_offset_reset="earliest", metadata_max_age_ms=1000)
 # The earlier one doesn't commit anything again.
 PRESENT_OPTIONS = {"offset_refresh_ms": 1000}
 
@@ -49,7 +48,8 @@ class Succession(Trial):
 
     def __init__(self, servers, directory, settings, before, after):
         super(Succession, self).__init__(servers, directory, SEED, settings)
-        self._before, self._after = before, after
+        self._before = before
+        self._after = after
         self.kept = None  # what was committed when all was handled, and half of the members were to go
 
     @gen.coroutine
@@ -75,7 +75,8 @@ class Succession(Trial):
     @gen.coroutine
     def _grow(self):
         """Give the topic more partitions, and see that the members find and share them."""
-        began, topic = time.time(), self._settings["topic"]
+        began = time.time()
+        topic = self._settings["topic"]
         create = self._servers.create_partitions
         yield ioloop.IOLoop.current().run_in_executor(None, create, topic, MORE_PARTITIONS)
         self.flow.partitions = MORE_PARTITIONS

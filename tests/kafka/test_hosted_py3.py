@@ -1,4 +1,5 @@
 """Hosted clusters, simulated by a real Kafka with TLS, SASL and an authorizer."""
+
 import asyncio
 import shutil
 import subprocess
@@ -38,7 +39,8 @@ sasl.password={password}
 
 
 def write_properties(directory, template, security, user):
-    path, (brokers,) = directory / "client.properties", security.brokers("SASL_SSL")
+    path = directory / "client.properties"
+    (brokers,) = security.brokers("SASL_SSL")
     path.write_text(template.format(brokers=brokers, ca=security.authority.path, user=user, password=PASSWORD))
     return path
 
@@ -56,7 +58,8 @@ async def read(consumer, topic, count):
 
 @pytest.mark.parametrize("template", [JAVA, LIBRDKAFKA], ids=["java", "librdkafka"])
 def test_properties_file_with_only_topic_and_group_acls(secured_kafka, tmp_path, logbook, template):
-    name, principal = "tenant-" + uuid.uuid4().hex, "User:" + secured.TENANT
+    name = "tenant-" + uuid.uuid4().hex
+    principal = "User:" + secured.TENANT
     dead_letters = "dlq.%s.%s" % (name, name)
     template += "group.id=%s\nauto.offset.reset=earliest\nacks=all\n" % name
     path = write_properties(tmp_path, template, secured_kafka.security, secured.TENANT)
@@ -124,7 +127,8 @@ def test_cluster_acls_suffice_for_replica_operations(secured_kafka):
 
 def test_address_map_redirects_every_connection(secured_kafka):
     """The listener that the bootstrap address names has an expired certificate."""
-    security, seen = secured_kafka.security, []
+    security = secured_kafka.security
+    seen = []
 
     def redirect(address):
         seen.append(address)

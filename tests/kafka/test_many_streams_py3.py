@@ -1,4 +1,5 @@
 """One consumer serves hundreds of browsers. benchmarks/suites/web_deployment.py measures latency and memory."""
+
 import asyncio
 
 import pytest

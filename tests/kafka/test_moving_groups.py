@@ -2,6 +2,7 @@
 
 The commands are those of docs/migration.rst: kafka-consumer-groups.sh runs the class GROUPS.
 """
+
 import sys
 
 import pytest
@@ -64,7 +65,9 @@ def handled_by_two(servers, topic, join, values):
 
 @on_loop(timeout=110)
 def test_a_group_moves_and_returns(kafka, zookeeper, tmpdir):
-    topic, group, new = "moves", "g-moves", "g-moved"
+    topic = "moves"
+    group = "g-moves"
+    new = "g-moved"
     kafka.create_topic(topic, partitions=4)
 
     def grouped():
@@ -88,7 +91,8 @@ def test_a_group_moves_and_returns(kafka, zookeeper, tmpdir):
 @on_loop(timeout=110)
 def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
     """What a GroupedConsumer handles beside a ManagedConsumer is handled twice, and it is told so; nothing is lost."""
-    topic = group = "%s-then-%s" % kinds
+    topic = "%s-then-%s" % kinds
+    group = topic
     kafka.create_topic(topic, partitions=4)
     joins = {
         "grouped": lambda: grouped_member_of(kafka, zookeeper, group, [topic]),
@@ -123,7 +127,9 @@ def test_offsets_leave_zookeeper(zookeeper, tmpdir):
     needs.kafka("3.9.2")
     hosts = zookeeper.address + "/kafka-that-moves"
     with KafkaServers("3.9.2", zookeeper=hosts) as kafka:
-        topic, group, path = "leaves", "g-leaves", tmpdir.join("offsets.csv")
+        topic = "leaves"
+        group = "g-leaves"
+        path = tmpdir.join("offsets.csv")
         kafka.create_topic(topic, partitions=4)
 
         def stored():

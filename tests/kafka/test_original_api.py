@@ -1,4 +1,5 @@
 """Programs in the style of kiel 0.9, and the examples of docs/extending.rst, on real Kafka and ZooKeeper."""
+
 import json
 import uuid
 
@@ -50,15 +51,19 @@ def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka,
         return assignment
 
     producer = clients.Producer(
-        kafka.bootstrap, key_maker=lambda order: order["number"], compression=compression, batch_size=0,
+        kafka.bootstrap,
+        key_maker=lambda order: order["number"],
+        compression=compression,
+        batch_size=0,
         partitioner=lambda key, partitions: partitions[key % len(partitions)],
-    )  # fmt: skip
+    )
     options = dict(topics=[topic], autocommit=False, auto_offset_reset="earliest", allocator_fn=one_and_the_rest)
     options["zk_session_timeout_ms"] = LONG_SESSION_MS
     consumers = [clients.GroupedConsumer(kafka.bootstrap, topic, [zookeeper.address], **options) for _ in range(2)]
     consumers.sort(key=lambda consumer: consumer.name)
     application = web.Application([(r"/(\d+)", Orders)], producer=producer, consumers=consumers, topic=topic)
-    server, browser = httpserver.HTTPServer(application), httpclient.AsyncHTTPClient(force_instance=True)
+    server = httpserver.HTTPServer(application)
+    browser = httpclient.AsyncHTTPClient(force_instance=True)
     listener, port = testing.bind_unused_port()
     server.add_socket(listener)
     try:
@@ -83,7 +88,8 @@ def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka,
 
 @on_loop(timeout=60)
 def test_subclass_sends_its_own_request(kafka, examples):
-    consumer, found = (yield connected(examples["LocatingConsumer"](kafka.bootstrap))), None
+    consumer = yield connected(examples["LocatingConsumer"](kafka.bootstrap))
+    found = None
     while found is None:
         try:
             found = yield consumer.find_coordinator("any")

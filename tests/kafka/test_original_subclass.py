@@ -1,4 +1,5 @@
 """A GroupedConsumer subclass in the style of kiel 0.9, through a rebalance and a coordinator move."""
+
 import collections
 import itertools
 import logging
@@ -24,7 +25,8 @@ log = logging.getLogger(__name__)
 class OriginalConsumer(clients.GroupedConsumer):
     def __init__(self, *arguments, **options):
         super(OriginalConsumer, self).__init__(*arguments, **options)
-        self.coordinator_id, self.calls = None, collections.Counter()
+        self.coordinator_id = None
+        self.calls = collections.Counter()
 
     @gen.coroutine
     def check_topic(self, topic):
@@ -69,22 +71,30 @@ class OriginalConsumer(clients.GroupedConsumer):
 
 @on_loop(timeout=110)
 def test_subclass_survives_a_rebalance_and_a_coordinator_move(kafka_cluster, zookeeper, logbook):
-    topic, apps, numbers = "original-" + uuid.uuid4().hex, [], itertools.count()
+    topic = "original-" + uuid.uuid4().hex
+    apps = []
+    numbers = itertools.count()
     kafka_cluster.create_topic(topic, partitions=4, replication=3)
     producer = yield connected(clients.Producer(kafka_cluster.bootstrap))
 
     @gen.coroutine
     def join():
         consumer = OriginalConsumer(
-            kafka_cluster.bootstrap, topic, [zookeeper.address], topics=[topic], auto_offset_reset="earliest",
-            zk_session_timeout_ms=LONG_SESSION_MS, max_wait_time=300,
-        )  # fmt: skip
+            kafka_cluster.bootstrap,
+            topic,
+            [zookeeper.address],
+            topics=[topic],
+            auto_offset_reset="earliest",
+            zk_session_timeout_ms=LONG_SESSION_MS,
+            max_wait_time=300,
+        )
         apps.append(App((yield connected(consumer)), topic, start=clients.SingleConsumer.BEGINNING))
 
     @gen.coroutine
     def send_and_await_commit():
         sent = yield [producer.produce(topic, next(numbers), partition=each % 4) for each in range(40)]
-        ends, found = {each.partition: each.offset + 1 for each in sent}, None
+        ends = {each.partition: each.offset + 1 for each in sent}
+        found = None
         while found != ends:
             assert not any(app.ended.done() for app in apps), [app.ended.result() for app in apps if app.ended.done()]
             found = yield apps[0].consumer.committed(topic)

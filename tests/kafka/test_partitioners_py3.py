@@ -1,4 +1,5 @@
 """The built-in partitioners choose the same partitions as confluent-kafka."""
+
 import random
 import uuid
 
@@ -15,15 +16,18 @@ confluent_kafka = pytest.importorskip("confluent_kafka")
 )
 @on_loop(timeout=110)
 def test_keys_match_librdkafka(kafka, name, their_settings):
-    topic, chance, expected = "keys-" + uuid.uuid4().hex, random.Random(1), {}
+    topic = "keys-" + uuid.uuid4().hex
+    chance = random.Random(1)
+    expected = {}
     kafka.create_topic(topic, partitions=7)
     keys = [bytes(chance.choices(range(256), k=size)) for size in range(1, 300)] + ["münchen", 42, uuid.UUID(int=7)]
     theirs = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap[0], **their_settings})
     for key in keys:
         theirs.produce(
-            topic, key=key if isinstance(key, bytes) else str(key),
+            topic,
+            key=key if isinstance(key, bytes) else str(key),
             on_delivery=lambda error, message, key=key: expected.update({key: error or message.partition()}),
-        )  # fmt: skip
+        )
     assert theirs.flush(60) == 0
     producer = Producer(kafka.bootstrap, partitioner=name)
     yield producer.connect()

@@ -1,4 +1,5 @@
 """process() on a real Kafka that caps topic configs and the size of commit metadata."""
+
 import asyncio
 import os
 import random

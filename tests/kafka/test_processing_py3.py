@@ -1,4 +1,5 @@
 """process() against Apache Kafka: groups by way of ZooKeeper, and processes that are killed all the time."""
+
 import asyncio
 import collections
 import os
@@ -23,7 +24,8 @@ async def committed(brokers, group, topic):
 
 async def dead_letters(brokers, topic, count):
     """The values that are there: `count` or more, unless it takes long."""
-    found, end = set(), time.monotonic() + 60
+    found = set()
+    end = time.monotonic() + 60
     async with kiel.SingleConsumer(brokers) as consumer:
         while len(found) < count and time.monotonic() < end:
             found.update(await consumer.consume(topic, start=consumer.BEGINNING))
@@ -32,7 +34,9 @@ async def dead_letters(brokers, topic, count):
 
 def test_zookeeper_group(kafka, zookeeper, logbook):
     kafka.create_topic("tickets", 4)
-    handled, all_done, largest = collections.Counter(), asyncio.Event(), "x" * 1048500
+    handled = collections.Counter()
+    all_done = asyncio.Event()
+    largest = "x" * 1048500
 
     async def handle(record):
         await asyncio.sleep(0.002)
@@ -117,7 +121,8 @@ def test_recreated_topic(kafka, logbook):
 def test_retry_topics_grow_and_are_recreated(kafka, logbook, monkeypatch):
     monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.5)
     kafka.create_topic("widening", 1)
-    seen, retry = collections.Counter(), "retry.widening.widening.1s"
+    seen = collections.Counter()
+    retry = "retry.widening.widening.1s"
 
     def handle(record):
         seen[record.value] += 1
@@ -179,7 +184,8 @@ def test_killed_members_of_two_versions_lose_nothing(kafka, earlier, tmp_path, r
     asyncio.run(fill(kafka.bootstrap, name, count))
     members = MixedMembers(earlier, tmp_path, ",".join(kafka.bootstrap), name, name)
     uncommitted, seconds = kill_until_done(members, kafka.bootstrap, name, 5, count, kills)
-    handled, bad = members.handled(), {value for value in range(count) if is_bad(value)}
+    handled = members.handled()
+    bad = {value for value in range(count) if is_bad(value)}
     assert asyncio.run(dead_letters(kafka.bootstrap, "dlq.%s.%s" % (name, name), len(bad))) == bad
     good = set(range(count)) - bad
     assert sorted(set(handled) ^ good)[:9] == []

@@ -1,4 +1,5 @@
 """process() with transactions against Apache Kafka: what records bring about there happens once, whatever dies."""
+
 import asyncio
 import collections
 import random
@@ -53,7 +54,8 @@ def test_exactly_once_despite_oversized_output(kafka, logbook):
 
     async def scene():
         await send(kafka.bootstrap, "orders-in", range(200))
-        consumer, end = member(kafka.bootstrap, "once", "orders-in"), time.monotonic() + 60
+        consumer = member(kafka.bootstrap, "once", "orders-in")
+        end = time.monotonic() + 60
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=100, transactional_id="once")
         while await left(kafka.bootstrap, "once", "orders-in"):
             assert time.monotonic() < end and not processing.done()
@@ -120,7 +122,8 @@ def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_
 
 @pytest.mark.parametrize("has_prefetched", [False, True])
 def test_aborted_input_is_not_processed(kafka, has_prefetched, logbook):
-    name, handled = "aborted-input-%d" % has_prefetched, []
+    name = "aborted-input-%d" % has_prefetched
+    handled = []
     kafka.create_topic(name)
 
     async def scene():

@@ -1,4 +1,5 @@
 """The manual's page and nginx configuration, in Chromium, while both application processes restart."""
+
 import asyncio
 import contextlib
 import os
@@ -49,7 +50,8 @@ class Listener(process.Server):
 
     def __init__(self, port):
         super().__init__("rolling-restart-")
-        self.port, self.command = port, None
+        self.port = port
+        self.command = None
 
     async def listen(self):
         self.start(self.command)
@@ -98,7 +100,8 @@ def servers(kafka):
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_browser_behind_nginx_shows_every_record_once(kafka, servers):
-    (nginx, applications), sent = servers, []
+    (nginx, applications) = servers
+    sent = []
 
     def produce(producer):
         sent.append(producer.produce(TOPIC, len(sent), partition=len(sent) % 3))

@@ -1,4 +1,5 @@
 """Share groups while workers and brokers are killed, restarted or lose their leadership."""
+
 import asyncio
 
 import pytest

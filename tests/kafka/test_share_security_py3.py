@@ -1,4 +1,5 @@
 """Share groups over SASL_SSL, with exactly the permissions that docs/acls.rst lists."""
+
 import asyncio
 
 import pytest
@@ -15,7 +16,8 @@ pytestmark = secured.ONLY_LATEST
 
 def run(servers, test, permissions):
     """Call test(queue, client settings) for a principal with `permissions`: (operation, resource) pairs."""
-    queue, principal = JobQueue(servers.bootstrap), "User:" + secured.TENANT
+    queue = JobQueue(servers.bootstrap)
+    principal = "User:" + secured.TENANT
     resources = {
         "group": ("group", queue.group),
         "topic": ("topic", queue.topic),

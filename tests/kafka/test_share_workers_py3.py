@@ -1,4 +1,5 @@
 """Share groups on real Kafka: worker processes, and confluent-kafka as a member."""
+
 import asyncio
 
 import pytest
@@ -22,7 +23,8 @@ async def test_group_is_shared_with_confluent_kafka(queue):
     other = confluent_kafka.ShareConsumer({"bootstrap.servers": queue.brokers[0], "group.id": queue.group})
     queue.cleanup.callback(other.close)
     await queue.put(range(20))
-    consumer, theirs = await queue.consumer(), []
+    consumer = await queue.consumer()
+    theirs = []
     released, *ours = await batch(consumer, 5)
     consumer.release(released)
     other.subscribe([queue.topic])

@@ -1,4 +1,5 @@
 """A Table served by two Tornado processes, through log compaction and a broker restart."""
+
 import asyncio
 import contextlib
 import json
@@ -50,7 +51,8 @@ async def eventually(check):
 
 
 async def scenario(servers, start_site):
-    expected, first = {}, start_site()
+    expected = {}
+    first = start_site()
 
     async def write(writer, others, key, value):
         expected[key] = value

@@ -1,4 +1,5 @@
 """Producers with a transactional id for each partition, as it takes before Kafka 2.5 and with GroupedConsumer."""
+
 import asyncio
 
 import kiel
@@ -26,9 +27,7 @@ def test_each_partition_has_a_transaction_of_its_own_at_the_same_time(kafka):
     async def scene():
         async with kiel.Producer(kafka.bootstrap) as producer:
             await asyncio.gather(*[producer.produce(topic, value, partition=value % 2) for value in range(4)])
-        consumer = kiel.ManagedConsumer(
-            kafka.bootstrap, topic, [topic], autocommit=False, auto_offset_reset="earliest"
-        )
+        consumer = kiel.ManagedConsumer(kafka.bootstrap, topic, [topic], autocommit=False, auto_offset_reset="earliest")
         one, other = [kiel.Producer(kafka.bootstrap, transactional_id="%s-%d" % (topic, n)) for n in range(2)]
         async with consumer, one, other:
             assert await two_partitions(consumer, topic) == {0: [0, 2], 1: [1, 3]}

@@ -1,4 +1,5 @@
 """Members of a group write sums by transactions, and are killed all the time, as are the brokers."""
+
 import asyncio
 import os
 import uuid
@@ -31,7 +32,8 @@ def one_broker():
 @pytest.fixture
 def servers(version, brokers, zookeeper):
     needs.kafka(version)
-    config, options = dict(CONFIG, **{"min.insync.replicas": min(2, brokers)}), {}
+    config = dict(CONFIG, **{"min.insync.replicas": min(2, brokers)})
+    options = {}
     if not version.startswith("4"):
         options["zookeeper"] = "%s/summing-%s" % (zookeeper.address, uuid.uuid4().hex)
         # As long as it takes Kafka 4 to find a broker dead
@@ -98,7 +100,8 @@ def check_pauses(trial_of, record_property):
     async def check(servers, protocol, moments):
         trial = trial_of(servers, "paused-" + protocol, group_protocol=protocol, transaction_timeout_ms=TRANSACTION_MS)
         await trial.stop(*moments)
-        faults, (had, written, counted) = await trial.faults(), await trial.stopped_with()
+        faults = await trial.faults()
+        (had, written, counted) = await trial.stopped_with()
         record_property("figures", trial.figures())
         assert not faults, faults
         assert had and written == had and counted == []

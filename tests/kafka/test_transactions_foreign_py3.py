@@ -1,4 +1,5 @@
 """Transactions of kiel, of Java's clients and of librdkafka's: all read the same, and take over from one another."""
+
 import asyncio
 
 import pytest
@@ -15,10 +16,28 @@ pytestmark = [pytest.mark.kafka, pytest.mark.slow]
 
 # (writer, what it does, or the value that it writes): their transactions lie across each other in one partition.
 STEPS = [
-    ("a", "begin"), ("a", 1), ("b", "begin"), ("b", 2), ("a", 3), ("b", 4), ("a", "abort"), ("b", 5), ("b", "commit"),
-    ("a", "begin"), ("b", "begin"), ("b", 6), ("a", 7), ("b", 8), ("a", 9), ("b", "abort"), ("a", 10), ("a", "commit"),
-    ("b", "begin"), ("b", 11), ("b", "commit"),
-]  # fmt: skip
+    ("a", "begin"),
+    ("a", 1),
+    ("b", "begin"),
+    ("b", 2),
+    ("a", 3),
+    ("b", 4),
+    ("a", "abort"),
+    ("b", 5),
+    ("b", "commit"),
+    ("a", "begin"),
+    ("b", "begin"),
+    ("b", 6),
+    ("a", 7),
+    ("b", 8),
+    ("a", 9),
+    ("b", "abort"),
+    ("a", 10),
+    ("a", "commit"),
+    ("b", "begin"),
+    ("b", 11),
+    ("b", "commit"),
+]
 COMMITTED = [2, 4, 5, 7, 9, 10, 11]
 # One that is open, and one that is committed behind it, which nobody reads before the first has ended
 OPEN = [("a", "begin"), ("a", 12), ("b", "begin"), ("b", 13), ("b", "commit")]
@@ -29,7 +48,9 @@ class KielTransactions(object):
     """Producers of kiel, by their transactional ids; as those of others in tests.support.foreign_transactions.py."""
 
     def __init__(self, servers):
-        self._servers, self._producers, self._open = servers, {}, {}
+        self._servers = servers
+        self._producers = {}
+        self._open = {}
 
     async def begin(self, transactional_id):
         if transactional_id not in self._producers:
@@ -106,7 +127,8 @@ def test_all_read_what_is_committed(kafka, topic, others, a, b):
 @pytest.mark.parametrize("name", ["java", "librdkafka"])
 def test_offsets_go_from_one_to_the_other(kafka, topic, others, name):
     """Each commits by a transaction what it has taken, and the next one goes on from there."""
-    other, group = others[name], topic
+    other = others[name]
+    group = topic
 
     async def take(producer, count, metadata):
         """What LibrdkafkaTransactions.work does, but that a transaction that is aborted goes before it."""

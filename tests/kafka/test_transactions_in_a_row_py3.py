@@ -1,4 +1,5 @@
 """Transactions that follow one another at once, while the one before is still being completed (KIP-890)."""
+
 import asyncio
 
 import pytest
@@ -17,21 +18,25 @@ COUNT = 20
 class Asking(Producer):
     """``asked`` counts how often it has heard whether a transaction is complete; ``refusal`` is what it hears then."""
 
-    asked, refusal = 0, None
+    asked = 0
+    refusal = None
 
     def handle_describe_transactions_response(self, response):
         self.asked += 1
         return self.refusal or super().handle_describe_transactions_response(response)
 
 
-@pytest.mark.parametrize("seconds, refusal, least, most", [
-    # Each but the first asks, once or more.
-    (60, None, COUNT - 1, 50 * COUNT),
-    # Who may not ask goes on without.
-    (60, errors.exception(errors.named("TRANSACTIONAL_ID_AUTHORIZATION_FAILED").code), COUNT - 1, COUNT - 1),
-    # So long after the last one nobody asks.
-    (0, None, 0, 0),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "seconds, refusal, least, most",
+    [
+        # Each but the first asks, once or more.
+        (60, None, COUNT - 1, 50 * COUNT),
+        # Who may not ask goes on without.
+        (60, errors.exception(errors.named("TRANSACTIONAL_ID_AUTHORIZATION_FAILED").code), COUNT - 1, COUNT - 1),
+        # So long after the last one nobody asks.
+        (0, None, 0, 0),
+    ],
+)
 def test_in_a_row(kafka, monkeypatch, seconds, refusal, least, most):
     monkeypatch.setattr(transaction_manager, "COMPLETION_SECONDS", seconds)
     topic = "in-a-row-%d-%d" % (seconds, most)

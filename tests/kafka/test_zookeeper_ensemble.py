@@ -1,4 +1,5 @@
 """Members of a group at three ZooKeepers, one of which is cut off from the others, or dies, while records flow."""
+
 import time
 
 import pytest
@@ -19,7 +20,8 @@ pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(400)]
 # Half of the defaults: a member's session lasts as long as the servers believe in each other. But ticks are a quarter
 # of the default. The servers end sessions at whole ticks, and that much later others take over.
 SESSION = 5
-TICK_MS, SYNC_LIMIT = 500, 10
+TICK_MS = 500
+SYNC_LIMIT = 10
 # So many seconds all goes on after others have taken over from a server, and after it is mended.
 MORE = 1
 # ZooKeeper doubles the pause between election rounds, up to a minute.
@@ -41,14 +43,19 @@ class Trial(object):
     """
 
     def __init__(self, kafka, ensemble, name, number):
-        self.name, self.number = name, number
-        self._kafka, self._ensemble, self._topic = kafka, ensemble, name.replace(" ", "-")
+        self.name = name
+        self.number = number
+        self._kafka = kafka
+        self._ensemble = ensemble
+        self._topic = name.replace(" ", "-")
         kafka.create_topic(self._topic, PARTITIONS, 1, {"message.timestamp.type": "LogAppendTime"})
         self.flow = Flow(kafka.bootstrap, self._topic)
-        self._apps, self._takings = {}, {}
+        self._apps = {}
+        self._takings = {}
         self._hurt_at = None
         # So many seconds it took after that, and after the mending, until all was handled as it came.
-        self.without_it = self.with_it = None
+        self.without_it = None
+        self.with_it = None
 
     @gen.coroutine
     def run(self):
@@ -77,8 +84,14 @@ class Trial(object):
         """It goes to the first of the addresses as long as it can."""
         self._takings[name] = Takings(name)
         consumer = kiel.GroupedConsumer(
-            self._kafka.bootstrap, self._topic, addresses, topics=[self._topic], client_id=name,
-            zk_session_timeout_ms=SESSION * 1000, zk_options={"randomize_hosts": False}, auto_offset_reset="earliest",
+            self._kafka.bootstrap,
+            self._topic,
+            addresses,
+            topics=[self._topic],
+            client_id=name,
+            zk_session_timeout_ms=SESSION * 1000,
+            zk_options={"randomize_hosts": False},
+            auto_offset_reset="earliest",
             post_rebalance_callback=self._takings[name].note,
         )
         yield consumer.connect()
@@ -110,8 +123,14 @@ class Trial(object):
         """Faults: somebody was handed records of a partition that another had taken."""
         text = "[%d] %d to %d were handed to %s at %.3f, and %s had it from %.3f"
         return [
-            text % (
-                each.partition, each.first, each.last, each.member, each.time - self._hurt_at, owner,
+            text
+            % (
+                each.partition,
+                each.first,
+                each.last,
+                each.member,
+                each.time - self._hurt_at,
+                owner,
                 taken - self._hurt_at,
             )
             for each, owner, taken in group_log.intrusions(self.events)
@@ -119,7 +138,10 @@ class Trial(object):
 
     def figures(self):
         return "ZooKeeper ensemble, %s: recovered %.1f s after the fault and %.1f s after the repair; %s" % (
-            self.name, self.without_it, self.with_it, group_log.summary(self.events, self.flow.appended)
+            self.name,
+            self.without_it,
+            self.with_it,
+            group_log.summary(self.events, self.flow.appended),
         )
 
 
@@ -133,9 +155,12 @@ class CutOff(Trial):
         self._line = Relay(self._ensemble.peers[self.number].port)
 
     def _members(self):
-        own, others = self._ensemble.peers[self.number].address, self._ensemble.addresses_but(self.number)
+        own = self._ensemble.peers[self.number].address
+        others = self._ensemble.addresses_but(self.number)
         return {
-            "apart": ["127.0.0.1:%d" % self._line.port], "near-1": others[:1], "near-2": others[1:],
+            "apart": ["127.0.0.1:%d" % self._line.port],
+            "near-1": others[:1],
+            "near-2": others[1:],
             "roaming": [own] + others,
         }
 
@@ -180,7 +205,8 @@ class Killed(Trial):
     near = ("one", "two", "three", "four")
 
     def _members(self):
-        own, others = [self._ensemble.peers[self.number].address], self._ensemble.addresses_but(self.number)
+        own = [self._ensemble.peers[self.number].address]
+        others = self._ensemble.addresses_but(self.number)
         return {"one": own + others, "two": own + others, "three": others + own, "four": others[::-1] + own}
 
     @gen.coroutine
@@ -217,11 +243,14 @@ def prove(kind, role, name, kafka, ensemble, record_property):
     assert trial.flow.failures == []
 
 
-@pytest.mark.parametrize("kind, role, name", [
-    pytest.param(CutOff, "follower", "a follower is cut off", marks=pytest.mark.soak),
-    (CutOff, "leader", "the leader is cut off"),
-    pytest.param(CutOffAndStalled, "leader", "the leader is cut off and stalls", marks=pytest.mark.soak),
-])
+@pytest.mark.parametrize(
+    "kind, role, name",
+    [
+        pytest.param(CutOff, "follower", "a follower is cut off", marks=pytest.mark.soak),
+        (CutOff, "leader", "the leader is cut off"),
+        pytest.param(CutOffAndStalled, "leader", "the leader is cut off and stalls", marks=pytest.mark.soak),
+    ],
+)
 @on_loop(timeout=380)
 def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_property, kind, role, name):
     try:

@@ -1,4 +1,5 @@
 """ConsumerCounts: sums only grow, whoever reads a partition."""
+
 import collections
 
 from kiel.metrics.consumer_counts import ConsumerCounts

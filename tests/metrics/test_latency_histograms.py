@@ -1,4 +1,5 @@
 """Durations: histograms of operations, by their errors."""
+
 from kiel import exc
 from kiel.exc import error_name
 from kiel.metrics.latency_histograms import HANDLER, REQUEST, Durations, Histogram
@@ -14,7 +15,8 @@ def test_a_histogram_counts_up_to_each_bound():
 
 
 def test_what_fails_is_counted_apart():
-    durations, heard = Durations(), []
+    durations = Durations()
+    heard = []
     durations.listeners.append(lambda *event: heard.append(event))
     refused = exc.BrokerError(6, "NOT_LEADER_OR_FOLLOWER", True)
     durations.add(REQUEST, (1, "produce"), 0.25)
@@ -35,5 +37,6 @@ def test_errors_have_few_names():
     assert error_name(exc.BrokerError(6, "NOT_LEADER_OR_FOLLOWER", True, about="orders[7]")) == "NOT_LEADER_OR_FOLLOWER"
     # What an application's own errors have is anything.
     refused = ValueError("order 7 is odd")
-    refused.code, refused.name = 422, ["order 7"]
+    refused.code = 422
+    refused.name = ["order 7"]
     assert error_name(refused) == "ValueError"

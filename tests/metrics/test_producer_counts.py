@@ -1,4 +1,5 @@
 """ProducerCounts: a topic that gets a record now and then goes on counting, and no end of topics is kept."""
+
 from kiel.metrics import producer_counts
 from kiel.metrics.producer_counts import ProducerCounts
 

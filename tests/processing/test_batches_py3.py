@@ -20,7 +20,9 @@ def brokers(kiel_cluster):
 def test_batches_are_full_and_ordered(brokers, ordering):
     async def scene():
         await sent(brokers, 400, keys=40)
-        sizes, order, active = [], collections.defaultdict(list), collections.Counter()
+        sizes = []
+        order = collections.defaultdict(list)
+        active = collections.Counter()
 
         async def handle(records):
             sizes.append(len(records))
@@ -99,7 +101,8 @@ def test_undecodable_record_keeps_partition_order(brokers, logbook):
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in (b"{", b"1", b"2", b"3"):
                 producer.produce("orders", value, partition=0)
-        tried, done = collections.Counter(), []
+        tried = collections.Counter()
+        done = []
 
         async def handle(records):
             tried.update(record.value for record in records)
@@ -139,7 +142,8 @@ def test_partial_batch_starts_after_batch_wait(brokers):
 def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka, logbook):
     """A list has records of partitions that go and of some that stay."""
     kafka.create_topic("listed", 4)
-    handled, release = collections.Counter(), None
+    handled = collections.Counter()
+    release = None
 
     async def handle(records):
         try:

@@ -1,4 +1,5 @@
 """Blocking handlers let the event loop run between calls, or run in an executor."""
+
 import asyncio
 import threading
 import time
@@ -38,7 +39,8 @@ def test_event_loop_runs_between_blocking_calls(orders, is_async):
 
 
 def test_key_waits_for_its_timed_out_thread(orders, logbook):
-    release, calls = threading.Event(), []
+    release = threading.Event()
+    calls = []
 
     def store(record):
         calls.append((record.value, kiel.current_attempt().number))
@@ -62,7 +64,8 @@ def test_key_waits_for_its_timed_out_thread(orders, logbook):
 
 
 def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(orders, logbook, caplog):
-    release, calls = threading.Event(), []
+    release = threading.Event()
+    calls = []
 
     async def scene(pool):
         await sent(orders, 5, keys=None)

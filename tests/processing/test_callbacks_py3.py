@@ -1,4 +1,5 @@
 """process() awaits or refuses what its callbacks return."""
+
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
@@ -77,9 +78,11 @@ def test_executor_futures_of_other_callbacks_are_awaited(orders, pool, logbook):
         await sent(orders, 1)
         consumer = member(orders, post_rebalance_callback=lambda *_: pool.submit(int, "rebalance"))
         processing = consumer.process(
-            reject, on_failure=lambda *arguments: pool.submit(archive, *arguments),
-            on_event=lambda event: pool.submit(int, "event"), **SOON
-        )  # fmt: skip
+            reject,
+            on_failure=lambda *arguments: pool.submit(archive, *arguments),
+            on_event=lambda event: pool.submit(int, "event"),
+            **SOON,
+        )
         await until(lambda: consumer.health()["processing"]["events"]["skipped"])
         await consumer.close()
         await processing
@@ -95,7 +98,8 @@ def test_async_on_event_runs_with_backpressure(orders, monkeypatch):
 
     async def scene():
         await sent(orders, 20)
-        events, release = [], asyncio.Event()
+        events = []
+        release = asyncio.Event()
 
         async def on_event(event):
             await release.wait()

@@ -3,6 +3,7 @@
 Invariants: a record that can succeed does so within seconds, whatever fails before it under other keys. While nothing
 succeeds, no record's retries are exhausted.
 """
+
 import collections
 import heapq
 import math
@@ -17,7 +18,8 @@ from kiel.processing.partition import DONE, EXHAUSTED
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_scheduler import Schedule
 
-TP, BUFFER = ("orders", 0), 200
+TP = ("orders", 0)
+BUFFER = 200
 seeds = pytest.mark.parametrize("seed", range(6))
 
 
@@ -25,7 +27,8 @@ class Simulation:
     """One partition. `fails` is (offset, time) -> whether a handler call fails."""
 
     def __init__(self, seed, keys, fails, rate=None, parked_weight=1 / 32, **breaker):
-        chance = self.chance = random.Random(seed)
+        chance = random.Random(seed)
+        self.chance = chance
 
         def delay(attempts):
             return backoff.delay(attempts - 1, 1, 30, chance.random())
@@ -36,13 +39,19 @@ class Simulation:
         self.tracker = OffsetTracker([1, 10, 100][seed % 3], 5, schedule, buffer=buffer)
         self.tracker.begin(TP, 0, "", 0)
         self.tracker.confirm(TP, self.tracker.commits()[TP])
-        self.keys, self.fails, self.now = list(keys), fails, 0.0
+        self.keys = list(keys)
+        self.fails = fails
+        self.now = 0.0
         self.reads = 0
-        self.running, self.starts, self.succeeded, self.exhausted = [], [], set(), set()
+        self.running = []
+        self.starts = []
+        self.succeeded = set()
+        self.exhausted = set()
         self.last_finished = collections.defaultdict(lambda: -1)
 
     def run(self, seconds):
-        tracker, end = self.tracker, self.now + seconds
+        tracker = self.tracker
+        end = self.now + seconds
         while self.now < end:
             tracker.buffer.next_seek(tracker.partition(TP))
             while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER):
@@ -60,7 +69,8 @@ class Simulation:
                 heapq.heappush(self.running, (self.now + 0.002, len(self.starts), task))
             if any(task.state == DONE for task in tasks):
                 continue
-            due, finish = tracker.next_due(), self.running[0][0] if self.running else math.inf
+            due = tracker.next_due()
+            finish = self.running[0][0] if self.running else math.inf
             self.now = max(self.now, min(end, finish, math.inf if due is None else due))
             if self.now >= finish:
                 self.finish(heapq.heappop(self.running)[2])
@@ -110,7 +120,8 @@ def test_other_keys_flow_behind_a_failing_hot_key(seed):
 @seeds
 @pytest.mark.parametrize("is_flapping", [False, True])
 def test_outage_exhausts_no_record(seed, is_flapping):
-    chance, lucky = random.Random(seed), [100] * is_flapping
+    chance = random.Random(seed)
+    lucky = [100] * is_flapping
     distinct = chance.randint(60, 400)
 
     def fails(_, now):
@@ -153,7 +164,8 @@ def test_deferred_backlog_is_reread_in_order_and_never_committed_early(seed):
 
 
 def test_occasional_failures_reread_a_backlog_a_bounded_number_of_times():
-    count, failed = 20000, set()
+    count = 20000
+    failed = set()
 
     def fails(offset, _):
         return offset % 301 == 300 and offset not in failed and not failed.add(offset)

@@ -15,7 +15,9 @@ from kiel.processing.commit_metadata import CommitMetadata
 @st.composite
 def progresses(draw):
     offset = draw(st.integers(0, 2**62))
-    at, done, attempts = offset, [], {}
+    at = offset
+    done = []
+    attempts = {}
     for undone, length in draw(st.lists(st.tuples(st.integers(1, 300), st.integers(1, 300)), max_size=200)):
         if draw(st.booleans()):
             attempts[at] = draw(st.integers(1, 50))
@@ -56,7 +58,8 @@ def test_padding_keeps_contents(original, most):
 @given(progresses())
 def test_runs_within_budget_always_fit(original):
     """However long the text may be, and whatever else is in it."""
-    lengths, at = [], original.offset
+    lengths = []
+    at = original.offset
     for first, behind in original.done:
         lengths += [first - at, behind - first]
         at = behind
@@ -66,7 +69,9 @@ def test_runs_within_budget_always_fit(original):
 
 
 def test_truncation_nearly_fills_the_limit():
-    chance, at, ranges = random.Random(1), 0, []
+    chance = random.Random(1)
+    at = 0
+    ranges = []
     for _ in range(10000):
         first = at + chance.randint(1, 99)
         at = first + chance.randint(1, 99)
@@ -79,11 +84,17 @@ def test_truncation_nearly_fills_the_limit():
 @pytest.mark.parametrize(
     "text",
     [
-        "", "committed by kiel@web1:1", "kiel1:", "kiel1:?", "kiel2:abcd", "kiel1:" + "A" * 100, "kiel1:ü",
+        "",
+        "committed by kiel@web1:1",
+        "kiel1:",
+        "kiel1:?",
+        "kiel2:abcd",
+        "kiel1:" + "A" * 100,
+        "kiel1:ü",
         "kiel1:" + base64.b64encode(zlib.compress(b"\x05")).decode(),
         "kiel1:" + base64.b64encode(zlib.compress(b"\xff" * 100)).decode(),
     ],
-)  # fmt: skip
+)
 def test_foreign_metadata_is_ignored(text):
     assert commit_metadata.read(text, 5, 100) == CommitMetadata(5, 0, [], {})
 

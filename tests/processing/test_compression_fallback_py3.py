@@ -1,4 +1,5 @@
 """process() writes uncompressed batches to a cluster that refuses compression."""
+
 import asyncio
 
 import pytest
@@ -9,12 +10,14 @@ from tests.support.handling import until
 from tests.support.scripted import Error
 from tests.support.transactional import scripted
 
-ATTRIBUTES, CODEC_MASK = 22, 7
+ATTRIBUTES = 22
+CODEC_MASK = 7
 
 
 @pytest.mark.parametrize("code, transactional_id", [(43, None), (76, "id")])
 def test_refused_compression_fails_no_record(logbook, code, transactional_id):
-    refused, kinds = [], []
+    refused = []
+    kinds = []
 
     def refuse(call):
         batches = [each.records.tobytes() for topic in call.body.topic_data for each in topic.partition_data]
@@ -29,7 +32,8 @@ def test_refused_compression_fails_no_record(logbook, code, transactional_id):
 
     async def scene():
         with scripted() as cluster:
-            cluster.topics["in"], cluster.topics["dlq.g.in"] = {0: 1}, {0: 1}
+            cluster.topics["in"] = {0: 1}
+            cluster.topics["dlq.g.in"] = {0: 1}
             cluster.put_messages("in", 0, [b"0", b"1", b"2"])
             cluster.brokers[0].on("produce", refuse)
             consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], auto_offset_reset="earliest", **SCRIPTED)

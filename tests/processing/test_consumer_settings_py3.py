@@ -1,4 +1,5 @@
 """process() leaves the consumer's settings and paused partitions to the application."""
+
 import asyncio
 
 import pytest
@@ -18,11 +19,17 @@ def test_settings_are_unchanged_and_can_be_set(orders):
 
     async def scene():
         await sent(orders, 1)
-        consumer, seen, revoked = member(orders), [], []
+        consumer = member(orders)
+        seen = []
+        revoked = []
         before = settings(consumer)
         processing = consumer.process(lambda record: seen.append(settings(consumer)))
         await until(lambda: seen)
-        consumer.pre_rebalance_callback = callback = lambda _, partitions: revoked.extend(partitions)
+
+        def callback(_, partitions):
+            revoked.extend(partitions)
+
+        consumer.pre_rebalance_callback = callback
         await consumer.close()
         await processing
         assert seen == [before]

@@ -1,4 +1,5 @@
 """process() awaits deserializers, and a deserializer outage never skips, reorders or dead-letters a record."""
+
 import asyncio
 import collections
 import random
@@ -26,7 +27,8 @@ def asynchronous(function):
     "options", [{}, {"batch_size": 5}, {"batch_size": 5, "ordering": "partition"}, {"retry_later_ms": 10}], ids=str
 )
 def test_flaky_deserializer_keeps_records_and_key_order(orders, logbook, wrap, options):
-    chance, handled = random.Random(1), collections.defaultdict(list)
+    chance = random.Random(1)
+    handled = collections.defaultdict(list)
     fail_once = {3, 20} if "retry_later_ms" in options else set()
 
     def deserialize(raw):
@@ -61,7 +63,8 @@ def test_flaky_deserializer_keeps_records_and_key_order(orders, logbook, wrap, o
 
 
 def test_outage_holds_one_partition_and_uses_no_slot(orders, logbook):
-    handled, tried = [], set()
+    handled = []
+    tried = set()
 
     def deserialize(raw):
         if int(raw) < 10:
@@ -93,11 +96,12 @@ def test_outage_holds_one_partition_and_uses_no_slot(orders, logbook):
 def test_pending_deserializer_neither_times_out_nor_delays_close(orders, logbook):
     async def scene():
         await sent(orders, 2)
-        lookup, events = asyncio.Future(), []
+        lookup = asyncio.Future()
+        events = []
         consumer = member(orders, deserializer=lambda raw: lookup if raw == b"0" else 1, rebalance_drain_ms=25000)
         processing = consumer.process(
             lambda record: asyncio.Event().wait(), timeout_ms=1, max_attempts=2, on_event=events.append, **SOON
-        )  # fmt: skip
+        )
         await until(lambda: len(events) >= 3)
         assert [event.kind for event in events] == ["timed_out", "timed_out", "dead_lettered"]
         await asyncio.wait_for(consumer.close(), 20)

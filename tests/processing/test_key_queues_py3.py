@@ -17,8 +17,10 @@ class Cluster:
     """What stays when a member dies: the logs of a partition and of its retry topics, and what is committed."""
 
     def __init__(self, chance):
-        self.chance, self.now = chance, 0
-        count, keys = chance.randint(1, 50), chance.randint(1, 5)
+        self.chance = chance
+        self.now = 0
+        count = chance.randint(1, 50)
+        keys = chance.randint(1, 5)
         # (key, the source's offset, when it may be handled)
         self.logs = {SOURCE: [(chance.choice([None, *range(keys)]), offset, 0) for offset in range(count)]}
         self.logs.update({self.retry(delay): [] for delay in DELAYS})
@@ -38,14 +40,17 @@ class Member:
     """Does with a OffsetTracker what the Runner does."""
 
     def __init__(self, cluster):
-        self.cluster, self.chance = cluster, cluster.chance
+        self.cluster = cluster
+        self.chance = cluster.chance
         self.tracker = OffsetTracker(
             cluster.chance.randint(1, 8), 1, Schedule(lambda attempts: 1), cluster.chance.choice([60, 4096])
         )
-        self.put_off, self.busy = set(), []
+        self.put_off = set()
+        self.busy = []
         for delay in DELAYS:
             tp = cluster.retry(delay)
-            commit, log = cluster.committed[tp], cluster.logs[tp]
+            commit = cluster.committed[tp]
+            log = cluster.logs[tp]
             self.tracker.begin(tp, commit.offset, commit.text, len(log), SOURCE, delay)
             for offset, (key, source, _) in enumerate(log[commit.offset :], commit.offset):
                 self.tracker.note_retry(SOURCE, key, delay, offset)

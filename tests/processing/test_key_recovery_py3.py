@@ -1,4 +1,5 @@
 """A key that went to a retry topic keeps its order and recovers, whatever the clock and the next deploy do."""
+
 import asyncio
 import time
 
@@ -32,7 +33,8 @@ def status(consumer):
 
 @pytest.mark.parametrize("do_others_fail", [False, True])
 def test_busy_key_stops_following(brokers, do_others_fail):
-    handled, followed = [], []
+    handled = []
+    followed = []
 
     def handle(record):
         if record.value in (0, "bad") and kiel.current_attempt().number == 1:
@@ -122,7 +124,8 @@ NAMES = [retry_topics.OFFSET, retry_topics.TIMESTAMP, retry_topics.ATTEMPTS, ret
 
 @pytest.mark.parametrize("topic", ["orders", RETRY])
 def test_any_value_in_a_kiel_header_is_survivable(brokers, topic):
-    attempts, count = [], len(NAMES) * len(ODD_VALUES)
+    attempts = []
+    count = len(NAMES) * len(ODD_VALUES)
 
     def handle(record):
         attempts.append(kiel.current_attempt().number)

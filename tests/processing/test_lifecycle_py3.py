@@ -1,4 +1,5 @@
 """process() can be cancelled, or its consumer closed, at any moment without losing a record or leaving a task."""
+
 import asyncio
 from unittest import mock
 
@@ -70,7 +71,8 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
 @pytest.mark.parametrize("closing", [False, True])
 def test_partitions_resume_only_while_consumer_is_open(closing):
     """Handlers may still finish between close() and the revocation."""
-    consumer, group = mock.Mock(closing=False), mock.Mock()
+    consumer = mock.Mock(closing=False)
+    group = mock.Mock()
     feeder = RecordFeeder(consumer, group, None, None, 1000, None, None, None, None)
     feeder._throttle(("orders", 0))
     consumer.closing = closing

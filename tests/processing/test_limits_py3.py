@@ -1,4 +1,5 @@
 """The rate limit holds at the handler, start-up outlasts retriable errors, and log lines escape record text."""
+
 import asyncio
 import concurrent.futures
 import threading
@@ -12,7 +13,8 @@ from tests.support.handling import member, sent, until
 
 pytestmark = pytest.mark.embedded
 
-RATE, COUNT = 100, 30
+RATE = 100
+COUNT = 30
 
 
 def assert_paced(starts):
@@ -39,7 +41,8 @@ def test_rate_limit_holds_after_a_deserializer_stall(orders):
 
 @pytest.mark.real_time
 def test_rate_limit_holds_after_an_executor_stall(orders):
-    starts, available = [], threading.Event()
+    starts = []
+    available = threading.Event()
 
     async def scene(executor):
         await sent(orders, COUNT, keys=None)

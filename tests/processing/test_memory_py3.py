@@ -1,4 +1,5 @@
 """process() limits the records it buffers by their uncompressed size."""
+
 import asyncio
 
 import pytest

@@ -1,4 +1,5 @@
 """process() with transactions where brokers take less text beside an offset than usual: nothing is sent twice."""
+
 import asyncio
 import collections
 import random
@@ -12,7 +13,8 @@ from tests.support.handling import until
 from tests.support.scripted import Error
 from tests.support.transactional import ended, scripted
 
-RECORDS, TOO_LARGE = 300, 12
+RECORDS = 300
+TOO_LARGE = 12
 
 # These need a service that is down.
 WAITING = set(random.Random(1).sample(range(RECORDS), RECORDS // 3))
@@ -22,7 +24,8 @@ class Limit:
     """What the brokers take."""
 
     def __init__(self, cluster, most):
-        self.most, self.refused = most, 0
+        self.most = most
+        self.refused = 0
         cluster.brokers[0].on("txn_offset_commit", self)
 
     def __call__(self, call):
@@ -54,7 +57,8 @@ def run(scene):
     async def run_it():
         with scripted() as cluster:
             cluster.topics["in"] = {0: 1}
-            log, chance = cluster.log("in", 0), random.Random(2)
+            log = cluster.log("in", 0)
+            chance = random.Random(2)
             for number in range(RECORDS):
                 # The gaps of a compacted topic need more metadata.
                 log.end += chance.randrange(200000)

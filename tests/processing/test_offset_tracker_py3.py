@@ -183,7 +183,8 @@ def test_retry_topic_failures_open_breaker_only_before_any_success(has_succeeded
         tracker.done(*tracker.take(0))
     for offset in range(100):
         tracker.add(retry, offset, None, b"", before=1)
-    exhausted, tasks = 0, tracker.take(0)
+    exhausted = 0
+    tasks = tracker.take(0)
     while tasks:
         for task in tasks:
             if task.state == EXHAUSTED or tracker.failed(task, now=0):
@@ -195,7 +196,9 @@ def test_retry_topic_failures_open_breaker_only_before_any_success(has_succeeded
 
 def test_poison_pill_is_isolated():
     """Each owner is gone as soon as the handler of offset 1 has started."""
-    offset, text, started = 0, "", []
+    offset = 0
+    text = ""
+    started = []
     for owner in range(20):
         tracker = OffsetTracker(10, 3, Schedule(float))
         tracker.begin(TP, offset, text, 10)
@@ -230,10 +233,12 @@ def test_nothing_is_lost_and_no_key_overtakes_itself(first):
 def check_members(seed):
     """Members come and go, commits are lost, handlers fail: at last each record is done, in its key's order."""
     chance = random.Random(seed)
-    count, keys = chance.randint(1, 60), chance.randint(1, 8)
+    count = chance.randint(1, 60)
+    keys = chance.randint(1, 8)
     log = [(offset, chance.choice([None] + list(range(keys)))) for offset in range(count) if chance.random() < 0.9]
     kept = Commit(0, "")
-    done, order = set(), collections.defaultdict(list)
+    done = set()
+    order = collections.defaultdict(list)
     for owner in range(10000):
         patience = chance.randint(1, 200) if owner < 8 else 10**6
         tracker = OffsetTracker(chance.randint(1, 12), 10**6, Schedule(lambda _: 0.1), chance.choice([40, 200, 4096]))
@@ -242,7 +247,9 @@ def check_members(seed):
             if offset >= kept.offset:
                 tracker.add(TP, offset, key, offset)
         tracker.passed(TP, count)
-        running, now, since = [], 0.0, set()
+        running = []
+        now = 0.0
+        since = set()
         for _ in range(patience):
             now += 0.05
             started = tracker.take(now)
@@ -284,17 +291,23 @@ def check_members(seed):
 @pytest.mark.parametrize("gap", [1, 100, 200000])
 def test_exact_metadata_always_fits(most, gap):
     """Whatever ends first, fails or waits for long, and over members that come and go."""
-    chance, offset, log = random.Random(most + gap), 0, []
+    chance = random.Random(most + gap)
+    offset = 0
+    log = []
     for _ in range(700):
         offset += chance.randint(1, gap)
         log.append(offset)
     # These wait for a service that is down.
-    waiting, done, kept, now = {each for each in log if chance.random() < 0.6}, set(), Commit(0, ""), 0.0
+    waiting = {each for each in log if chance.random() < 0.6}
+    done = set()
+    kept = Commit(0, "")
+    now = 0.0
     for member in range(4):
         tracker = OffsetTracker(700, 10**6, Schedule(lambda attempts: 1.0), max_characters=most, is_exact=True)
         tracker.begin(TP, kept.offset, kept.text, log[-1] + 1)
         tracker.confirm(TP, tracker.commits()[TP])
-        coming, running = [each for each in log if each >= kept.offset], []
+        coming = [each for each in log if each >= kept.offset]
+        running = []
         if member == 3:
             waiting.clear()
         for _ in range(20 if waiting else 10**6):
@@ -345,14 +358,17 @@ def test_lowered_limit_blocks_records_that_grow_metadata():
 
 def test_budget_is_rarely_planned_at_high_concurrency(monkeypatch):
     """That takes longer the more there is."""
-    looks, look, chance = [], Partition.plan_budget, random.Random(1)
+    looks = []
+    look = Partition.plan_budget
+    chance = random.Random(1)
     monkeypatch.setattr(Partition, "plan_budget", lambda self, room: looks.append(room) or look(self, room))
     tracker = OffsetTracker(10**6, 5, Schedule(lambda attempts: 1.0), is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirmed(tracker)
     for offset in range(8000):
         tracker.add(TP, offset, None, "record")
-    running, ended = tracker.take(0.0), 0
+    running = tracker.take(0.0)
+    ended = 0
     assert 1000 < len(running) < 4000
     while running:
         tracker.done(running.pop(chance.randrange(len(running))))

@@ -1,4 +1,5 @@
 """The options for names, the circuit breaker and the rate limit, and the attempt that a handler sees."""
+
 import asyncio
 import collections
 import re
@@ -28,12 +29,19 @@ def process(brokers, handler, records, done, keys=None, **options):
 @pytest.mark.parametrize(
     "name, value",
     [
-        ("executor", 4), ("max_records_per_second", 0), ("circuit_breaker_threshold", 0),
-        ("circuit_breaker_max_open_ms", -1), ("retry_topic", "{topic}-retry"), ("retry_topic", "{topic}{delay}"),
-        ("retry_topic", "{0}-{delay}"), ("dead_letter_topic", "{topic}"), ("dead_letter_topic", "{topic}-{delay}"),
-        ("dead_letter_topic", ""), ("dead_letter_topic", str),
+        ("executor", 4),
+        ("max_records_per_second", 0),
+        ("circuit_breaker_threshold", 0),
+        ("circuit_breaker_max_open_ms", -1),
+        ("retry_topic", "{topic}-retry"),
+        ("retry_topic", "{topic}{delay}"),
+        ("retry_topic", "{0}-{delay}"),
+        ("dead_letter_topic", "{topic}"),
+        ("dead_letter_topic", "{topic}-{delay}"),
+        ("dead_letter_topic", ""),
+        ("dead_letter_topic", str),
     ],
-)  # fmt: skip
+)
 def test_invalid_option(name, value):
     with pytest.raises(kiel.ConfigurationError, match=name):
         member(["127.0.0.1:1"]).process(print, **{name: value})
@@ -45,7 +53,8 @@ def test_invalid_option(name, value):
 def test_new_group_cannot_take_another_groups_truncated_name(orders, logbook, length, topics, options):
     async def run(suffix, **names):
         await sent(orders, 1)
-        handled, group = [], "g" * length + suffix
+        handled = []
+        group = "g" * length + suffix
         consumer = kiel.ManagedConsumer(orders, group, topics, auto_offset_reset="earliest")
         try:
             processing = consumer.process(handled.append, **options, **names)
@@ -157,7 +166,8 @@ def test_other_keys_pass_a_failing_backlog_larger_than_the_buffer(orders, logboo
 
 @pytest.mark.parametrize("options", [{}, {"batch_size": 5, "batch_wait_ms": 0, "ordering": "partition"}], ids=str)
 def test_rate_limit(orders, options):
-    times, began = [], clock.now()
+    times = []
+    began = clock.now()
     process(orders, lambda _: times.append(clock.now()), 40, 40, max_records_per_second=40, **options)
     assert times[-1] - began > 0.7
 

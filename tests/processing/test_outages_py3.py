@@ -1,4 +1,5 @@
 """An outage uses no attempts and exhausts no record, whenever earlier calls end and however often members restart."""
+
 import pytest
 
 from kiel.processing import commit_metadata
@@ -7,7 +8,8 @@ from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import BACKOFF, EXHAUSTED, RUNNING, UNDECIDED
 from kiel.processing.record_scheduler import Schedule
 
-TP, THRESHOLD = ("orders", 0), 5
+TP = ("orders", 0)
+THRESHOLD = 5
 
 
 def started(count, max_attempts=3, concurrency=100, text="", wall_time=0.0):

@@ -96,7 +96,8 @@ def test_slow_record_blocks_only_the_commit(brokers):
         async with kiel.Producer(brokers) as producer:
             for number in range(3000):
                 producer.produce("orders", number, partition=0)
-        done, may_end = [], asyncio.Event()
+        done = []
+        may_end = asyncio.Event()
 
         async def handle(record):
             if record.value == 0:
@@ -143,13 +144,20 @@ def test_failing_on_event_receives_every_attempt(brokers, logbook):
         await consumer.close()
         await processing
         assert [(event.kind, event.offset, event.attempts) for event in events] == [
-            ("done", 0, 0), ("failed", 1, 1), ("dead_lettered", 1, 1), ("timed_out", 2, 1), ("dead_lettered", 2, 1)
-        ]  # fmt: skip
+            ("done", 0, 0),
+            ("failed", 1, 1),
+            ("dead_lettered", 1, 1),
+            ("timed_out", 2, 1),
+            ("dead_lettered", 2, 1),
+        ]
         assert events[0].seconds >= 0.05 and isinstance(events[1].error, kiel.Reject)
         assert isinstance(events[3].error, kiel.HandlerTimeoutError)
         assert {kind: count for kind, count in counts.items() if count} == {
-            "done": 1, "failed": 1, "timed_out": 1, "dead_lettered": 2
-        }  # fmt: skip
+            "done": 1,
+            "failed": 1,
+            "timed_out": 1,
+            "dead_lettered": 2,
+        }
 
     asyncio.run(scene())
     logbook.expect("on_event failed")

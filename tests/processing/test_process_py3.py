@@ -18,6 +18,7 @@ from tests.support.transactional import ended, scripted
 # What a handler fails with is said, and what becomes of the record
 EXPECTED = ("retry", "failed and was", "require Kafka 0.11", "process()")
 
+
 @pytest.fixture(autouse=True)
 def quiet(logbook):
     yield
@@ -36,7 +37,9 @@ def brokers(kiel_cluster):
 def test_each_record_is_handled_in_the_order_of_its_key(brokers):
     async def scene():
         await sent(brokers, 200)
-        handled, active, most = collections.defaultdict(list), collections.Counter(), 0
+        handled = collections.defaultdict(list)
+        active = collections.Counter()
+        most = 0
 
         async def handle(record):
             nonlocal most
@@ -65,7 +68,8 @@ def test_each_record_is_handled_in_the_order_of_its_key(brokers):
 def test_failure_is_retried_then_dead_lettered(brokers):
     async def scene():
         await sent(brokers, 30, keys=3)
-        attempts, done = collections.Counter(), set()
+        attempts = collections.Counter()
+        done = set()
 
         async def handle(record):
             attempts[record.value] += 1
@@ -77,7 +81,8 @@ def test_failure_is_retried_then_dead_lettered(brokers):
                 raise kiel.Retry(after_ms=300)
             done.add(record.value)
 
-        consumer, began = member(brokers), time.monotonic()
+        consumer = member(brokers)
+        began = time.monotonic()
         processing = consumer.process(handle, max_attempts=3, **SOON)
         await until(lambda: len(done) == 28)
         assert time.monotonic() - began > 0.3
@@ -119,7 +124,8 @@ def test_the_log_has_the_line_that_failed(brokers, logbook):
 def test_timeout_fails_the_attempt(brokers):
     async def scene():
         await sent(brokers, 3)
-        exhausted, done = [], []
+        exhausted = []
+        done = []
 
         async def handle(record):
             await asyncio.sleep(60 if record.value == 1 else 0)
@@ -197,7 +203,8 @@ def test_on_failure_raise(brokers):
 
 def test_rebalances_redeliver_no_finished_record(kafka):
     kafka.create_topic("processed", 3)
-    brokers, handled = kafka.bootstrap, collections.Counter()
+    brokers = kafka.bootstrap
+    handled = collections.Counter()
 
     @gen.coroutine
     def handle(record):
@@ -235,7 +242,9 @@ def test_rebalances_redeliver_no_finished_record(kafka):
 def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
     async def scene():
         await sent(brokers, 20, keys=None)
-        begun, done, cancelled = [], [], []
+        begun = []
+        done = []
+        cancelled = []
 
         async def handle(record):
             begun.append(record.value)
@@ -341,7 +350,8 @@ def test_unacknowledged_batch_is_redelivered(brokers):
     async def scene():
         await sent(brokers, 6, keys=1)
         (partition,) = await used_partitions(brokers)
-        seen, is_down = [], True
+        seen = []
+        is_down = True
 
         def handle(record):
             seen.append(record.value)
@@ -515,7 +525,8 @@ def test_message_requires_transactional_id(brokers, logbook):
 def test_output_beyond_unfinished_record_is_not_repeated():
     async def scene():
         with scripted() as cluster:
-            cluster.topics["orders"], held = {0: 1}, asyncio.Event()
+            cluster.topics["orders"] = {0: 1}
+            held = asyncio.Event()
             cluster.put_messages("orders", 0, [b"%d" % number for number in range(9)])
 
             async def handle(record):

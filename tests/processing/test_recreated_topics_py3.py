@@ -48,7 +48,8 @@ def test_the_next_member_handles_all_records(hears, versions, transactional_id):
 
 def test_recreated_retry_topic_ignores_old_offsets(logbook):
     """A commit that fails while the topic is missing is retried, and stores the old offset for the new topic."""
-    retry, attempts = "retry.%s.t.10ms" % GROUP, []
+    retry = "retry.%s.t.10ms" % GROUP
+    attempts = []
 
     def handle(record):
         attempts.append(record.value)

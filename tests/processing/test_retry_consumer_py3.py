@@ -29,7 +29,9 @@ def quiet(logbook):
 def test_a_record_is_tried_after_each_delay_and_its_key_waits(brokers):
     async def scene():
         await sent(brokers, 40, keys=4)
-        tried, done, began = collections.defaultdict(list), [], time.monotonic()
+        tried = collections.defaultdict(list)
+        done = []
+        began = time.monotonic()
 
         def handle(record):
             tried[record.value].append((time.monotonic() - began, record))
@@ -73,7 +75,8 @@ def test_new_owner_finds_waiting_retries(brokers, commit):
 
     async def scene():
         await sent(brokers, 6, keys=2)
-        seen, is_bad = [], True
+        seen = []
+        is_bad = True
 
         def handle(record):
             seen.append(record.value)
@@ -171,7 +174,8 @@ def test_new_owner_scans_unconfigured_delays(brokers):
 
     async def scene():
         await sent(brokers, 60, keys=6)
-        tried, done = collections.Counter(), []
+        tried = collections.Counter()
+        done = []
 
         def handle(record):
             tried[record.value] += 1

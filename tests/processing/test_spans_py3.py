@@ -1,4 +1,5 @@
 """process(): handlers go on with the traces of their records."""
+
 import asyncio
 
 import pytest
@@ -52,7 +53,8 @@ def test_a_handler_is_in_a_span_that_continues_the_trace(brokers, spans):
         found = {span.attributes["messaging.kafka.offset"]: span for span in spans.named("process orders")}
         assert found[0].parent is None and not found[0].links
         for offset, value in (1, "a"), (2, "b"):
-            span, before = found[offset], sends[offset - 1].context
+            span = found[offset]
+            before = sends[offset - 1].context
             assert span.context == seen[value][0] and span.kind is SpanKind.CONSUMER
             assert span.context.trace_id == requests[offset - 1].get_span_context().trace_id
             assert span.parent.span_id == before.span_id and links_of(span) == [before.span_id]
@@ -101,7 +103,8 @@ def test_batch_span_links_each_record(brokers, spans):
 def test_tornado_coroutines_keep_their_spans(brokers, spans):
     async def scene():
         await sent(brokers, 5)
-        inside, exhausted = {}, {}
+        inside = {}
+        exhausted = {}
 
         @gen.coroutine
         def handle(record):
@@ -119,9 +122,9 @@ def test_tornado_coroutines_keep_their_spans(brokers, spans):
         await consumer.close()
         await processing
         ended = spans.named("process orders")
-        assert inside == exhausted == {
-            span.attributes["messaging.kafka.offset"]: {span.context.span_id} for span in ended
-        }  # fmt: skip
+        assert (
+            inside == exhausted == {span.attributes["messaging.kafka.offset"]: {span.context.span_id} for span in ended}
+        )
 
     asyncio.run(scene())
 
@@ -197,7 +200,8 @@ def test_a_record_that_follows_another_into_a_retry_topic_stays_in_its_own_trace
         await processing
         assert [record.value for record in handled] == ["a", "a", "b", "c"] and handled[3].headers == []
         # Nothing of "c" belongs to a trace.
-        attempt, put_off = spans.named("process orders")[0], spans.named("send retry.billing.orders.200ms")
+        attempt = spans.named("process orders")[0]
+        put_off = spans.named("send retry.billing.orders.200ms")
         assert [span.parent.span_id for span in put_off] == [attempt.context.span_id, sends[1].context.span_id]
 
     asyncio.run(scene())
@@ -232,7 +236,7 @@ def test_output_belongs_to_handler_span(brokers, spans):
         consumer = member(brokers)
         processing = consumer.process(
             lambda record: kiel.Message("bills", record.value), transactional_id="t", on_failure="skip"
-        )  # fmt: skip
+        )
         await until(lambda: len(spans.named("send bills")) == 3)
         await until(lambda: len(spans.named("process orders")) == 3)
         await consumer.close()
@@ -264,7 +268,7 @@ def test_span_records_handler_outcome(brokers, spans, logbook):
         consumer = member(brokers, rebalance_drain_ms=0)
         processing = consumer.process(
             handle, timeout_ms=300, max_attempts=1, concurrency=1, on_failure="skip", ordering="unordered"
-        )  # fmt: skip
+        )
         await until(lambda: begun == [1, 2])
         await consumer.close()
         await processing

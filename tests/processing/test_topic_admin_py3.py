@@ -1,4 +1,5 @@
 """Retry and dead-letter topics on a hosted cluster that caps configs, omits them, or denies permissions."""
+
 import asyncio
 from types import SimpleNamespace
 
@@ -16,8 +17,12 @@ class HostedAdmin:
     """An Admin for a cluster with the topic "orders". Its metadata omits partition 0 and all replicas."""
 
     def __init__(self, configs, caps=(), error=None):
-        self.cluster, self.topics, self.configs = self, {"orders": [1, 2]}, {"orders": configs}
-        self.caps, self.error, self.topic_errors = dict(caps), error, {}
+        self.cluster = self
+        self.topics = {"orders": [1, 2]}
+        self.configs = {"orders": configs}
+        self.caps = dict(caps)
+        self.error = error
+        self.topic_errors = {}
 
     def track(self, name):
         assert name in self.topics or name in self.topic_errors
@@ -44,7 +49,8 @@ class HostedAdmin:
         if any(not 0 <= configs.get(key, 0) <= cap for key, cap in self.caps.items()):
             raise kiel.BrokerError(44, "POLICY_VIOLATION", False)
         assert (partitions, replication) == (3, None)
-        self.topics[name], self.configs[name] = range(3), {key: str(value) for key, value in configs.items()}
+        self.topics[name] = range(3)
+        self.configs[name] = {key: str(value) for key, value in configs.items()}
 
     async def create_partitions(self, totals):
         raise self.error
@@ -117,6 +123,7 @@ def test_topic_hidden_by_acls_names_the_permission(delay, monkeypatch):
 @pytest.mark.parametrize("policy", ["compact", "compact,delete"])
 def test_compacted_topic_is_logged(policy, delay, logbook):
     admin = HostedAdmin({})
-    admin.topics["new"], admin.configs["new"] = range(3), {"cleanup.policy": policy}
+    admin.topics["new"] = range(3)
+    admin.configs["new"] = {"cleanup.policy": policy}
     admin.prepare(delay)
     logbook.expect("topic new is compacted")

@@ -1,4 +1,5 @@
 """What an Outbox sends counts once with the offsets of its records, whatever fails, ends or goes meanwhile."""
+
 import asyncio
 import collections
 import contextlib
@@ -25,7 +26,9 @@ class World:
     """What is committed: messages, and {tp: Commit}."""
 
     def __init__(self, seed, failing=()):
-        self.chance, self.out, self.offsets = random.Random(seed), [], {}
+        self.chance = random.Random(seed)
+        self.out = []
+        self.offsets = {}
         self.producer = Producer(self.commit, self.chance, failing)
         self.stopped = []
 
@@ -38,12 +41,16 @@ class Member:
     """Handles records by a OffsetTracker and an Outbox, and commits now and then."""
 
     def __init__(self, world, tps=TPS):
-        self.world, self.jobs = world, []
+        self.world = world
+        self.jobs = []
         self.tracker = OffsetTracker(8, 5, Schedule(lambda attempts: 0.001), is_exact=True)
         self.outbox = Outbox(
-            world.producer, lambda transaction, made, _: transaction.send_offsets(made), self.tracker.source_of,
-            lambda: None, world.stopped.append,
-        )  # fmt: skip
+            world.producer,
+            lambda transaction, made, _: transaction.send_offsets(made),
+            self.tracker.source_of,
+            lambda: None,
+            world.stopped.append,
+        )
         self.lock = asyncio.Lock()
         for tp in tps:
             stored = world.offsets.get(tp)
@@ -109,7 +116,8 @@ def run(scene):
 def test_exactly_once_across_rebalances(seed):
     async def scene():
         failing = {"%d-%d" % (partition, random.Random(seed).randrange(RECORDS)) for partition in (0, 1)}
-        world, is_done = World(seed, failing), False
+        world = World(seed, failing)
+        is_done = False
         world.producer.is_slow = bool(seed % 3)
         while not is_done:
             member = Member(world)
@@ -214,8 +222,10 @@ def test_missing_topic_blocks_no_other_output():
 
 async def sent_again(name, times):
     """Have a message accepted, its transaction aborted, and refused so often when it is sent again; gives the World."""
-    world, left = World(6), [None] + [errors.exception(errors.named(name).code)] * times
-    member, produce = await begun(world), world.producer.produce
+    world = World(6)
+    left = [None] + [errors.exception(errors.named(name).code)] * times
+    member = await begun(world)
+    produce = world.producer.produce
 
     def refuse(topic, message, *others):
         error = left.pop(0) if left else None

@@ -1,4 +1,5 @@
 """process() with transactions whose coordinator doesn't answer: it ends in time, and what it has sent counts once."""
+
 import asyncio
 
 import pytest
@@ -21,7 +22,8 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
 
     async def scene(cluster):
         times = dict(SCRIPTED, request_timeout_ms=300, api_timeout_ms=api_timeout_ms, auto_offset_reset="earliest")
-        consumer, offsets = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **times), cluster.group("g").offsets
+        consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **times)
+        offsets = cluster.group("g").offsets
 
         def process():
             return consumer.process(
@@ -64,7 +66,8 @@ def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
 
     async def scene():
         with scripted() as cluster:
-            cluster.topics["in"], handled = {0: 1}, []
+            cluster.topics["in"] = {0: 1}
+            handled = []
             times = dict(SCRIPTED, api_timeout_ms=60000, request_timeout_ms=300, auto_offset_reset="earliest")
             consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **times)
 

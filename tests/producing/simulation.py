@@ -1,4 +1,5 @@
 """A seeded simulation of the accumulator, an unreliable network and Kafka's sequence number checks."""
+
 import collections
 import random
 
@@ -10,9 +11,12 @@ from kiel.protocol.chunked_codec import finish
 from kiel.protocol.produce import BatchIndexAndErrorMessage
 from tests.producing.test_batching import HUNG_UP, accumulator, answer, put
 
-PARTITIONS, BROKERS = (0, 1), (1, 2)
+PARTITIONS = (0, 1)
+BROKERS = (1, 2)
 MAX_MESSAGE_BYTES = 100
-OVERSIZED, INVALID, LARGE = b"o" * (MAX_MESSAGE_BYTES + 1), b"invalid", b"l" * 60
+OVERSIZED = b"o" * (MAX_MESSAGE_BYTES + 1)
+INVALID = b"invalid"
+LARGE = b"l" * 60
 UNVERIFIED = completion.Result(completion.FAILED, UncertainError(HUNG_UP), None)
 
 # A batch as it was written. The producer may renumber the Batch while a delayed request still carries this.
@@ -23,14 +27,17 @@ class LeaderLog(object):
     """One partition. `is_strict` is Kafka before 2.5, which requires sequence 0 from an unknown producer."""
 
     def __init__(self, is_strict):
-        self.values, self.leader, self._is_strict = [], BROKERS[0], is_strict
+        self.values = []
+        self.leader = BROKERS[0]
+        self._is_strict = is_strict
         # {producer id: (epoch, [(first sequence, next sequence, offset)] of its last five batches)}
         self.producers = {}
         # [(offset, identity, sequence)] of all batches
         self.headers = []
 
     def append(self, batch):
-        (producer_id, epoch), span = batch.identity, (batch.sequence, batch.sequence + len(batch.values))
+        (producer_id, epoch) = batch.identity
+        span = (batch.sequence, batch.sequence + len(batch.values))
         known_epoch, recent = self.producers.get(producer_id, (None, []))
         if known_epoch is None:
             if self._is_strict and batch.sequence > 0:
@@ -69,23 +76,32 @@ class Simulation(object):
     sequences = Sequences
 
     def __init__(self, seed, faults, **settings):
-        self.chance, self.now = random.Random(seed), 0.0
+        self.chance = random.Random(seed)
+        self.now = 0.0
         settings.setdefault("numbering", self.sequences())
         self.accumulator = accumulator(batch_size=3, backoff=lambda attempt: 0.002, **settings)
         for broker in BROKERS:
-            window = self.accumulator.windows[broker] = pipelining.PipelineWindow(0.01)
+            window = pipelining.PipelineWindow(0.01)
+            self.accumulator.windows[broker] = window
             window.size = self.chance.choice([1, 5])
         self.logs = [LeaderLog(is_strict=seed % 3 == 0) for _ in PARTITIONS]
         self.metadata = [log.leader for log in self.logs]
-        self.produced, self.failed, self.acknowledged = [], {}, [[] for _ in PARTITIONS]
-        self.deepest, self.identity = 0, self.accumulator.numbering.identity
+        self.produced = []
+        self.failed = {}
+        self.acknowledged = [[] for _ in PARTITIONS]
+        self.deepest = 0
+        self.identity = self.accumulator.numbering.identity
         self._faults = [getattr(self, name) for name in faults]
         # Per broker: unread requests and unread responses of the open connection
         self._requests, self._responses = ({broker: [] for broker in BROKERS} for _ in range(2))
         # Requests being built, failures not yet reported, and unread requests of closed connections
-        self._building, self._lost, self._delayed = [], [], []
-        self._in_flight, self._next_error = collections.Counter(), None
-        self._searching, self._may_read = [], True
+        self._building = []
+        self._lost = []
+        self._delayed = []
+        self._in_flight = collections.Counter()
+        self._next_error = None
+        self._searching = []
+        self._may_read = True
 
     def run(self, steps=400):
         normal = [self.send, self.write, self.write, self.serve, self.receive, self.background]
@@ -129,7 +145,8 @@ class Simulation(object):
 
     def maintain_identity(self):
         if self.accumulator.numbering.lacks_identity:
-            self.identity = self.accumulator.numbering.identity = Identity(self.identity.producer_id + 1, 0)
+            self.identity = Identity(self.identity.producer_id + 1, 0)
+            self.accumulator.numbering.identity = self.identity
 
     def write(self):
         """Finish building any one request, as the Sender does."""
@@ -200,7 +217,8 @@ class Simulation(object):
 
     def handle(self, broker, batch):
         log = self.logs[batch.partition]
-        (error, is_after_append), self._next_error = self._next_error or (None, True), None
+        (error, is_after_append) = self._next_error or (None, True)
+        self._next_error = None
         invalid = [index for index, value in enumerate(batch.values) if value.endswith(INVALID)]
         if log.leader != broker:
             return answer("NOT_LEADER_OR_FOLLOWER")
@@ -219,9 +237,10 @@ class Simulation(object):
         broker = broker or self.chance.choice(BROKERS)
         requests = self._requests[broker]
         self._lost += [(broker, batches) for batches, _ in self._responses[broker] + requests]
-        arriving = requests[:self.chance.randint(0, len(requests))]
+        arriving = requests[: self.chance.randint(0, len(requests))]
         self._delayed.append((broker, [batch for _, wire in arriving for batch in wire]))
-        self._requests[broker], self._responses[broker] = [], []
+        self._requests[broker] = []
+        self._responses[broker] = []
 
     def restart(self):
         for broker in BROKERS:
@@ -288,12 +307,15 @@ class TransactionSimulation(Simulation):
 
     def __init__(self, seed, faults):
         super(TransactionSimulation, self).__init__(seed, faults)
-        self.transactions, self._always_bumps = [], seed % 2
+        self.transactions = []
+        self._always_bumps = seed % 2
         self._begin()
 
     def _begin(self):
-        self._first, self._failures = len(self.produced), len(self.failed)
-        self._offsets, self._is_ending = [len(log.values) for log in self.logs], False
+        self._first = len(self.produced)
+        self._failures = len(self.failed)
+        self._offsets = [len(log.values) for log in self.logs]
+        self._is_ending = False
 
     def produce(self, suffix=b""):
         if not self._is_ending:
@@ -310,9 +332,10 @@ class TransactionSimulation(Simulation):
             return
         if not is_aborted:
             appended = [value for log, start in zip(self.logs, self._offsets) for value in log.values[start:] if value]
-            self.transactions.append((self.produced[self._first:], sorted(appended)))
+            self.transactions.append((self.produced[self._first :], sorted(appended)))
         if sequences.identity is None or self._always_bumps:
-            self.identity = sequences.identity = self.identity._replace(epoch=self.identity.epoch + 1)
+            self.identity = self.identity._replace(epoch=self.identity.epoch + 1)
+            sequences.identity = self.identity
         self._begin()
 
     def handle(self, broker, batch):

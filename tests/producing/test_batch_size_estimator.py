@@ -1,4 +1,5 @@
 """Batches that a broker refuses as too large: what is learnt of its limit, without being told."""
+
 import random
 
 import pytest
@@ -19,7 +20,10 @@ class Limited(object):
     """A broker's answer: no batch may have more than ``limit`` bytes. ``refused`` has the sizes of those that had."""
 
     def __init__(self, limit, text=None):
-        self.limit, self.text, self.refused, self.taken = limit, text, [], []
+        self.limit = limit
+        self.text = text
+        self.refused = []
+        self.taken = []
 
     def __call__(self, call):
         (part,) = call.body.topic_data[0].partition_data
@@ -66,7 +70,7 @@ def test_what_counts_is_the_size_after_compression():
         limited = Limited(20000)
         producer = yield started(cluster, limited, batch_bytes=200000, compression="gzip", linger_ms=100)
         # A quarter of each value is noise.
-        values = [b"%075d%025d" % (0, chance.randrange(10 ** 25)) for _ in range(20000)]
+        values = [b"%075d%025d" % (0, chance.randrange(10**25)) for _ in range(20000)]
         yield producer.produce_many("t", values[:5000])
         del limited.refused[:], limited.taken[:]
         yield producer.produce_many("t", values[5000:])
@@ -97,7 +101,8 @@ def after(limit, real, now, batches=50, ratio=1.0):
         raw = limit.most_bytes
         sent = int(raw * ratio)
         while limit.parts(sent) > 1:
-            raw, sent = raw // 2, sent // 2
+            raw = raw // 2
+            sent = sent // 2
         if sent > real:
             refused += 1
             limit.refuse(raw, sent, now)
@@ -116,7 +121,7 @@ def test_a_limit_that_was_raised_is_found_again(ratio):
     assert after(limit, 30000, 2 * RETRY_SECONDS, ratio=ratio) <= 1
     assert 14000 < limit.most_bytes * ratio <= 30000 and not limit.is_over
     for number in range(4, 12):
-        after(limit, 10 ** 6, number * RETRY_SECONDS + number, ratio=ratio)
+        after(limit, 10**6, number * RETRY_SECONDS + number, ratio=ratio)
     assert limit.most_bytes == 512000 and limit.is_over
 
 
@@ -138,6 +143,6 @@ def test_a_small_batch_that_was_taken_tells_little():
 
 def test_a_batch_is_split_into_as_many_as_it_takes():
     limit = SizeLimit(512000)
-    assert limit.parts(10 ** 6) > 1
+    assert limit.parts(10**6) > 1
     limit.refuse(100000, 100000, 0)
     assert [limit.parts(size) for size in (100, 50000, 55000, 99000, 500000)] == [1, 1, 1, 2, 10]

@@ -1,4 +1,5 @@
 """A delegating coroutine treats yielded generators as ``yield from`` does."""
+
 import pytest
 from tornado import gen
 from tornado.concurrent import Future
@@ -27,7 +28,9 @@ def test_completed_futures_need_no_iteration():
 
 @on_loop()
 def test_all_levels_resume_in_one_iteration():
-    awaited, unwound, seen = Future(), [], []
+    awaited = Future()
+    unwound = []
+    seen = []
     running = delegating(nested)(5, awaited, unwound)
     awaited.set_result(10)
     while not running.done():
@@ -39,7 +42,9 @@ def test_all_levels_resume_in_one_iteration():
 @pytest.mark.parametrize("is_early", [True, False])
 @on_loop()
 def test_error_passes_through_every_level(is_early):
-    awaited, unwound, error = Future(), [], KeyError("missing")
+    awaited = Future()
+    unwound = []
+    error = KeyError("missing")
     if is_early:
         awaited.set_exception(error)
     running = delegating(nested)(2, awaited, unwound)

@@ -1,4 +1,5 @@
 """Pipelined batches whose responses were lost succeed only if the broker recognizes them or they are in the log."""
+
 import pytest
 from tornado import gen
 from tornado.concurrent import Future
@@ -21,7 +22,8 @@ VALUES = [b"a", b"b", b"c"]
 def lose_responses(cluster, producer, is_first_written=True, foreign=b"foreign"):
     """Pipeline VALUES behind another producer's record, and restart the leader. Return the records' Futures."""
     yield producer.produce("t", b"first")
-    held, log = Future(), cluster.log("t")
+    held = Future()
+    log = cluster.log("t")
     cluster.brokers[0].on("produce", [held])
     futures = [producer.produce("t", value) for value in VALUES]
     yield until(lambda: len(cluster.seen("produce")) == 4)
@@ -30,7 +32,7 @@ def lose_responses(cluster, producer, is_first_written=True, foreign=b"foreign")
     cluster.append("t", 0, builder.build(999, 0, 1, False))
     if not is_first_written:
         log.producers.clear()
-    for call in cluster.seen("produce")[1 if is_first_written else 2:]:
+    for call in cluster.seen("produce")[1 if is_first_written else 2 :]:
         cluster.append("t", 0, call.body.topic_data[0].partition_data[0].records)
     for entry in log.producers.values():
         while len(entry.recent) > 1:

@@ -1,4 +1,5 @@
 """A producer that uses many topics, each for a while, keeps nothing of those that it is through with."""
+
 import collections
 
 import pytest
@@ -18,7 +19,9 @@ CONTAINERS = (dict, set, frozenset, list, tuple, collections.deque)
 
 def names_in(thing):
     """All texts that an object of kiel's holds, however deep."""
-    found, seen, left = set(), set(), [thing]
+    found = set()
+    seen = set()
+    left = [thing]
     while left:
         each = left.pop()
         if id(each) in seen:
@@ -44,9 +47,13 @@ def test_nothing_is_kept_of_topics_that_are_no_longer_used(acks, monkeypatch):
     with ScriptedCluster() as cluster:
         cluster.auto_create = 2
         producer = Producer(
-            cluster.addresses, serializer=bytes, required_acks=acks, metadata_max_idle_ms=2000,
-            delivery_timeout_ms=2000, retry_backoff_ms=10,
-        )  # fmt: skip
+            cluster.addresses,
+            serializer=bytes,
+            required_acks=acks,
+            metadata_max_idle_ms=2000,
+            delivery_timeout_ms=2000,
+            retry_backoff_ms=10,
+        )
         yield producer.connect()
         names = ["topic%d" % number for number in range(30)]
         yield [producer.produce(name, b"1") for name in names]

@@ -1,4 +1,5 @@
 """Several batches of a partition in flight. test_simulation.py combines this with random faults."""
+
 import os
 import random
 
@@ -16,7 +17,9 @@ from tests.support.scripted import Error, HangUp
 from tests.support.waiting import failure, until
 
 VALUES = [b"%d" % number for number in range(20)]
-NOT_LEADER, TOO_LARGE, UNAUTHORIZED = Error(6), Error(10), Error(29)
+NOT_LEADER = Error(6)
+TOO_LARGE = Error(10)
+UNAUTHORIZED = Error(29)
 
 
 def send_all(box, now=0, leader=1):
@@ -41,7 +44,8 @@ def test_pipelining_requires_recent_acknowledgement_from_leader(now, leader, exp
 
 @pytest.mark.parametrize("window", [1, 3])
 def test_partial_batch_keeps_filling_beyond_window(window):
-    box, batches = confirmed(batch_size=100), []
+    box = confirmed(batch_size=100)
+    batches = []
     box.windows[1].size = window
     for value in VALUES:
         put(box, value)
@@ -62,8 +66,12 @@ def test_window_covers_network_latency_but_not_broker_time(handshake_ms, produce
 
 def queue_times(arrivals, round_trip=23):
     """Simulate a link with jitter in steps of 1 ms. Return how long the records that arrive at these steps wait."""
-    box, chance, link, waits = confirmed(batch_size=1000), random.Random(1), [], []
-    window = box.windows[1] = PipelineWindow(round_trip / 1000.0)
+    box = confirmed(batch_size=1000)
+    chance = random.Random(1)
+    link = []
+    waits = []
+    window = PipelineWindow(round_trip / 1000.0)
+    box.windows[1] = window
     window.update(round_trip / 1000.0)
     for step in range(max(arrivals) + 2 * round_trip):
         now = step / 1000.0
@@ -71,7 +79,8 @@ def queue_times(arrivals, round_trip=23):
         if step in arrivals:
             put(box, b"%d" % step, now=now)
         while link and link[0][0] <= step:
-            batch, has_work = link.pop(0)[1], True
+            batch = link.pop(0)[1]
+            has_work = True
             window.update(now - batch.sent_at)
             answered(box, batch, "NONE")
         for batch in send_all(box, now) if has_work else ():
@@ -96,15 +105,24 @@ def test_invalid_max_in_flight_requests(value):
         Producer("127.0.0.1:9092", max_in_flight_requests=value)
 
 
-@pytest.mark.parametrize("settings, depth, response", [
-    ({}, 5, None), ({}, 5, NOT_LEADER), ({}, 5, TOO_LARGE), ({}, 5, HangUp()),
-    ({"max_in_flight_requests": 2}, 2, NOT_LEADER), ({"max_in_flight_requests": 9}, 5, NOT_LEADER),
-    ({"enable_idempotence": False}, 1, NOT_LEADER), ({"required_acks": 1}, 1, NOT_LEADER),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "settings, depth, response",
+    [
+        ({}, 5, None),
+        ({}, 5, NOT_LEADER),
+        ({}, 5, TOO_LARGE),
+        ({}, 5, HangUp()),
+        ({"max_in_flight_requests": 2}, 2, NOT_LEADER),
+        ({"max_in_flight_requests": 9}, 5, NOT_LEADER),
+        ({"enable_idempotence": False}, 1, NOT_LEADER),
+        ({"required_acks": 1}, 1, NOT_LEADER),
+    ],
+)
 @on_loop()
 def test_order_survives_failure_of_first_batch(settings, depth, response):
     with one_topic() as cluster:
-        producer, held = (yield connected(cluster, batch_size=2, retry_backoff_ms=10, **settings)), Future()
+        producer = yield connected(cluster, batch_size=2, retry_backoff_ms=10, **settings)
+        held = Future()
         cluster.brokers[0].on("produce", [None, held])
         futures = [producer.produce("t", value) for value in VALUES]
         yield until(lambda: len(cluster.seen("produce")) > depth)
@@ -130,7 +148,8 @@ def test_small_batch_does_not_overtake_one_being_compressed():
 @on_loop()
 def test_transaction_with_failed_first_batch(protocol, response, logbook):
     with transactional.scripted(protocol) as cluster:
-        producer, held = (yield transactional.connected(cluster, batch_size=2)), Future()
+        producer = yield transactional.connected(cluster, batch_size=2)
+        held = Future()
         cluster.brokers[0].on("produce", [None, held])
         transaction = yield transactional.begun(producer)
         for value in VALUES:

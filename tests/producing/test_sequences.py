@@ -4,7 +4,8 @@ from kiel.producing.batch import Identity
 from kiel.producing.sequences import TransactionalSequences
 from tests.producing.test_batching import accumulator, answer, answered, content, hung_up, only_batch, put
 
-FIRST, NEXT = Identity(7, 0), Identity(7, 1)
+FIRST = Identity(7, 0)
+NEXT = Identity(7, 1)
 
 
 def transactional(**changes):
@@ -24,7 +25,8 @@ def sent(box, *values, **where):
 
 def test_numbers_go_on_over_transactions_of_one_epoch_and_begin_at_0_under_the_next():
     box = transactional()
-    box.numbering.partitions, box.numbering.unknown = {("t", 0)}, set()
+    box.numbering.partitions = {("t", 0)}
+    box.numbering.unknown = set()
     assert sent(box, b"a", b"b") == ((7, 0, 0), [b"a", b"b"])
     box.numbering.partitions = {("t", 0)}  # (another transaction)
     assert sent(box, b"c") == ((7, 0, 2), [b"c"])
@@ -166,8 +168,8 @@ def test_a_partition_that_was_forgotten_goes_on_where_it_was_unless_there_is_ano
 def test_numbers_begin_again_after_the_highest():
     box = transactional()
     sent(box, b"a")
-    box._queues["t", 0].sequence = 2 ** 31 - 1
-    assert sent(box, b"b", b"c") == ((7, 0, 2 ** 31 - 1), [b"b", b"c"])
+    box._queues["t", 0].sequence = 2**31 - 1
+    assert sent(box, b"b", b"c") == ((7, 0, 2**31 - 1), [b"b", b"c"])
     assert sent(box, b"d") == ((7, 0, 1), [b"d"])
 
 

@@ -1,4 +1,5 @@
 """Invariant: every record finishes once, none is written twice, and acknowledged ones are in the log in order."""
+
 import pytest
 
 from kiel.exc import DeadlineError, UncertainError
@@ -45,7 +46,8 @@ def seeds(request):
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 def test_idempotent_producer(name, seeds):
-    (faults, may_fail), deepest = SCENARIOS[name], 0
+    (faults, may_fail) = SCENARIOS[name]
+    deepest = 0
     for seed in seeds:
         print("seed %d" % seed)
         simulation = Simulation(seed, faults, max_in_flight=8 if seed % 2 else 5).run()
@@ -56,7 +58,8 @@ def test_idempotent_producer(name, seeds):
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 def test_committed_transactions_contain_exactly_their_records(name, seeds):
-    (faults, may_fail), deepest = SCENARIOS[name], 0
+    (faults, may_fail) = SCENARIOS[name]
+    deepest = 0
     for seed in seeds:
         print("seed %d" % seed)
         simulation = TransactionSimulation(seed, faults).run()

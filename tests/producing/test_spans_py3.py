@@ -1,4 +1,5 @@
 """What produce() has to do with the trace that it is called in."""
+
 import asyncio
 
 import pytest
@@ -46,8 +47,10 @@ def test_a_record_has_a_span_and_carries_it(brokers, spans):
         before, first, second = await read(brokers, 3)
         assert before.headers == []
         assert (span.parent, span.kind, span.status.status_code) == (
-            request.get_span_context(), SpanKind.PRODUCER, StatusCode.UNSET,
-        )  # fmt: skip
+            request.get_span_context(),
+            SpanKind.PRODUCER,
+            StatusCode.UNSET,
+        )
         assert span.attributes == {
             "messaging.system": "kafka",
             "messaging.operation.name": "send",

@@ -1,4 +1,5 @@
 """Which partitions records without a key go to, and when; the clock and chance are the test's."""
+
 import collections
 import random
 
@@ -18,24 +19,35 @@ MOST_BYTES = 100000
 
 class Topic(object):
     def __init__(self, partitions):
-        self.name, self.partitions, self.led, self.turn = "t", partitions, partitions, StickyState()
+        self.name = "t"
+        self.partitions = partitions
+        self.led = partitions
+        self.turn = StickyState()
 
 
 class World(object):
     """A topic whose partition n is led by broker n; `latency` is {broker: seconds for an answer, or None for never}."""
 
     def __init__(self, latency, timeout=TIMEOUT, seed=1, is_shared=False):
-        self.now, self.latency = 0.0, latency
+        self.now = 0.0
+        self.latency = latency
         self.box = Accumulator(
-            lambda topic, partition: records.BatchBuilder(), 10000, MOST_BYTES, 0, 10 ** 7, lambda attempt: 0.01,
+            lambda topic, partition: records.BatchBuilder(),
+            10000,
+            MOST_BYTES,
+            0,
+            10**7,
+            lambda attempt: 0.01,
             Sequences(),
-        )  # fmt: skip
+        )
         self.box.numbering.identity = Identity(7, 0)
         self.availability = Availability(timeout)
         self.leader = (lambda topic, partition: partition % 2) if is_shared else (lambda topic, partition: partition)
         self.turns = StickyPartitioner(self.box, self.availability, self.leader, 0, random.Random(seed).random)
         self.topic = Topic(sorted(latency))
-        self.flying, self.got, self.waits = [], collections.Counter(), []
+        self.flying = []
+        self.got = collections.Counter()
+        self.waits = []
 
     def put(self, size, partition=None):
         """Produce a record; gives its partition."""
@@ -71,13 +83,17 @@ def is_even(got, but=0):
 
 
 @pytest.mark.parametrize("pause", [0.0002, 0.003, 0.1])
-@pytest.mark.parametrize("latency", [
-    {0: 0.002, 1: 0.002, 2: 0.002},
-    {0: 0.002, 1: 0.05, 2: 0.002},
-    {number: 0.001 * (number + 1) for number in range(12)},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "latency",
+    [
+        {0: 0.002, 1: 0.002, 2: 0.002},
+        {0: 0.002, 1: 0.05, 2: 0.002},
+        {number: 0.001 * (number + 1) for number in range(12)},
+    ],
+)
 def test_healthy_brokers_get_as_many_bytes_each_whatever_the_sizes(latency, pause):
-    world, chance = World(latency), random.Random(5)
+    world = World(latency)
+    chance = random.Random(5)
     for _ in range(5000):
         world.put(chance.choice([10, 100, 5000]))
         world.go_on(pause)
@@ -113,15 +129,18 @@ def test_the_longer_a_queue_is_the_less_is_its_chance():
     assert 0 < chosen[0] < 100 < chosen[1] < 0.8 * chosen[2] < 0.8 * 0.9 * chosen[3]
 
 
-@pytest.mark.parametrize("loads, last, chances", [
-    ([0, 0, 0, 0], None, [0.25, 0.25, 0.25, 0.25]),
-    ([5, 5, 5, 5], None, [0.25, 0.25, 0.25, 0.25]),
-    ([5, 5, 5, 6], 3, [0.333, 0.333, 0.333, 0]),
-    ([60, 40, 20, 0], None, [0.015, 0.17, 0.33, 0.485]),
-    ([60, 40, 20, 0], 1, [0.018, 0, 0.4, 0.58]),
-    ([60, 40, 20, 0], 3, [0.019, 0.22, 0.425, 0.335]),
-    ([7], 0, [1]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "loads, last, chances",
+    [
+        ([0, 0, 0, 0], None, [0.25, 0.25, 0.25, 0.25]),
+        ([5, 5, 5, 5], None, [0.25, 0.25, 0.25, 0.25]),
+        ([5, 5, 5, 6], 3, [0.333, 0.333, 0.333, 0]),
+        ([60, 40, 20, 0], None, [0.015, 0.17, 0.33, 0.485]),
+        ([60, 40, 20, 0], 1, [0.018, 0, 0.4, 0.58]),
+        ([60, 40, 20, 0], 3, [0.019, 0.22, 0.425, 0.335]),
+        ([7], 0, [1]),
+    ],
+)
 def test_chances_are_the_less_the_higher_the_load(loads, last, chances):
     drawn = collections.Counter(draw(list(enumerate(loads)), last, 9, each / 10000.0) for each in range(10000))
     assert [drawn[partition] / 10000.0 for partition in range(len(loads))] == pytest.approx(chances, abs=0.02)
@@ -182,7 +201,8 @@ def test_a_partition_that_is_not_accepted_for_long_is_late_though_its_broker_ans
 
 
 def test_keyed_records_do_not_prolong_a_turn():
-    world, partitions = World({0: 0.001, 1: 0.001, 2: 0.001}), set()
+    world = World({0: 0.001, 1: 0.001, 2: 0.001})
+    partitions = set()
     for _ in range(20):
         partitions.add(world.put(10))
         world.box.ready(world.now, world.leader)
@@ -228,7 +248,7 @@ def test_a_choice_costs_the_same_however_many_batches_wait():
             """A record is what fills it."""
 
     world = World({0: 1, 1: 1})
-    world.box = Accumulator(lambda *tp: Builder(), 1, MOST_BYTES, 0, 10 ** 7, lambda attempt: 0.01, Sequences())
+    world.box = Accumulator(lambda *tp: Builder(), 1, MOST_BYTES, 0, 10**7, lambda attempt: 0.01, Sequences())
     world.turns = StickyPartitioner(world.box, world.availability, world.leader, 0, random.Random(1).random)
     for _ in range(1000):
         world.put(1)

@@ -25,7 +25,8 @@ def broker_error(name):
 
 def ways():
     """{state: the words that lead there from "new", the fewest there are}."""
-    found, ends = {"new": []}, ["new"]
+    found = {"new": []}
+    ends = ["new"]
     while ends:
         state = ends.pop(0)
         for (before, word), after in sorted(TRANSITIONS.items()):
@@ -52,7 +53,8 @@ def test_every_state_can_be_reached_and_no_other_is_named():
 
 @pytest.mark.parametrize("state", sorted(STATES - {"fenced"}))
 def test_every_state_but_the_last_leads_on_to_another_transaction(state):
-    reached, ends = {state}, [state]
+    reached = {state}
+    ends = [state]
     while ends:
         before = ends.pop()
         news = {after for (each, _), after in TRANSITIONS.items() if each == before} - reached
@@ -77,17 +79,33 @@ VERDICTS = {
     FENCED: ["PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"],
     LOOK_UP: ["COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR"],
     RETRY: [
-        "COORDINATOR_LOAD_IN_PROGRESS", "CONCURRENT_TRANSACTIONS", "REQUEST_TIMED_OUT", "UNKNOWN_TOPIC_OR_PARTITION",
-        "NOT_LEADER_OR_FOLLOWER", "KAFKA_STORAGE_ERROR",
+        "COORDINATOR_LOAD_IN_PROGRESS",
+        "CONCURRENT_TRANSACTIONS",
+        "REQUEST_TIMED_OUT",
+        "UNKNOWN_TOPIC_OR_PARTITION",
+        "NOT_LEADER_OR_FOLLOWER",
+        "KAFKA_STORAGE_ERROR",
     ],
     ABORT: [
-        "UNKNOWN_SERVER_ERROR", "INVALID_TXN_STATE", "INVALID_PRODUCER_ID_MAPPING", "UNKNOWN_PRODUCER_ID",
-        "OUT_OF_ORDER_SEQUENCE_NUMBER", "TRANSACTION_ABORTABLE", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
-        "TOPIC_AUTHORIZATION_FAILED", "GROUP_AUTHORIZATION_FAILED", "ILLEGAL_GENERATION", "UNKNOWN_MEMBER_ID",
-        "FENCED_INSTANCE_ID", "OFFSET_METADATA_TOO_LARGE", "OPERATION_NOT_ATTEMPTED", "INVALID_REQUEST",
-        "UNSUPPORTED_FOR_MESSAGE_FORMAT", "INVALID_TRANSACTION_TIMEOUT",
+        "UNKNOWN_SERVER_ERROR",
+        "INVALID_TXN_STATE",
+        "INVALID_PRODUCER_ID_MAPPING",
+        "UNKNOWN_PRODUCER_ID",
+        "OUT_OF_ORDER_SEQUENCE_NUMBER",
+        "TRANSACTION_ABORTABLE",
+        "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
+        "TOPIC_AUTHORIZATION_FAILED",
+        "GROUP_AUTHORIZATION_FAILED",
+        "ILLEGAL_GENERATION",
+        "UNKNOWN_MEMBER_ID",
+        "FENCED_INSTANCE_ID",
+        "OFFSET_METADATA_TOO_LARGE",
+        "OPERATION_NOT_ATTEMPTED",
+        "INVALID_REQUEST",
+        "UNSUPPORTED_FOR_MESSAGE_FORMAT",
+        "INVALID_TRANSACTION_TIMEOUT",
     ],
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("name, expected", [(name, word) for word, names in VERDICTS.items() for name in names])
@@ -104,28 +122,34 @@ def test_a_code_that_is_unknown_aborts():
     assert verdict(errors.exception(9999)) == ABORT
 
 
-@pytest.mark.parametrize("error, expected", [
-    (HUNG_UP, LOOK_UP),
-    (exc.RequestTimeoutError("kafka:9092", "read", "no answer in time"), LOOK_UP),
-    (exc.NoBrokersError("none can be reached"), LOOK_UP),
-    (exc.DeadlineError("not in time"), LOOK_UP),
-    (exc.ProtocolError("not an answer"), LOOK_UP),
-    (exc.AuthenticationError("kafka:9092", "a wrong password"), ABORT),
-    (exc.UnsupportedVersionError("too old"), ABORT),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "error, expected",
+    [
+        (HUNG_UP, LOOK_UP),
+        (exc.RequestTimeoutError("kafka:9092", "read", "no answer in time"), LOOK_UP),
+        (exc.NoBrokersError("none can be reached"), LOOK_UP),
+        (exc.DeadlineError("not in time"), LOOK_UP),
+        (exc.ProtocolError("not an answer"), LOOK_UP),
+        (exc.AuthenticationError("kafka:9092", "a wrong password"), ABORT),
+        (exc.UnsupportedVersionError("too old"), ABORT),
+    ],
+)
 def test_what_goes_wrong_on_the_way_to_a_coordinator_calls_for(error, expected):
     assert verdict(error) == expected
 
 
-@pytest.mark.parametrize("names, expected", [
-    ([], None),
-    (["NOT_COORDINATOR"], "NOT_COORDINATOR"),
-    (["TOPIC_AUTHORIZATION_FAILED", "PRODUCER_FENCED"], "PRODUCER_FENCED"),
-    (["OPERATION_NOT_ATTEMPTED", "TOPIC_AUTHORIZATION_FAILED"], "TOPIC_AUTHORIZATION_FAILED"),
-    (["OPERATION_NOT_ATTEMPTED", "UNKNOWN_TOPIC_OR_PARTITION"], "UNKNOWN_TOPIC_OR_PARTITION"),
-    (["COORDINATOR_LOAD_IN_PROGRESS", "NOT_COORDINATOR"], "NOT_COORDINATOR"),
-    (["COORDINATOR_LOAD_IN_PROGRESS", "ILLEGAL_GENERATION"], "ILLEGAL_GENERATION"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "names, expected",
+    [
+        ([], None),
+        (["NOT_COORDINATOR"], "NOT_COORDINATOR"),
+        (["TOPIC_AUTHORIZATION_FAILED", "PRODUCER_FENCED"], "PRODUCER_FENCED"),
+        (["OPERATION_NOT_ATTEMPTED", "TOPIC_AUTHORIZATION_FAILED"], "TOPIC_AUTHORIZATION_FAILED"),
+        (["OPERATION_NOT_ATTEMPTED", "UNKNOWN_TOPIC_OR_PARTITION"], "UNKNOWN_TOPIC_OR_PARTITION"),
+        (["COORDINATOR_LOAD_IN_PROGRESS", "NOT_COORDINATOR"], "NOT_COORDINATOR"),
+        (["COORDINATOR_LOAD_IN_PROGRESS", "ILLEGAL_GENERATION"], "ILLEGAL_GENERATION"),
+    ],
+)
 def test_the_error_that_says_most_decides(names, expected):
     found = decisive([None] + [broker_error(name) for name in names] + [None])
     assert getattr(found, "name", None) == expected
@@ -140,13 +164,16 @@ def error_from(call):
     return caught.value
 
 
-@pytest.mark.parametrize("state, words", [
-    ("new", "outside a transaction"),
-    ("ready", "outside a transaction"),
-    ("committing", "being committed or aborted"),
-    ("in doubt", "being committed or aborted"),
-    ("aborting", "being committed or aborted"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "state, words",
+    [
+        ("new", "outside a transaction"),
+        ("ready", "outside a transaction"),
+        ("committing", "being committed or aborted"),
+        ("in doubt", "being committed or aborted"),
+        ("aborting", "being committed or aborted"),
+    ],
+)
 def test_a_state_in_which_nothing_can_be_added_says_so(state, words):
     machine = machine_in(state)
     error = error_from(machine.check_open)
@@ -161,7 +188,8 @@ def test_an_open_transaction_takes_whatever_comes():
 def test_what_has_failed_dooms_a_transaction_and_the_first_cause_is_told_until_the_next():
     machine = machine_in("open")
     assert machine.fail(CAUSE) and not machine.fail(HUNG_UP)
-    first, second = error_from(machine.check_open), machine.error()
+    first = error_from(machine.check_open)
+    second = machine.error()
     assert isinstance(first, exc.TransactionAbortedError) and first.cause is second.cause is CAUSE
     assert first is not second
     machine.move("aborting")

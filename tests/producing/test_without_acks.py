@@ -1,4 +1,5 @@
 """required_acks=0: brokers answer nothing, and hang up on whoever sends them what they can't take."""
+
 import pytest
 from tornado import gen
 
@@ -136,14 +137,17 @@ def test_a_topic_that_may_not_be_written_to_is_told(logbook):
         yield producer.close()
 
 
-@pytest.mark.parametrize("connection, broker_id, tps, acks", [
-    ("first", 1, [("t", 0)], 0),
-    ("first", 1, [("t", 0), ("u", 0)], 0),
-    ("first", 1, [("t", 0), ("t", 1)], 1),
-    ("first", 2, [("t", 0)], 1),
-    ("second", 1, [("t", 0)], 1),
-    (None, 1, [("t", 0)], 1),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "connection, broker_id, tps, acks",
+    [
+        ("first", 1, [("t", 0)], 0),
+        ("first", 1, [("t", 0), ("u", 0)], 0),
+        ("first", 1, [("t", 0), ("t", 1)], 1),
+        ("first", 2, [("t", 0)], 1),
+        ("second", 1, [("t", 0)], 1),
+        (None, 1, [("t", 0)], 1),
+    ],
+)
 def test_a_check_is_for_one_partition_on_one_connection(connection, broker_id, tps, acks):
     checks = LeaderChecks()
     checks.passed(1, "first", ("t", 0))

@@ -1,4 +1,7 @@
 """client.properties files in Java's and librdkafka's spelling."""
+
+from __future__ import unicode_literals
+
 import ssl
 
 import pytest
@@ -28,21 +31,39 @@ def load(tmpdir, monkeypatch):
     return load
 
 
-@pytest.mark.parametrize("text, username, password", [
-    (JAAS + "username='KEY' password='a+b/c=';", "KEY", "a+b/c="),
-    (JAAS + '\\\r\n  username="$ConnectionString" \\\r\n  password="Endpoint=sb://a/;Key=b=" ; \r\n',
-     "$ConnectionString", "Endpoint=sb://a/;Key=b="),
-    (JAAS + r'username = ann password="a\\"b\\\\c username=d";', "ann", r'a"b\c username=d'),
-    (JAAS + u'username="\\u00e4" password="\xf6";', u"\xe4", u"\xf6"),
-    ("sasl.password=a\\user#\\\nsasl.username=ann\n", "ann", "a\\user#\\"),
-    (JAAS + '/* username="old" */ username=ann /* Ann\'s */ password="a//b/*c*/"; // "rotated"', "ann", "a//b/*c*/"),
-    (JAAS + '// Ann\'s\\n username = a//b password = /* new */ "c";', "a//b", "c"),
-    (JAAS + "\"username\"=\"ann\" 'password' = 'b';", "ann", "b"),
-], ids=[
-    "single quotes", "continued lines", "escapes", "unicode", "librdkafka", "comments", "line comment", "quoted names",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "text, username, password",
+    [
+        (JAAS + "username='KEY' password='a+b/c=';", "KEY", "a+b/c="),
+        (
+            JAAS + '\\\r\n  username="$ConnectionString" \\\r\n  password="Endpoint=sb://a/;Key=b=" ; \r\n',
+            "$ConnectionString",
+            "Endpoint=sb://a/;Key=b=",
+        ),
+        (JAAS + r'username = ann password="a\\"b\\\\c username=d";', "ann", r'a"b\c username=d'),
+        (JAAS + 'username="\\u00e4" password="\xf6";', "\xe4", "\xf6"),
+        ("sasl.password=a\\user#\\\nsasl.username=ann\n", "ann", "a\\user#\\"),
+        (
+            JAAS + '/* username="old" */ username=ann /* Ann\'s */ password="a//b/*c*/"; // "rotated"',
+            "ann",
+            "a//b/*c*/",
+        ),
+        (JAAS + '// Ann\'s\\n username = a//b password = /* new */ "c";', "a//b", "c"),
+        (JAAS + "\"username\"=\"ann\" 'password' = 'b';", "ann", "b"),
+    ],
+    ids=[
+        "single quotes",
+        "continued lines",
+        "escapes",
+        "unicode",
+        "librdkafka",
+        "comments",
+        "line comment",
+        "quoted names",
+    ],
+)
 def test_credentials_are_read_exactly(load, text, username, password):
-    found = load(u"\ufeff# comment\n" + PLAIN + text)
+    found = load("\ufeff# comment\n" + PLAIN + text)
     assert found["ssl_options"] is True
     assert next(found["sasl"].exchange("host")).decode("utf-8").split("\0") == ["", username, password]
 
@@ -58,26 +79,32 @@ def test_each_client_gets_its_own_settings(load):
     kiel.Producer(**load(text + "partitioner=consistent_random\ncompression.codec=gzip", kiel.Producer))
 
 
-@pytest.mark.parametrize("line, setting, value", [
-    ("connections.max.idle.ms=-1", "connections_max_idle_ms", 2**31 - 1),
-    ("connections.max.idle.ms=0", "connections_max_idle_ms", 2**31 - 1),
-    ("topic.metadata.refresh.interval.ms=-1", "metadata_max_age_ms", 2**31 - 1),
-    ("message.timeout.ms=0", "delivery_timeout_ms", 2**31 - 1),
-    ("metadata.max.age.ms=0", "metadata_max_age_ms", 1000),
-    ("retry.backoff.ms=0", "retry_backoff_ms", 1),
-    ("batch.size=0", "batch_bytes", 1),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "line, setting, value",
+    [
+        ("connections.max.idle.ms=-1", "connections_max_idle_ms", 2**31 - 1),
+        ("connections.max.idle.ms=0", "connections_max_idle_ms", 2**31 - 1),
+        ("topic.metadata.refresh.interval.ms=-1", "metadata_max_age_ms", 2**31 - 1),
+        ("message.timeout.ms=0", "delivery_timeout_ms", 2**31 - 1),
+        ("metadata.max.age.ms=0", "metadata_max_age_ms", 1000),
+        ("retry.backoff.ms=0", "retry_backoff_ms", 1),
+        ("batch.size=0", "batch_bytes", 1),
+    ],
+)
 def test_disabled_and_zero_limits_become_the_nearest_valid_value(load, line, setting, value):
     assert getattr(kiel.Producer(**load(BROKERS + line, kiel.Producer)), setting) == value
 
 
-@pytest.mark.parametrize("size, overrides, expected", [
-    (2 * MIB, {}, 2 * MIB),
-    (20 * MIB, {}, 16 * MIB),
-    (20 * MIB, {"prefetch_bytes": 32 * MIB}, 20 * MIB),
-    (2 * MIB, {"prefetch_bytes": MIB}, MIB),
-    (2**31 - 1, {"prefetch_bytes": 1024 * MIB}, 50 * MIB),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "size, overrides, expected",
+    [
+        (2 * MIB, {}, 2 * MIB),
+        (20 * MIB, {}, 16 * MIB),
+        (20 * MIB, {"prefetch_bytes": 32 * MIB}, 20 * MIB),
+        (2 * MIB, {"prefetch_bytes": MIB}, MIB),
+        (2**31 - 1, {"prefetch_bytes": 1024 * MIB}, 50 * MIB),
+    ],
+)
 def test_large_fetch_size_is_capped(load, size, overrides, expected):
     found = load(BROKERS + "max.partition.fetch.bytes=%d" % size, kiel.SingleConsumer, **overrides)
     assert kiel.SingleConsumer(**found).max_bytes == expected
@@ -93,10 +120,10 @@ def test_share_consumer_has_no_prefetch_limit(load):
 def test_files_as_windows_saves_them(load, tmpdir, encoding):
     Authority(str(tmpdir), "ca").issue("client")
     for path in tmpdir.join("ca.pem"), tmpdir.join("client.pem"):
-        path.write_binary((u"Alias name: \xe4\n" + path.read()).replace("\n", "\r\n").encode(encoding))
-    text = TLS + u"client.id=\xe4\nssl.truststore.location=~/ca.pem\nssl.keystore.location=~/client.pem\n"
+        path.write_binary(("Alias name: \xe4\n" + path.read()).replace("\n", "\r\n").encode(encoding))
+    text = TLS + "client.id=\xe4\nssl.truststore.location=~/ca.pem\nssl.keystore.location=~/client.pem\n"
     found = load(text.replace("\n", "\r\n").encode(encoding))
-    assert found["client_id"] == u"\xe4" and len(tls.context("ssl_options", found["ssl_options"]).get_ca_certs()) == 1
+    assert found["client_id"] == "\xe4" and len(tls.context("ssl_options", found["ssl_options"]).get_ca_certs()) == 1
 
 
 def test_huge_files_are_refused_unread(load, tmpdir):
@@ -129,12 +156,15 @@ def test_pem_stores_and_inline_certificates(load, tmpdir):
         kiel.Producer(**found)
 
 
-@pytest.mark.parametrize("text, options", [
-    ("ssl.endpoint.identification.algorithm=HTTPS\nssl.ca.location=probe", True),
-    ("ssl.endpoint.identification.algorithm=", {"check_hostname": False}),
-    ("ssl.endpoint.identification.algorithm=none", {"check_hostname": False}),
-    ("enable.ssl.certificate.verification=false", {"cert_reqs": ssl.CERT_NONE}),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "text, options",
+    [
+        ("ssl.endpoint.identification.algorithm=HTTPS\nssl.ca.location=probe", True),
+        ("ssl.endpoint.identification.algorithm=", {"check_hostname": False}),
+        ("ssl.endpoint.identification.algorithm=none", {"check_hostname": False}),
+        ("enable.ssl.certificate.verification=false", {"cert_reqs": ssl.CERT_NONE}),
+    ],
+)
 def test_verification_is_disabled_only_on_request(load, text, options):
     assert load(TLS + text) == {"brokers": "a:1", "ssl_options": options}
 
@@ -146,27 +176,31 @@ def test_kerberos_options(load):
     assert (found.service, found.principal) == ("broker", "ann@A") and "/a.keytab" in found.hint
 
 
-@pytest.mark.parametrize("text, hint", [
-    (TLS + "ssl.truststore.location=missing.jks", "keytool -list -rfc"),
-    (TLS + "ssl.keystore.location=~/client.properties", "openssl pkcs12"),
-    (TLS + "ssl.keystore.location=" + PASSWORD, "cannot read"),
-    (TLS + "ssl.crl.location=revoked.pem", "ssl.crl.location is not supported"),
-    (PLAIN, "requires a username and password"),
-    (PLAIN + JAAS + 'password="%s;' % PASSWORD, "sasl.jaas.config must be"),
-    (PLAIN + JAAS + "tokenauth=true;", "delegation tokens"),
-    (PLAIN + "sasl.client.callback.handler.class=a.B", "handler.class is not supported"),
-    (PLAIN + "sasl.mechanism=oauthbearer", "OAuthBearer"),
-    ("security.protocol=SASL_SSL\nsasl.username=ann", "requires sasl.mechanism"),
-    ("security.protocol=" + PASSWORD, "security.protocol must be one of"),
-    ("bootstrap.servers=SASL_SSL://a:1", "differs from security.protocol"),
-    ("request.timeout.ms=" + PASSWORD, "request.timeout.ms must be a number"),
-    ("security.protocol=SSL", "no bootstrap.servers.*brokers="),
-    ("bootstrap.servers=", "no bootstrap.servers"),
-    ("config.providers=file", "config.providers is not supported"),
-    ("client.id=\\u" + PASSWORD, "escape"),
-    (PLAIN + JAAS + 'username=a password=%s // note \\\n tokenauth=true;' % PASSWORD, "semicolon outside comments"),
-    (b"PK\x03\x04\0\0", "not a text file"),
-], ids=lambda value: "")  # fmt: skip
+@pytest.mark.parametrize(
+    "text, hint",
+    [
+        (TLS + "ssl.truststore.location=missing.jks", "keytool -list -rfc"),
+        (TLS + "ssl.keystore.location=~/client.properties", "openssl pkcs12"),
+        (TLS + "ssl.keystore.location=" + PASSWORD, "cannot read"),
+        (TLS + "ssl.crl.location=revoked.pem", "ssl.crl.location is not supported"),
+        (PLAIN, "requires a username and password"),
+        (PLAIN + JAAS + 'password="%s;' % PASSWORD, "sasl.jaas.config must be"),
+        (PLAIN + JAAS + "tokenauth=true;", "delegation tokens"),
+        (PLAIN + "sasl.client.callback.handler.class=a.B", "handler.class is not supported"),
+        (PLAIN + "sasl.mechanism=oauthbearer", "OAuthBearer"),
+        ("security.protocol=SASL_SSL\nsasl.username=ann", "requires sasl.mechanism"),
+        ("security.protocol=" + PASSWORD, "security.protocol must be one of"),
+        ("bootstrap.servers=SASL_SSL://a:1", "differs from security.protocol"),
+        ("request.timeout.ms=" + PASSWORD, "request.timeout.ms must be a number"),
+        ("security.protocol=SSL", "no bootstrap.servers.*brokers="),
+        ("bootstrap.servers=", "no bootstrap.servers"),
+        ("config.providers=file", "config.providers is not supported"),
+        ("client.id=\\u" + PASSWORD, "escape"),
+        (PLAIN + JAAS + "username=a password=%s // note \\\n tokenauth=true;" % PASSWORD, "semicolon outside comments"),
+        (b"PK\x03\x04\0\0", "not a text file"),
+    ],
+    ids=lambda value: "",
+)
 def test_error_names_the_problem_but_no_value(load, text, hint):
     with pytest.raises(kiel.ConfigurationError, match="client.properties.*" + hint) as raised:
         load(text)

@@ -1,4 +1,5 @@
 """Long messages in steps: what comes of it is the same as at once, and no step does much."""
+
 import struct
 
 import pytest
@@ -68,7 +69,7 @@ def metadata(topics, partitions):
     return MetadataResponse(
         topics=[
             MetadataResponseTopic(
-                name=u"t%d" % topic,
+                name="t%d" % topic,
                 partitions=[
                     MetadataResponsePartition(partition_index=each, replica_nodes=[1, 2]) for each in range(partitions)
                 ],
@@ -82,7 +83,7 @@ def commit(topics, partitions):
     return OffsetCommitRequest(
         topics=[
             OffsetCommitRequestTopic(
-                name=u"t%d" % topic,
+                name="t%d" % topic,
                 partitions=[OffsetCommitRequestPartition(partition_index=each) for each in range(partitions)],
             )
             for topic in range(topics)
@@ -116,7 +117,7 @@ def answer(correlation_id, response, version):
 
 
 def asking(*versions):
-    conversation = Conversation(u"kiel")
+    conversation = Conversation("kiel")
     for version in versions:
         conversation.send(MetadataRequest(), version)
     return conversation
@@ -172,18 +173,20 @@ def test_a_long_response_that_cannot_be_ends_the_conversation():
 
 
 def test_a_long_request_has_its_place_when_it_is_complete():
-    conversation, request = Conversation(u"kiel"), commit(1, 1000)
+    conversation = Conversation("kiel")
+    request = commit(1, 1000)
     steps = conversation.send_in_steps(request, 9)
     assert next(steps) is None
     assert conversation.send(MetadataRequest(), 1)[0] == 0
-    at_once = Conversation(u"kiel", first_correlation_id=1)
+    at_once = Conversation("kiel", first_correlation_id=1)
     assert finish(steps) == at_once.send(request, 9)
     assert conversation.pending == 2
 
 
 def test_a_long_request_that_cannot_be_encoded_changes_nothing():
-    conversation, request = Conversation(u"kiel"), commit(1, 1000)
-    request.topics[0].partitions[-1].committed_offset = u"text"
+    conversation = Conversation("kiel")
+    request = commit(1, 1000)
+    request.topics[0].partitions[-1].committed_offset = "text"
     with pytest.raises(ProtocolError, match="committed_offset"):
         finish(conversation.send_in_steps(request, 9))
     assert conversation.pending == 0 and conversation.send(MetadataRequest(), 1)[0] == 0
@@ -196,6 +199,6 @@ def test_a_version_of_api_versions_refused_is_read_in_steps_too():
 
 @pytest.mark.skipif(compiled_codec.compiled is None, reason="requires the compiled codec")
 def test_large_fetch_response_with_few_partitions_takes_one_step():
-    topic = FetchableTopicResponse(topic=u"t", partitions=[PartitionData(records=b"x" * 100000)])
+    topic = FetchableTopicResponse(topic="t", partitions=[PartitionData(records=b"x" * 100000)])
     data = FetchResponse(responses=[topic]).encode(12)
     assert list(FetchResponse.decode_in_steps(data, 12)) == [FetchResponse.decode(data, 12)]

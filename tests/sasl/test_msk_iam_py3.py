@@ -1,4 +1,5 @@
 """MSK IAM tokens from AWS's signer. Nothing connects."""
+
 import asyncio
 import base64
 import re

@@ -1,4 +1,5 @@
 """Avro validation, unions, references and schema resolution."""
+
 import datetime
 import decimal
 import io
@@ -42,17 +43,31 @@ def read(schema, data, reader=None):
     return reading.compile_reader(compiled(schema), compiled(reader))(data)
 
 
-@pytest.mark.parametrize("schema, value", [
-    ("long", -2 ** 63), ("float", 1.5), ("boolean", False), ("string", "é"), (STATE, "PAID"), (TIMESTAMP, EPOCH),
-    ([MONEY], decimal.Decimal("-123.45")), ({"type": "fixed", "name": "Pair", "size": 2}, b"ab"),
-    ({"type": "string", "logicalType": "uuid"}, uuid.UUID(int=7)),
-    ({"type": "int", "logicalType": "date"}, EPOCH.date()),
-    ({"type": "long", "logicalType": "time-micros"}, datetime.time(1, 2, 3, 4)),
-    ({"type": "long", "logicalType": "local-timestamp-millis"}, datetime.datetime(2020, 1, 2, 3)),
-    ({"type": "map", "values": array(["null", "bytes"])}, {"a": [None, b"x"]}), (["float", "double"], 0.1),
-    (["int", "long"], 2 ** 40), (["null", TIMESTAMP], EPOCH), (["null", array("int")], [1]), (["null", STATE], "NEW"),
-    (CHAIN, {"next": {"next": None}}), (array("null"), [None] * 5),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "schema, value",
+    [
+        ("long", -(2**63)),
+        ("float", 1.5),
+        ("boolean", False),
+        ("string", "é"),
+        (STATE, "PAID"),
+        (TIMESTAMP, EPOCH),
+        ([MONEY], decimal.Decimal("-123.45")),
+        ({"type": "fixed", "name": "Pair", "size": 2}, b"ab"),
+        ({"type": "string", "logicalType": "uuid"}, uuid.UUID(int=7)),
+        ({"type": "int", "logicalType": "date"}, EPOCH.date()),
+        ({"type": "long", "logicalType": "time-micros"}, datetime.time(1, 2, 3, 4)),
+        ({"type": "long", "logicalType": "local-timestamp-millis"}, datetime.datetime(2020, 1, 2, 3)),
+        ({"type": "map", "values": array(["null", "bytes"])}, {"a": [None, b"x"]}),
+        (["float", "double"], 0.1),
+        (["int", "long"], 2**40),
+        (["null", TIMESTAMP], EPOCH),
+        (["null", array("int")], [1]),
+        (["null", STATE], "NEW"),
+        (CHAIN, {"next": {"next": None}}),
+        (array("null"), [None] * 5),
+    ],
+)
 def test_encoding_matches_fastavro(schema, value):
     expected = io.BytesIO()
     fastavro.schemaless_writer(expected, schema, value)
@@ -61,15 +76,25 @@ def test_encoding_matches_fastavro(schema, value):
     reading.PayloadScanner(expected.getvalue()).scan(compiled(schema).root)
 
 
-@pytest.mark.parametrize("schema, value, message", [
-    (ORDER, {"id": 1, "ntoe": "x"}, "x.ntoe: shop.Order has no such field"), (ORDER, {}, "x.id: it is missing"),
-    ("int", 1.9, "x: expected int, not float"), ("int", True, "x: expected int"), ("int", 2 ** 40, "x: the number"),
-    ("boolean", "false", "x: expected boolean"), ("float", 1e300, "x: "), (STATE, "OLD", "x: expected one of NEW"),
-    (MONEY, decimal.Decimal("1.234"), "x: expected a decimal"), (array("string"), "ab", "x: expected array"),
-    (array(["null", ORDER]), [None, {"id": "1"}], "x.1.id: expected int"),
-    (["int", "string"], [], "x: expected int or"), (MONEY, decimal.Decimal("NaN"), "x: expected a decimal"),
-    (array(["null", ORDER]), [None, {"id": 1, "note": "\ud800"}], "x.1.note: 'utf-8' codec"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "schema, value, message",
+    [
+        (ORDER, {"id": 1, "ntoe": "x"}, "x.ntoe: shop.Order has no such field"),
+        (ORDER, {}, "x.id: it is missing"),
+        ("int", 1.9, "x: expected int, not float"),
+        ("int", True, "x: expected int"),
+        ("int", 2**40, "x: the number"),
+        ("boolean", "false", "x: expected boolean"),
+        ("float", 1e300, "x: "),
+        (STATE, "OLD", "x: expected one of NEW"),
+        (MONEY, decimal.Decimal("1.234"), "x: expected a decimal"),
+        (array("string"), "ab", "x: expected array"),
+        (array(["null", ORDER]), [None, {"id": "1"}], "x.1.id: expected int"),
+        (["int", "string"], [], "x: expected int or"),
+        (MONEY, decimal.Decimal("NaN"), "x: expected a decimal"),
+        (array(["null", ORDER]), [None, {"id": 1, "note": "\ud800"}], "x.1.note: 'utf-8' codec"),
+    ],
+)
 def test_invalid_value_names_field_and_subject(registry, schema, value, message):
     with pytest.raises(kiel.SchemaMismatchError, match=re.escape("subject orders-value: field " + message)):
         Avro(registry, record("Outer", x=schema)).encode({"x": value}, "orders", False)
@@ -115,9 +140,14 @@ def test_invalid_writer_default_is_ignored():
 
 def test_reader_defaults_are_decoded_and_not_shared():
     reader = record(
-        "R", id="long", at=(TIMESTAMP, 0), tags=(array("int"), []), raw=("bytes", "\xff"), price=(MONEY, "\x01"),
+        "R",
+        id="long",
+        at=(TIMESTAMP, 0),
+        tags=(array("int"), []),
+        raw=("bytes", "\xff"),
+        price=(MONEY, "\x01"),
         order=(ORDER, {"id": 1}),
-    )  # fmt: skip
+    )
     read_old = reading.compile_reader(compiled(record("R", id="int")), compiled(reader))
     read_old(b"\2")["tags"].append(1)
     assert read_old(b"\2") == dict(
@@ -148,21 +178,30 @@ def test_named_type_moves_between_versions():
     assert read(new, write(new, value), old) == value
 
 
-@pytest.mark.parametrize("schema, data, reader, message", [
-    (ORDER, b"\2\0\0", None, "bytes remain"), (ORDER, b"\2\2\x10a", None, "field note: the payload is truncated"),
-    (ORDER, b"\2\0", record("shop.Order", id="string"), "field id: the writer's int cannot be read as string"),
-    (ORDER, b"\2\0", record("shop.Order", total="int"), "total"),
-    (array("null"), b"\x80\x92\xf4\x01\0", None, "2000000 items are too many"),
-    (array(record("Empty")), b"\x80\x92\xf4\x01\0", None, "too many"),
-    (record("R", old=array("double")), b"\x80" * 8 + b"\1", record("R"), r"field old: \d+ items are too many"),
-    (record("R", a="int", b="string"), b"\0\2\xff", None, "field b: 'utf-8' codec"),
-    (record("R", a={"type": "fixed", "name": "F", "size": 2}), b"a", record("R"), "field a: the payload is truncated"),
-    (STATE, b"\2", dict(STATE, symbols=["NEW"]), "the reader schema has no symbol PAID"),
-    (record("c.Sale"), b"", [record("a.Sale"), record("b.Sale")], "could be a.Sale or b.Sale"),
-    (EVENTS[0], b"\2", EVENTS[1], "shop.Sale cannot be read as shop.Refund"),
-    ('"bytes"', b"raw", ORDER, "bytes cannot be read as shop.Order"),
-    pytest.param(CHAIN, b"\2" * 200000 + b"\0", None, "nested more than", id="deep"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "schema, data, reader, message",
+    [
+        (ORDER, b"\2\0\0", None, "bytes remain"),
+        (ORDER, b"\2\2\x10a", None, "field note: the payload is truncated"),
+        (ORDER, b"\2\0", record("shop.Order", id="string"), "field id: the writer's int cannot be read as string"),
+        (ORDER, b"\2\0", record("shop.Order", total="int"), "total"),
+        (array("null"), b"\x80\x92\xf4\x01\0", None, "2000000 items are too many"),
+        (array(record("Empty")), b"\x80\x92\xf4\x01\0", None, "too many"),
+        (record("R", old=array("double")), b"\x80" * 8 + b"\1", record("R"), r"field old: \d+ items are too many"),
+        (record("R", a="int", b="string"), b"\0\2\xff", None, "field b: 'utf-8' codec"),
+        (
+            record("R", a={"type": "fixed", "name": "F", "size": 2}),
+            b"a",
+            record("R"),
+            "field a: the payload is truncated",
+        ),
+        (STATE, b"\2", dict(STATE, symbols=["NEW"]), "the reader schema has no symbol PAID"),
+        (record("c.Sale"), b"", [record("a.Sale"), record("b.Sale")], "could be a.Sale or b.Sale"),
+        (EVENTS[0], b"\2", EVENTS[1], "shop.Sale cannot be read as shop.Refund"),
+        ('"bytes"', b"raw", ORDER, "bytes cannot be read as shop.Order"),
+        pytest.param(CHAIN, b"\2" * 200000 + b"\0", None, "nested more than", id="deep"),
+    ],
+)
 @async_test
 async def test_invalid_payload(kiel_registry, registry, schema, data, reader, message):
     with pytest.raises(kiel.SchemaMismatchError, match=message):

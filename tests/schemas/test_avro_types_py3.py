@@ -1,4 +1,5 @@
 """Logical types, union branches and event types keep their values and their meaning."""
+
 import dataclasses
 import datetime
 import decimal
@@ -27,18 +28,32 @@ def fixed(name, size, **attributes):
 DURATION = fixed("Span", 12, logicalType="duration")
 
 
-@pytest.mark.parametrize("schema, value", [
-    (TIMESTAMP, 2 ** 63 - 1), (TIMESTAMP, 253402300800000), (logical("long", "local-timestamp-micros"), -2 ** 63),
-    (logical("int", "date"), 2932897), (logical("int", "date"), -719163), (logical("int", "time-millis"), 86400000),
-    (logical("long", "time-micros"), -1), (logical("long", "timestamp-nanos"), 1000),
-    (TIMESTAMP, datetime.datetime(9999, 12, 31, 23, 59, 59, 999000, datetime.timezone.utc)),
-    (logical("int", "date"), datetime.date.min), (DURATION, b"\1" + bytes(11)), (DURATION, datetime.timedelta(2, 3)),
-    (logical("bytes", "decimal", precision=3, scale=5), b"\x0c"), (logical("bytes", "decimal", scale=2), b"\x0c"),
-    (logical("bytes", "decimal", precision=5, scale=-2), b"\x0c"), (logical("bytes", "decimal", precision="5"), b"\1"),
-    (fixed("Small", 1, logicalType="decimal", precision=3), b"\1"), (logical("string", "date"), "today"),
-    (logical("int", ["date"]), 1), (dict(STATE, symbols=["größer"]), "größer"),
-    (logical("bytes", "decimal", precision=60, scale=20), decimal.Decimal("1" * 40 + "." + "2" * 20)),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "schema, value",
+    [
+        (TIMESTAMP, 2**63 - 1),
+        (TIMESTAMP, 253402300800000),
+        (logical("long", "local-timestamp-micros"), -(2**63)),
+        (logical("int", "date"), 2932897),
+        (logical("int", "date"), -719163),
+        (logical("int", "time-millis"), 86400000),
+        (logical("long", "time-micros"), -1),
+        (logical("long", "timestamp-nanos"), 1000),
+        (TIMESTAMP, datetime.datetime(9999, 12, 31, 23, 59, 59, 999000, datetime.timezone.utc)),
+        (logical("int", "date"), datetime.date.min),
+        (DURATION, b"\1" + bytes(11)),
+        (DURATION, datetime.timedelta(2, 3)),
+        (logical("bytes", "decimal", precision=3, scale=5), b"\x0c"),
+        (logical("bytes", "decimal", scale=2), b"\x0c"),
+        (logical("bytes", "decimal", precision=5, scale=-2), b"\x0c"),
+        (logical("bytes", "decimal", precision="5"), b"\1"),
+        (fixed("Small", 1, logicalType="decimal", precision=3), b"\1"),
+        (logical("string", "date"), "today"),
+        (logical("int", ["date"]), 1),
+        (dict(STATE, symbols=["größer"]), "größer"),
+        (logical("bytes", "decimal", precision=60, scale=20), decimal.Decimal("1" * 40 + "." + "2" * 20)),
+    ],
+)
 def test_extreme_value_round_trip(schema, value):
     schema = record("R", x=schema)
     assert repr(read(schema, write(schema, {"x": value}))["x"]) == repr(value)
@@ -49,16 +64,24 @@ def test_value_that_violates_its_logical_type_is_delivered():
     assert read(MONEY, (123456789).to_bytes(4, "big")) == decimal.Decimal("1234567.89")
 
 
-@pytest.mark.parametrize("writer, value, reader, result", [
-    ("long", 0, TIMESTAMP, EPOCH), ("int", 0, ["null", TIMESTAMP], EPOCH), (TIMESTAMP, EPOCH, "long", 0),
-    (TIMESTAMP, 5, "double", 5.0), ("bytes", b"\1", MONEY, decimal.Decimal("0.01")), (MONEY, b"\1", "bytes", b"\1"),
-    (TIMESTAMP, 1000, logical("long", "timestamp-micros"), EPOCH + datetime.timedelta(seconds=1)),
-    (MONEY, decimal.Decimal("1.50"), dict(MONEY, scale=3), decimal.Decimal("1.50")),
-    (["double", "long"], 2 ** 53 + 1, ["null", "double", "long"], 2 ** 53 + 1),
-    ("string", "a", ["bytes", "string"], "a"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "writer, value, reader, result",
+    [
+        ("long", 0, TIMESTAMP, EPOCH),
+        ("int", 0, ["null", TIMESTAMP], EPOCH),
+        (TIMESTAMP, EPOCH, "long", 0),
+        (TIMESTAMP, 5, "double", 5.0),
+        ("bytes", b"\1", MONEY, decimal.Decimal("0.01")),
+        (MONEY, b"\1", "bytes", b"\1"),
+        (TIMESTAMP, 1000, logical("long", "timestamp-micros"), EPOCH + datetime.timedelta(seconds=1)),
+        (MONEY, decimal.Decimal("1.50"), dict(MONEY, scale=3), decimal.Decimal("1.50")),
+        (["double", "long"], 2**53 + 1, ["null", "double", "long"], 2**53 + 1),
+        ("string", "a", ["bytes", "string"], "a"),
+    ],
+)
 def test_reader_schema_decides_the_type(writer, value, reader, result):
-    writer, reader = record("R", x=writer), record("R", x=reader)
+    writer = record("R", x=writer)
+    reader = record("R", x=reader)
     assert repr(read(writer, write(writer, {"x": value}), reader)["x"]) == repr(result)
 
 
@@ -66,17 +89,26 @@ def test_reader_schema_decides_the_type(writer, value, reader, result):
 @async_test
 async def test_model_decides_the_type(registry, define):
     schema = record(
-        "R", at=array(TIMESTAMP), id=logical("string", "uuid"), end=TIMESTAMP, start=TIMESTAMP,
-        exact=logical("long", "timestamp-nanos"), key=fixed("Key", 16, logicalType="uuid"),
-    )  # fmt: skip
+        "R",
+        at=array(TIMESTAMP),
+        id=logical("string", "uuid"),
+        end=TIMESTAMP,
+        start=TIMESTAMP,
+        exact=logical("long", "timestamp-nanos"),
+        key=fixed("Key", 16, logicalType="uuid"),
+    )
     moment = Union[datetime.datetime, int]
     model = define(
         "R", at=List[Optional[int]], id=str, end=moment, start=moment, exact=datetime.datetime, key=uuid.UUID
-    )  # fmt: skip
+    )
     value = model(
-        at=[5], id=str(uuid.UUID(int=1)), end=2**63 - 1, start=EPOCH, exact=EPOCH.replace(year=2020, microsecond=1),
+        at=[5],
+        id=str(uuid.UUID(int=1)),
+        end=2**63 - 1,
+        start=EPOCH,
+        exact=EPOCH.replace(year=2020, microsecond=1),
         key=uuid.UUID(int=2),
-    )  # fmt: skip
+    )
     form = Avro(registry, schema, model)
     assert await decode(form, await encode(form, value)) == value
 
@@ -97,14 +129,19 @@ async def test_top_level_decimal(registry, legacy_bytes, payload):
     assert await encode(Avro(registry, "bytes", legacy_bytes=legacy_bytes), b"raw") == framed(2, b"raw")
 
 
-@pytest.mark.parametrize("union, name, value", [
-    ([STATE, "string"], "string", "NEW"), ([STATE, dict(STATE, name="Old")], "Old", "NEW"),
-    (["bytes", fixed("Pair", 2)], "bytes", b"ab"),
-    ([record("R", a="int"), {"type": "map", "values": "int"}], "map", {"a": 1}),
-    ([logical("int", "date"), "long"], "int", 2 ** 31 - 1), ([logical("int", "date"), "long"], "long", 5),
-    ([record("v1.Sale"), record("v2.Sale")], "v2.Sale", {}),
-    ([MONEY, fixed("Rate", 4, logicalType="decimal", precision=5, scale=3)], "bytes", decimal.Decimal("1.50")),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "union, name, value",
+    [
+        ([STATE, "string"], "string", "NEW"),
+        ([STATE, dict(STATE, name="Old")], "Old", "NEW"),
+        (["bytes", fixed("Pair", 2)], "bytes", b"ab"),
+        ([record("R", a="int"), {"type": "map", "values": "int"}], "map", {"a": 1}),
+        ([logical("int", "date"), "long"], "int", 2**31 - 1),
+        ([logical("int", "date"), "long"], "long", 5),
+        ([record("v1.Sale"), record("v2.Sale")], "v2.Sale", {}),
+        ([MONEY, fixed("Rate", 4, logicalType="decimal", precision=5, scale=3)], "bytes", decimal.Decimal("1.50")),
+    ],
+)
 def test_consumed_value_keeps_its_branch(union, name, value):
     data = write(union, (name, value))
     consumed = pickle.loads(pickle.dumps(read(union, data)))
@@ -120,7 +157,8 @@ def test_value_of_another_type_does_not_take_the_first_branch():
 @each_library
 @async_test
 async def test_record_name_selects_model(registry, define):
-    sale, refund = define("Sale", id=int), define("Refund", id=int)
+    sale = define("Sale", id=int)
+    refund = define("Refund", id=int)
     events = Avro(registry, model=Union[sale, refund], subject="topic-record")
     for schema, value in zip(EVENTS, [sale(id=1), refund(id=1)]):
         assert await decode(events, await encode(Avro(registry, schema, subject="topic-record"), value)) == value
@@ -130,7 +168,9 @@ async def test_record_name_selects_model(registry, define):
 
 @async_test
 async def test_event_without_a_class_is_not_given_another(registry):
-    sale, refund, shipment = dataclass("Sale", id=int), dataclass("Refund", id=int), record("shop.Shipment", id="int")
+    sale = dataclass("Sale", id=int)
+    refund = dataclass("Refund", id=int)
+    shipment = record("shop.Shipment", id="int")
     for schema, model in (shipment, Union[sale, refund]), ([EVENTS[0], shipment], sale):
         value = {"id": 1} if schema is shipment else ("Shipment", {"id": 1})
         data = await encode(Avro(registry, schema), value)
@@ -148,7 +188,8 @@ async def test_event_without_a_class_is_not_given_another(registry):
 @each_library
 @async_test
 async def test_class_without_a_branch_does_not_take_that_of_another(registry, define):
-    paid, refunded = define("Paid", id=int), define("Refunded", id=int)
+    paid = define("Paid", id=int)
+    refunded = define("Refunded", id=int)
     form = Avro(registry, [record("shop.Paid", id="int")], Union[paid, refunded])
     with pytest.raises(kiel.SchemaMismatchError, match="no branch for Refunded"):
         await encode(form, refunded(id=1))
@@ -168,7 +209,8 @@ async def test_strict_model_reads_its_own_records(registry):
 
 @async_test
 async def test_discriminated_union_needs_no_names(registry):
-    cat, dog = base_model("Cat", kind=Literal["cat"]), base_model("Dog", kind=Literal["dog"])
+    cat = base_model("Cat", kind=Literal["cat"])
+    dog = base_model("Dog", kind=Literal["dog"])
     data = await encode(Avro(registry, record("Pet", kind="string")), {"kind": "dog"})
     assert await decode(Avro(registry, model=Union[cat, dog]), data) == dog(kind="dog")
 

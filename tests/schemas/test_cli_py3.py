@@ -1,4 +1,5 @@
 """``kiel produce`` and ``kiel consume`` with --schema-registry."""
+
 import json
 import uuid
 
@@ -58,7 +59,8 @@ def shell(kiel_cluster, kiel_registry, tmp_path):
 
 def transcode(registry, schema, text, origin="json", kind="AVRO"):
     """Return the JSON that a text is displayed as once it has been encoded, and the names of its branches."""
-    transcoder, schema = json_transcoder.JsonTranscoder(registry), ResolvedSchema(kind, json.dumps(schema))
+    transcoder = json_transcoder.JsonTranscoder(registry)
+    schema = ResolvedSchema(kind, json.dumps(schema))
     data = transcoder._compile_writer(schema)(json_transcoder.json_text(text.encode(), origin, None))
     shown = transcoder._compile_reader(schema)(data)
     return shown.decode(), list(getattr(shown, "types", {}).values())
@@ -70,23 +72,34 @@ WIDE = dict(MONEY, precision=38, scale=18)
 DATE = {"type": "int", "logicalType": "date"}
 
 
-@pytest.mark.parametrize("schema, text, shown, names", [
-    (WIDE, "1.123456789012345678", '"1.123456789012345678"', []), ("string", "1.10", '"1.10"', []),
-    (EVENTS, '{"shop.Refund": {"id": 1}}', '{"id": 1}', ["shop.Refund"]), (["int", "long"], "1", "1", ["int"]),
-    (["int", "long"], '{"long": 1}', "1", ["long"]), (["string", "bytes"], '"a b"', '"a b"', ["string"]),
-    (["null", COUNTS], '{"map": 1}', '{"map": 1}', []),
-    ([COUNTS, "long"], '{"map": {"long": 1}}', '{"long": 1}', ["map"]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "schema, text, shown, names",
+    [
+        (WIDE, "1.123456789012345678", '"1.123456789012345678"', []),
+        ("string", "1.10", '"1.10"', []),
+        (EVENTS, '{"shop.Refund": {"id": 1}}', '{"id": 1}', ["shop.Refund"]),
+        (["int", "long"], "1", "1", ["int"]),
+        (["int", "long"], '{"long": 1}', "1", ["long"]),
+        (["string", "bytes"], '"a b"', '"a b"', ["string"]),
+        (["null", COUNTS], '{"map": 1}', '{"map": 1}', []),
+        ([COUNTS, "long"], '{"map": {"long": 1}}', '{"long": 1}', ["map"]),
+    ],
+)
 def test_json_keeps_digits_and_branches(registry, schema, text, shown, names):
     assert transcode(registry, schema, text) == (shown, names)
 
 
-@pytest.mark.parametrize("schema, text", [
-    (EVENTS, '{"id": 1}'), (["string", "bytes"], '"abcd"'), (["double", WIDE], "1.5"),
-    ([COUNTS, "long"], '{"long": 1}'),
-    (["string", TIMESTAMP], '"2024-05-06T12:00:00Z"'),
-    ([record("A", x=["string", "bytes"]), record("B", x="string")], '{"x": "abcd"}'),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "schema, text",
+    [
+        (EVENTS, '{"id": 1}'),
+        (["string", "bytes"], '"abcd"'),
+        (["double", WIDE], "1.5"),
+        ([COUNTS, "long"], '{"long": 1}'),
+        (["string", TIMESTAMP], '"2024-05-06T12:00:00Z"'),
+        ([record("A", x=["string", "bytes"]), record("B", x="string")], '{"x": "abcd"}'),
+    ],
+)
 def test_ambiguous_json_is_refused(registry, schema, text):
     with pytest.raises(ValueError, match="name its branch"):
         transcode(registry, schema, text)
@@ -96,15 +109,28 @@ def test_json_schema_numbers_keep_their_digits(registry):
     assert transcode(registry, {}, "[1.123456789012345678,\n1.0]", kind="JSON")[0] == "[1.123456789012345678, 1.0]"
 
 
-@pytest.mark.parametrize("kind, cell, value", [
-    ("long", "9007199254740993", 2 ** 53 + 1), ("int", "007", 7), (["null", "int"], "7.0", 7),
-    (["null", "int"], "", None),
-    ("double", "-1.5e3", -1500.0), ("boolean", "TRUE", True),
-    (["null", "string"], "", ""), (["int", "string"], "7", "7"),
-    (MONEY, "1.5", "1.50"), (TIMESTAMP, "1700010112000", "2023-11-15T01:01:52+00:00"), (DATE, "20240506", "2024-05-06"),
-    (DATE, "1", "1970-01-02"), (COUNTS, '{"a": 1}', {"a": 1}), ("int", "7.5", ValueError), ("int", "", ValueError),
-    ("int", "1_0", ValueError), ("double", "1e999", ValueError),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "kind, cell, value",
+    [
+        ("long", "9007199254740993", 2**53 + 1),
+        ("int", "007", 7),
+        (["null", "int"], "7.0", 7),
+        (["null", "int"], "", None),
+        ("double", "-1.5e3", -1500.0),
+        ("boolean", "TRUE", True),
+        (["null", "string"], "", ""),
+        (["int", "string"], "7", "7"),
+        (MONEY, "1.5", "1.50"),
+        (TIMESTAMP, "1700010112000", "2023-11-15T01:01:52+00:00"),
+        (DATE, "20240506", "2024-05-06"),
+        (DATE, "1", "1970-01-02"),
+        (COUNTS, '{"a": 1}', {"a": 1}),
+        ("int", "7.5", ValueError),
+        ("int", "", ValueError),
+        ("int", "1_0", ValueError),
+        ("double", "1e999", ValueError),
+    ],
+)
 def test_csv_cell_gets_the_type_of_its_field(registry, kind, cell, value):
     arguments = registry, record("Row", x=kind), json.dumps({"x": cell}), "csv"
     if value is ValueError:
@@ -122,11 +148,19 @@ def test_csv_with_an_avro_schema_in_a_json_file(shell, kiel_cluster, registry, t
     assert kiel_cluster.values("orders", Avro(registry)) == [{"id": 7, "zip": "01234"}]
 
 
-@pytest.mark.parametrize("schema, is_avro", [
-    (EVENTS, True), ("string", True), (MONEY, True), ({"type": "array", "items": ["null", "int"]}, True),
-    ({"type": "string"}, False), ({"type": ["null", "object"]}, False), (True, False),
-    ({"type": "array", "items": {"type": "object"}}, False),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "schema, is_avro",
+    [
+        (EVENTS, True),
+        ("string", True),
+        (MONEY, True),
+        ({"type": "array", "items": ["null", "int"]}, True),
+        ({"type": "string"}, False),
+        ({"type": ["null", "object"]}, False),
+        (True, False),
+        ({"type": "array", "items": {"type": "object"}}, False),
+    ],
+)
 def test_schema_type_is_recognized(schema, is_avro):
     assert json_transcoder.is_avro_text(json.dumps(schema)) is is_avro
 

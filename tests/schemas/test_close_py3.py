@@ -1,4 +1,5 @@
 """Closing a client cancels the registry requests that it started."""
+
 import asyncio
 import contextlib
 import ssl
@@ -60,10 +61,19 @@ async def start(kind, cluster, form):
     return client, client.process(print) if kind.endswith("process") else poll(client)
 
 
-@pytest.mark.parametrize("kind, scheme", [
-    ("produce", "http"), ("produce", "https"), ("output", "http"), ("consume", "http"), ("process", "http"),
-    ("stream", "http"), ("share consume", "http"), ("share process", "http"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "kind, scheme",
+    [
+        ("produce", "http"),
+        ("produce", "https"),
+        ("output", "http"),
+        ("consume", "http"),
+        ("process", "http"),
+        ("stream", "http"),
+        ("share consume", "http"),
+        ("share process", "http"),
+    ],
+)
 @async_test
 async def test_close_cancels_requests(kiel_cluster, kind, scheme, logbook, monkeypatch):
     monkeypatch.setattr("kiel.processing.rebalance_listener.LAST_SECONDS", 0.05)

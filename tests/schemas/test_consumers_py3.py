@@ -1,4 +1,5 @@
 """Formats and key deserializers in consume(), process() and streams, with registry outages."""
+
 import asyncio
 import json
 import types
@@ -14,7 +15,8 @@ from tests.support import stream_clients
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record, share_member
 from tests.support.waiting import until
 
-INT, LONG = 1, 2
+INT = 1
+LONG = 2
 
 
 @pytest.fixture
@@ -166,7 +168,8 @@ async def test_close_cancels_async_key_deserializer(kiel_cluster, use_process):
 
 @async_test
 async def test_process_outage_uses_no_attempt_or_slot(kiel_cluster, kiel_registry, append, outage, logbook):
-    key, seen = framed(INT, b"\x0e"), []
+    key = framed(INT, b"\x0e")
+    seen = []
     append(LONG, 0, key=key)
     append(INT, 1, key=key)
     append(-1, 2, key=key)
@@ -189,9 +192,13 @@ async def test_process_output_waits_for_registry(kiel_cluster, kiel_registry, re
     append(INT, *range(20), key="same")
     async with member(kiel_cluster, outage) as consumer:
         running = consumer.process(
-            lambda each: kiel.Message("invoices", {"id": each.value}, "k"), timeout_ms=10, max_attempts=1,
-            transactional_id="billing-1", serializer=Avro(registry, ORDER), key_serializer=Avro(registry, "string"),
-        )  # fmt: skip
+            lambda each: kiel.Message("invoices", {"id": each.value}, "k"),
+            timeout_ms=10,
+            max_attempts=1,
+            transactional_id="billing-1",
+            serializer=Avro(registry, ORDER),
+            key_serializer=Avro(registry, "string"),
+        )
         await until(lambda: len(kiel_registry.requests()) > 4)
         kiel_registry.up()
         await kiel_cluster.caught_up("billing", "orders")
@@ -206,7 +213,8 @@ async def test_forwarded_id_headers_are_dropped(kiel_cluster, append, registry):
         return kiel.Message("copies", each.value, "k", headers=each.headers)
 
     kiel_cluster.create_topic("copies")
-    guid, formats = b"\1" + uuid.UUID(int=INT).bytes, {"serializer": Avro(registry, "long")}
+    guid = b"\1" + uuid.UUID(int=INT).bytes
+    formats = {"serializer": Avro(registry, "long")}
     headers = [("__value_schema_id", guid), ("__key_schema_id", guid), ("source", b"shop")]
     formats["key_serializer"] = Avro(registry, "string")
     kiel_cluster.produce("orders", b"\2", serializer=bytes, headers=headers)
@@ -232,7 +240,9 @@ async def collect(consumer, seen, use_process):
 
 @async_test
 async def test_outage_holds_retry_topic_in_key_order(kiel_cluster, kiel_registry, append, outage, logbook):
-    seen, retries, options = [], "retry.billing.orders.1ms", {"max_attempts": 1, "retry_later_ms": [1]}
+    seen = []
+    retries = "retry.billing.orders.1ms"
+    options = {"max_attempts": 1, "retry_later_ms": [1]}
 
     def handle(each):
         if each.value is None:

@@ -1,4 +1,5 @@
 """Models, JSON Schema, Protobuf and the formats' arguments."""
+
 import contextlib
 import dataclasses
 import datetime
@@ -53,8 +54,10 @@ async def test_nested_model_round_trip(registry, define):
 @each_library
 @async_test
 async def test_class_name_selects_union_branch(registry, define):
-    sale, refund = define("Sale", id=int), define("Refund", id=int)
-    event, union = define("Event", body=Union[sale, refund]), [record("a.Sale", id="int"), record("a.Refund", id="int")]
+    sale = define("Sale", id=int)
+    refund = define("Refund", id=int)
+    event = define("Event", body=Union[sale, refund])
+    union = [record("a.Sale", id="int"), record("a.Refund", id="int")]
     for form, value in (
         (Avro(registry, record("Event", body=union), event), event(body=refund(id=1))),
         (Avro(registry, union, Union[sale, refund]), refund(id=1)),
@@ -66,7 +69,8 @@ async def test_class_name_selects_union_branch(registry, define):
 @each_library
 def test_model_rejects_value_in_both_directions(define):
     order = define("Order", total=int)
-    form, changed = Json(order), order(total=1)
+    form = Json(order)
+    changed = order(total=1)
     changed.total = "many"
     with pytest.raises(kiel.SchemaMismatchError, match="model Order.*total"):
         form(b'{"total": "many"}')
@@ -151,16 +155,19 @@ def delimited(number, data):
     return bytes([number << 3 | 2]) + wire_format.varint(len(data)) + data
 
 
-@pytest.mark.parametrize("kind, payload, field", [
-    (api_pb2.Api, delimited(1, b"\xff"), "name"),
-    (api_pb2.Api, delimited(1, b"shop") + delimited(4, b"1.0")[:-1], "version"),
-    (api_pb2.Api, b"\x38\x80", "syntax"),
-    (api_pb2.Api, b"\x79\0", "15"),
-    (api_pb2.Api, delimited(5, delimited(1, b"\xff")), "source_context.file_name"),
-    (api_pb2.Api, delimited(5, b"\7"), "source_context"),
-    (api_pb2.Api, delimited(2, b"") + delimited(2, delimited(6, b"\x0a\5")), "methods.1.options.0.name"),
-    (struct_pb2.Struct, delimited(1, delimited(2, b"\x11\0")), "fields.value.number_value"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "kind, payload, field",
+    [
+        (api_pb2.Api, delimited(1, b"\xff"), "name"),
+        (api_pb2.Api, delimited(1, b"shop") + delimited(4, b"1.0")[:-1], "version"),
+        (api_pb2.Api, b"\x38\x80", "syntax"),
+        (api_pb2.Api, b"\x79\0", "15"),
+        (api_pb2.Api, delimited(5, delimited(1, b"\xff")), "source_context.file_name"),
+        (api_pb2.Api, delimited(5, b"\7"), "source_context"),
+        (api_pb2.Api, delimited(2, b"") + delimited(2, delimited(6, b"\x0a\5")), "methods.1.options.0.name"),
+        (struct_pb2.Struct, delimited(1, delimited(2, b"\x11\0")), "fields.value.number_value"),
+    ],
+)
 def test_protobuf_error_names_field(registry, kind, payload, field):
     header = "__value_schema_id", b"\1" + bytes(16) + b"\0"
     for data, headers in (framed(1, b"\0" + payload), None), (payload, [header]):

@@ -1,4 +1,5 @@
 """Registry contexts, permissions, extra headers, and schemas that a pipeline has registered."""
+
 import asyncio
 import contextlib
 import json
@@ -48,7 +49,8 @@ async def test_id_and_references_belong_to_the_subjects_context(padding):
         "/subjects/%3A.eu%3Apayment/versions/1?deleted=true": answer(record("Payment", cents="int")),
     }
     async with scripted(answers) as url:
-        form, data = Avro(Registry(url)), framed(1, b"\2")
+        form = Avro(Registry(url))
+        data = framed(1, b"\2")
         for topic, value in [("payments", {"cents": 1}), ("users", {"id": 1})] * 2:
             assert await serde.when_ready(lambda topic=topic: form.decoder(topic, False)(data), 60000) == value
         assert form(data) == {"id": 1}
@@ -56,7 +58,8 @@ async def test_id_and_references_belong_to_the_subjects_context(padding):
 
 @async_test
 async def test_prefetch_uses_the_subject(kiel_registry, registry):
-    form, data = Avro(registry), framed(kiel_registry.register("s", '"int"'), b"\2")
+    form = Avro(registry)
+    data = framed(kiel_registry.register("s", '"int"'), b"\2")
     await asyncio.gather(*form.prefetch([(data, None)], False, "orders"))
     assert form.decoder("orders", False)(data) == 1
 
@@ -93,10 +96,17 @@ async def test_extra_headers():
     assert sent == ["lsrc-1", "text/json", "Bearer token"]
 
 
-@pytest.mark.parametrize("headers", [
-    ["hunter2"], {"a": "hunter2\r\nb: c"}, {"a: hunter2": "b"}, {"a": 1}, {"authorization": "hunter2"},
-    {"content-length": "1"},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "headers",
+    [
+        ["hunter2"],
+        {"a": "hunter2\r\nb: c"},
+        {"a: hunter2": "b"},
+        {"a": 1},
+        {"authorization": "hunter2"},
+        {"content-length": "1"},
+    ],
+)
 def test_invalid_headers(kiel_registry, headers):
     with pytest.raises(kiel.ConfigurationError, match="header") as caught:
         Registry(kiel_registry.url, ("ada", "secret"), headers=headers)

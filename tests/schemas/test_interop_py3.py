@@ -1,4 +1,5 @@
 """Interoperability with confluent-kafka's serializers, through real Kafka and a real Apicurio Registry."""
+
 import asyncio
 import datetime
 import json
@@ -104,7 +105,8 @@ async def produce(kafka, topic, form, value):
 
 
 async def consume(kafka, topic, form, count):
-    records, options = [], {"deserializer": form, "key_deserializer": form, "on_error": "raise"}
+    records = []
+    options = {"deserializer": form, "key_deserializer": form, "on_error": "raise"}
     async with kiel.SingleConsumer(kafka.bootstrap, **options) as consumer:
         while len(records) < count:
             records += await consumer.consume_records(topic, consumer.BEGINNING)
@@ -117,7 +119,8 @@ def test_both_directions_with_references_and_evolution(kafka, url, peer, topic, 
     from confluent_kafka.serialization import SerializationContext
 
     versions, values = build(Registry(url), peer)
-    keys, bodies = SerializationContext(topic, "key"), SerializationContext(topic, "value")
+    keys = SerializationContext(topic, "key")
+    bodies = SerializationContext(topic, "value")
     config = {"bootstrap.servers": ",".join(kafka.bootstrap)}
     producer = confluent_kafka.Producer(dict(config, **{"enable.idempotence": True}))
     for number, (form, serialize, _) in enumerate(versions):
@@ -148,6 +151,6 @@ async def test_lookup_latest_and_refusals(url):
     apicurio.request(url + "/config/orders-value", "PUT", {"compatibility": "BACKWARD"})
     with pytest.raises(kiel.SchemaError, match="as incompatible"):
         await encode(Avro(registry, record("shop.Order", total="int")), {"total": 1})
-    for schema_id in 0, 2 ** 31 - 1, -1:
+    for schema_id in 0, 2**31 - 1, -1:
         with pytest.raises(kiel.SchemaMismatchError):
             await decode(Avro(registry), framed(schema_id))

@@ -1,4 +1,5 @@
 """What Java reads, kiel reads with the same meaning; what kiel writes, kiel and Java read back unchanged."""
+
 import datetime
 import decimal
 import json
@@ -20,7 +21,8 @@ from tests.support.schemas import record
 
 # It needs Java and Maven.
 pytestmark = pytest.mark.kafka
-SEEDS, VALUES_PER_SCHEMA = int(os.environ.get("KIEL_AVRO_SEEDS", "400")), 4
+SEEDS = int(os.environ.get("KIEL_AVRO_SEEDS", "400"))
+VALUES_PER_SCHEMA = 4
 
 
 class Case(NamedTuple):
@@ -42,10 +44,14 @@ def cases():
             writer = record("Top", value=writer)
         values = [source.value(writer) for _ in range(VALUES_PER_SCHEMA)]
         write = writing.compile_writer(AvroSchema(resolved(writer)))
-        requests.append({
-            "writer": with_names(writer), "reader": with_names(source.evolved(writer)),
-            "values": [each[0] for each in values], "payloads": [write(each[1]).hex() for each in values],
-        })  # fmt: skip
+        requests.append(
+            {
+                "writer": with_names(writer),
+                "reader": with_names(source.evolved(writer)),
+                "values": [each[0] for each in values],
+                "payloads": [write(each[1]).hex() for each in values],
+            }
+        )
     return [
         Case(seed, resolved(request["writer"]), resolved(request["reader"]), bytes.fromhex(payload), java)
         for seed, (request, answers) in enumerate(zip(requests, avro_peer.ask(requests)))
@@ -107,7 +113,8 @@ def test_java_reads_what_kiel_writes(cases):
 def test_kiel_reads_what_java_writes(cases, names_branches):
     failures = 0
     for case in cases:
-        payload, writer = bytes.fromhex(case.java["payload"]), AvroSchema(case.writer)
+        payload = bytes.fromhex(case.java["payload"])
+        writer = AvroSchema(case.writer)
         for reader, described in (None, case.java["own"]), (AvroSchema(case.reader), case.java["resolved"]):
             read = reading.compile_reader(writer, reader, names_branches=names_branches)
             if described[0] == "error":

@@ -1,4 +1,5 @@
 """A model is serialized by its own library, in every format."""
+
 import dataclasses
 import datetime
 import decimal
@@ -45,7 +46,8 @@ def wallet_schema(**fields):
 @pytest.mark.parametrize("model", [Wallet, None])
 @async_test
 async def test_masked_excluded_and_computed_fields(registry, model):
-    shown, schema = {"number": "*56", "issuer": "bank"}, wallet_schema(issuer="string", pin=("string", ""))
+    shown = {"number": "*56", "issuer": "bank"}
+    schema = wallet_schema(issuer="string", pin=("string", ""))
     data = await encode(Avro(registry, schema, model), WALLET)
     assert await decode(Avro(registry), data) == {"cards": [dict(shown, pin="")]}
     assert await decode(Avro(registry, model=Wallet), data) == MASKED
@@ -64,7 +66,8 @@ async def test_computed_field_is_omitted_if_schema_lacks_it(registry):
 
 @async_test
 async def test_reordering_serializer_cannot_swap_branches(registry):
-    sale, refund = base_model("Sale", id=int), base_model("Refund", id=int)
+    sale = base_model("Sale", id=int)
+    refund = base_model("Refund", id=int)
 
     class Batch(pydantic.BaseModel):
         events: List[Union[sale, refund]]
@@ -87,7 +90,8 @@ async def test_serializer_may_return_time_or_decimal_as_text(registry):
         def as_text(self, value):
             return str(value)
 
-    form, value = Avro(registry, record("Sale", at=["null", TIMESTAMP], price=MONEY), Sale), Sale(at=EPOCH, price=2)
+    form = Avro(registry, record("Sale", at=["null", TIMESTAMP], price=MONEY), Sale)
+    value = Sale(at=EPOCH, price=2)
     assert await decode(form, await encode(form, value)) == value
 
 
@@ -98,11 +102,14 @@ async def test_struct_tag_and_unset_field(registry):
     assert await decode(Avro(registry), data) == {"type": "Sale", "note": "none"}
 
 
-@pytest.mark.parametrize("define", [
-    lambda fields: dataclasses.make_dataclass("User", fields),
-    lambda fields: msgspec.defstruct("User", fields),
-    lambda fields: pydantic.create_model("User", **{name: (kind, default) for name, kind, default in fields}),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "define",
+    [
+        lambda fields: dataclasses.make_dataclass("User", fields),
+        lambda fields: msgspec.defstruct("User", fields),
+        lambda fields: pydantic.create_model("User", **{name: (kind, default) for name, kind, default in fields}),
+    ],
+)
 @async_test
 async def test_none_is_omitted_only_where_null_is_forbidden(registry, define):
     user = define([("nick", Optional[str], None), ("note", Optional[str], None), ("role", Optional[str], "guest")])
@@ -110,7 +117,8 @@ async def test_none_is_omitted_only_where_null_is_forbidden(registry, define):
     text = {"type": "string"}
     fields = {"properties": {"nick": text, "note": {"type": ["string", "null"]}, "role": text}, "required": ["note"]}
     users = {"additionalProperties": {"items": {"oneOf": [{"type": "null"}, dict(fields, type="object")]}}}
-    form, value = JsonSchema(registry, {"properties": {"users": users}}, model), model({7: [user()]})
+    form = JsonSchema(registry, {"properties": {"users": users}}, model)
+    value = model({7: [user()]})
     data = await encode(form, value)
     assert data[5:] == b'{"users":{"7":[{"note":null,"role":"guest"}]}}' and await decode(form, data) == value
     # A consumer would get the default instead.
@@ -159,7 +167,8 @@ def test_display_keeps_masks_and_encodings_of_binary_fields(registry):
 async def test_uncompilable_json_schema_is_not_validated(kiel_registry, registry, logbook, field):
     schema = {"properties": {"nick": dict(field, type="integer")}}
     data = framed(kiel_registry.register("orders-value", schema, "JSON"), b'{"nick": "abc"}')
-    form, model = JsonSchema(registry), dataclass("User", nick=str)
+    form = JsonSchema(registry)
+    model = dataclass("User", nick=str)
     assert [await decode(form, data), await decode(form, data)] == [{"nick": "abc"}] * 2
     assert len(logbook.expect("without validation")) == 1
     assert await decode(JsonSchema(registry, model=model), data) == model("abc")

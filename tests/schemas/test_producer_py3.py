@@ -1,4 +1,5 @@
 """Records that wait for their schema id."""
+
 import asyncio
 import contextlib
 

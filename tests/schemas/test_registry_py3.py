@@ -1,4 +1,5 @@
 """The registry client: subjects, retries, authentication, TLS and failover."""
+
 import asyncio
 import json
 import logging
@@ -189,7 +190,8 @@ def test_each_event_loop_has_one_request(registry):
     async def cancel(waiting):
         await waiting.cancel()
 
-    form, loops = Avro(registry), [asyncio.new_event_loop() for _ in range(2)]
+    form = Avro(registry)
+    loops = [asyncio.new_event_loop() for _ in range(2)]
     errors = [loop.run_until_complete(poll()) for loop in loops * 2]
     for loop, error in zip(loops, errors):
         loop.run_until_complete(cancel(error))

@@ -1,4 +1,5 @@
 """A topic, a share group and their clients, on the embedded cluster in virtual time or on real Kafka."""
+
 import asyncio
 import contextlib
 import functools
@@ -20,8 +21,11 @@ BOTH = EMBEDDED + KAFKA
 
 class JobQueue:
     def __init__(self, brokers, cluster=None):
-        self.brokers, self.cluster, self.cleanup = brokers, cluster, contextlib.AsyncExitStack()
-        self.topic, self.group = "jobs-" + uuid.uuid4().hex, "workers-" + uuid.uuid4().hex
+        self.brokers = brokers
+        self.cluster = cluster
+        self.cleanup = contextlib.AsyncExitStack()
+        self.topic = "jobs-" + uuid.uuid4().hex
+        self.group = "workers-" + uuid.uuid4().hex
 
     async def create(self, partitions=1, replication=1, **configs):
         """`configs` are the group's share.* configs, with underscores for dots."""

@@ -1,4 +1,5 @@
 """ShareConsumer's batches, acknowledgements and settings, and the administration of its group."""
+
 import asyncio
 import contextlib
 import re
@@ -15,7 +16,8 @@ from tests.support.waiting import until
 @scenario(EMBEDDED + [pytest.param("kafka", marks=pytest.mark.kafka)])
 async def test_accept_release_and_reject(queue):
     await queue.put(range(3))
-    consumer, seen = await queue.consumer(), []
+    consumer = await queue.consumer()
+    seen = []
     while len(seen) < 4:
         for record in await batch(consumer):
             seen.append((record.value, record.delivery_count))
@@ -45,7 +47,8 @@ async def test_broker_drops_record_at_delivery_limit(queue, logbook):
 @scenario()
 async def test_give_back_and_close_release_the_rest(queue):
     await queue.put(range(3))
-    first, second = await queue.consumer(), await queue.consumer()
+    first = await queue.consumer()
+    second = await queue.consumer()
     assert await first.consume(queue.topic) == [0, 1, 2]
     first.give_back(handled=1)
     assert await first.consume() == [1, 2]
@@ -127,7 +130,8 @@ def test_acknowledgements_between_event_loop_runs():
 @scenario()
 async def test_max_poll_interval_releases_the_batch(queue, logbook):
     await queue.put([0])
-    slow, other = await queue.consumer(max_poll_interval_ms=2000), await queue.consumer()
+    slow = await queue.consumer(max_poll_interval_ms=2000)
+    other = await queue.consumer()
     await batch(slow)
     assert slow.health()["locks"][queue.topic][0]["oldest_offset"] == 0
     assert await collect(other, 1) == [(0, 2)]
@@ -156,7 +160,8 @@ async def test_markers_and_aborted_records_are_skipped(queue):
 async def test_record_limit_is_divided_among_leaders(queue, limit):
     for partition, values in enumerate([range(20), range(20, 24)]):
         await queue.put(values, partition)
-    consumer, seen = await queue.consumer(max_records=limit), []
+    consumer = await queue.consumer(max_records=limit)
+    seen = []
     while len(seen) < 24:
         seen += await batch(consumer)
         await asyncio.sleep(0.2)
@@ -322,9 +327,12 @@ async def test_name_of_a_consumer_group_is_refused(queue):
 
 @scenario(BOTH)
 async def test_admin_describes_resets_and_deletes(queue):
-    admin, group, topic = queue.admin, queue.group, queue.topic
+    admin = queue.admin
+    group = queue.group
+    topic = queue.topic
     await queue.put(range(3))
-    holder, other = await queue.consumer(), await queue.consumer()
+    holder = await queue.consumer()
+    other = await queue.consumer()
     await batch(holder, 1)
     await collect(other, 2)
     await queue.until_lag(1)

@@ -1,4 +1,5 @@
 """How often a share group's member fetches, and what it reports about that."""
+
 import asyncio
 
 import pytest
@@ -82,8 +83,10 @@ async def test_large_record_batches_are_reported_once(queue, batch_size, warning
 async def test_hung_leader_does_not_speed_up_fetches_from_the_others(queue, concurrency):
     await queue.put(range(1000))
     leader = queue.producer.cluster.leader(queue.topic, 0)
-    proxy, resume = await queue.proxy(leader - 1), asyncio.Event()
-    consumer, done = await queue.consumer(address_map=proxy.address_map), []
+    proxy = await queue.proxy(leader - 1)
+    resume = asyncio.Event()
+    consumer = await queue.consumer(address_map=proxy.address_map)
+    done = []
 
     async def hang(request, forward):
         await resume.wait()
@@ -96,7 +99,8 @@ async def test_hung_leader_does_not_speed_up_fetches_from_the_others(queue, conc
     processing = consumer.process(done.append, concurrency=concurrency)
     await until(lambda: len(done) > 5)
     proxy.hooks.update(share_fetch=hang, share_acknowledge=hang)
-    before, end = fetches(), clock.now() + 8
+    before = fetches()
+    end = clock.now() + 8
     await until(lambda: clock.now() > end or fetches() > before + 8 * 45)
     assert before < fetches() <= before + 8 * 45
     resume.set()
@@ -109,7 +113,8 @@ async def test_recreated_topic_is_fetched_only_once_it_is_assigned(queue, logboo
     proxy, consumer = await queue.proxied()
     await collect(consumer, 1)
     await consumer.commit()
-    old_id, resume = consumer.cluster.topic_ids[queue.topic], asyncio.Event()
+    old_id = consumer.cluster.topic_ids[queue.topic]
+    resume = asyncio.Event()
 
     async def hold(request, forward):
         await resume.wait()

@@ -1,4 +1,5 @@
 """The broker drops a record whose last delivery ends unfinished, so kiel isolates, keeps, dead-letters or logs it."""
+
 import asyncio
 import contextlib
 
@@ -32,7 +33,10 @@ class Calls:
     """A handler that takes `seconds`. ``started`` has each call's value, and the values that were running then."""
 
     def __init__(self, seconds=0.2):
-        self.started, self.finished, self._seconds, self._running = [], [], seconds, []
+        self.started = []
+        self.finished = []
+        self._seconds = seconds
+        self._running = []
 
     async def __call__(self, record):
         value = [each.value for each in record] if isinstance(record, list) else record.value
@@ -52,7 +56,8 @@ def fail(record):
 async def test_last_two_deliveries_are_acquired_and_run_alone(queue, used):
     await queue.put(range(7))
     await use_deliveries(queue, used, 3)
-    consumer, calls = await queue.consumer(), Calls()
+    consumer = await queue.consumer()
+    calls = Calls()
     processing = consumer.process(calls)
     await until(lambda: calls.started)
     assert consumer.health()["locks"][queue.topic][0]["records"] == 1
@@ -73,7 +78,8 @@ async def test_records_acquired_together_wait_for_running_ones_and_alternate_the
     other = await queue.consumer()
     await batch(other)
     await queue.put([3])
-    consumer, calls = await queue.consumer(), Calls(3)
+    consumer = await queue.consumer()
+    calls = Calls(3)
     processing = consumer.process(calls, batch_size=batch_size, batch_wait_ms=0)
     await until(lambda: calls.started)
     await other.close()
@@ -86,7 +92,9 @@ async def test_records_acquired_together_wait_for_running_ones_and_alternate_the
 async def test_retry_of_a_last_delivery_runs_alone(queue, logbook):
     await queue.put(range(4))
     await use_deliveries(queue, 1, 1)
-    consumer, calls, failures = await queue.consumer(), Calls(2), [fail]
+    consumer = await queue.consumer()
+    calls = Calls(2)
+    failures = [fail]
     processing = consumer.process(lambda record: (failures.pop() if failures else calls)(record), concurrency=3)
     await until(lambda: len(calls.finished) == 4)
     await asyncio.gather(consumer.close(), processing)
@@ -100,7 +108,9 @@ async def test_last_delivery_does_not_wait_for_a_stuck_handler(queue, logbook):
     other = await queue.consumer()
     await batch(other)
     await queue.put([1])
-    consumer, started, resume = await queue.consumer(), [], asyncio.Event()
+    consumer = await queue.consumer()
+    started = []
+    resume = asyncio.Event()
 
     async def handle(record):
         started.append(record.value)
@@ -123,7 +133,8 @@ async def test_last_delivery_does_not_wait_for_a_stuck_handler(queue, logbook):
 async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, ending, logbook):
     await queue.put([7])
     await use_deliveries(queue, 1, 1)
-    consumer, events = await queue.consumer(), []
+    consumer = await queue.consumer()
+    events = []
     handler = Calls(1000) if state == "running" else fail
     processing = consumer.process(handler, circuit_breaker_threshold=1, on_event=events.append)
     await until(lambda: consumer.health()["processing"][state])
@@ -172,7 +183,8 @@ async def test_last_delivery_that_arrives_during_close_is_dead_lettered(queue, l
 async def test_last_delivery_is_retried_after_its_lock_is_lost(queue, logbook):
     await queue.put([7])
     await use_deliveries(queue, 1, 1)
-    consumer, done = await queue.consumer(), []
+    consumer = await queue.consumer()
+    done = []
 
     def handle(record):
         if consumer.health()["locks"]:
@@ -192,7 +204,8 @@ async def test_last_delivery_is_retried_after_its_lock_is_lost(queue, logbook):
 async def test_last_delivery_that_cannot_be_dead_lettered_is_logged(queue, on_failure, logbook):
     await queue.put([7])
     await use_deliveries(queue, 1, 1)
-    consumer, calls = await queue.consumer(), Calls(1000)
+    consumer = await queue.consumer()
+    calls = Calls(1000)
     processing = consumer.process(calls, on_failure=on_failure)
     await until(lambda: calls.started)
     queue.cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"])
@@ -256,7 +269,8 @@ async def test_changed_limit_is_read_again(queue, logbook):
 async def test_restarts_in_an_outage_spare_the_backlog(queue, logbook):
     await queue.put(range(200))
     for _ in range(4):
-        consumer, end = await queue.consumer(), clock.now() + 3
+        consumer = await queue.consumer()
+        end = clock.now() + 3
         processing = consumer.process(fail, concurrency=2, circuit_breaker_threshold=2, backoff_ms=1000)
         await until(lambda: clock.now() > end)  # noqa: B023
         await asyncio.gather(consumer.close(), processing)

@@ -1,4 +1,5 @@
 """The acknowledgement ranges that a LockTracker produces."""
+
 import collections
 
 import pytest
@@ -25,9 +26,11 @@ def unfinished():
 @pytest.fixture
 def locks(failures, unfinished):
     return LockTracker(
-        collections.Counter(), lambda: None, lambda tp, count, reason: failures.append(count),
+        collections.Counter(),
+        lambda: None,
+        lambda tp, count, reason: failures.append(count),
         lambda acquisition, first, last, reason: unfinished.append((first, last)),
-    )  # fmt: skip
+    )
 
 
 def due(locks, now):
@@ -45,7 +48,8 @@ def test_held_offsets_are_renewed_after_half_of_the_lock_time(locks):
 
 
 def test_expired_lock_does_not_fail_the_partitions_other_ranges(locks, failures):
-    (old,), (new,) = locks.acquire(TP, [(0, 1, 1)], 0), locks.acquire(TP, [(2, 3, 1)], 10)
+    (old,) = locks.acquire(TP, [(0, 1, 1)], 0)
+    (new,) = locks.acquire(TP, [(2, 3, 1)], 10)
     old.acknowledge(ACCEPT, 0, 1)
     new.acknowledge(ACCEPT, 2, 2)
     assert not locks.refuse(locks.due(31)[TP], 31)

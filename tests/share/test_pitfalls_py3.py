@@ -1,4 +1,5 @@
 """Faults that other share consumers have had. A proxy in front of the broker provokes them."""
+
 import asyncio
 
 import pytest
@@ -96,7 +97,8 @@ async def test_leader_error_without_a_hint_refreshes_metadata(queue, logbook):
 @scenario(KAFKA, partitions=2)
 async def test_acknowledgement_does_not_return_a_revoked_partition_to_the_session(queue):
     proxy, consumer = await queue.proxied()
-    running, finish = [], asyncio.Event()
+    running = []
+    finish = asyncio.Event()
 
     async def handle(record):
         running.append(record)

@@ -1,4 +1,5 @@
 """ShareConsumer.process(), and the web integrations."""
+
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -25,7 +26,9 @@ def fail(record):
 @pytest.mark.parametrize("batch_size", [None, 3])
 @scenario(brokers=2, partitions=2, record_lock_duration_ms=1000)
 async def test_acquires_only_for_free_handlers_and_renews(queue, batch_size):
-    consumer, done, held = await queue.consumer(), [], []
+    consumer = await queue.consumer()
+    done = []
+    held = []
 
     async def handle(records):
         await asyncio.sleep(1.5)
@@ -110,7 +113,9 @@ async def test_record_acquired_after_cancellation_is_released(queue):
 async def test_outage_holds_a_bounded_number_of_records_and_drops_nothing(queue, bound, logbook, monkeypatch):
     monkeypatch.setattr("kiel.processing.share_runner.MAX_RETRYING_" + bound, 10)
     await queue.put(range(100))
-    consumer, done, end = await queue.consumer(), [], clock.now() + 10
+    consumer = await queue.consumer()
+    done = []
+    end = clock.now() + 10
 
     def handle(record):
         done.append(record.delivery_count if clock.now() > end else fail(record))
@@ -127,7 +132,8 @@ async def test_outage_holds_a_bounded_number_of_records_and_drops_nothing(queue,
 @scenario()
 async def test_bad_records_do_not_delay_good_ones(queue, logbook):
     await queue.put([None] * 600 + [1])
-    consumer, done = await queue.consumer(), []
+    consumer = await queue.consumer()
+    done = []
     processing = consumer.process(lambda record: done.append(record.value or fail(record)), on_failure="skip")
     await until(lambda: done, 10)
     await asyncio.gather(consumer.close(), processing)
@@ -138,7 +144,9 @@ async def test_bad_records_do_not_delay_good_ones(queue, logbook):
 @scenario()
 async def test_executor_acquires_only_for_its_threads(queue):
     await queue.put(range(20))
-    consumer, started, resume = await queue.consumer(), [], threading.Event()
+    consumer = await queue.consumer()
+    started = []
+    resume = threading.Event()
     executor = queue.cleanup.enter_context(ThreadPoolExecutor(3))
     queue.cleanup.callback(resume.set)
     processing = consumer.process(lambda record: started.append(record) or resume.wait(), executor=executor)
@@ -152,7 +160,8 @@ async def test_executor_acquires_only_for_its_threads(queue):
 @scenario()
 async def test_rate_limit_also_limits_acquisition(queue):
     await queue.put(range(50))
-    consumer, held = await queue.consumer(), []
+    consumer = await queue.consumer()
+    held = []
     processing = consumer.process(lambda record: held.append(locked(consumer)), max_records_per_second=5)
     await until(lambda: len(held) >= 10)
     await asyncio.gather(consumer.close(), processing)
@@ -162,7 +171,8 @@ async def test_rate_limit_also_limits_acquisition(queue):
 @scenario()
 async def test_running_record_continues_under_a_new_lock(queue):
     await queue.put([0])
-    consumer, calls = await queue.consumer(), []
+    consumer = await queue.consumer()
+    calls = []
 
     async def handle(record):
         calls.append(record)
@@ -226,7 +236,8 @@ async def test_handler_continues_the_producers_trace(queue, spans):
 
     with trace.get_tracer("test").start_as_current_span("request") as span:
         await queue.put([0])
-    consumer, seen = await queue.consumer(), []
+    consumer = await queue.consumer()
+    seen = []
     processing = consumer.process(lambda record: seen.append(trace.get_current_span().get_span_context().trace_id))
     await until(lambda: seen)
     await asyncio.gather(consumer.close(), processing)

@@ -1,4 +1,5 @@
 """Whatever fails, every job is finished, and no worker ends up with a lock, a task or an unexpected error."""
+
 import asyncio
 import random
 
@@ -14,7 +15,9 @@ SESSION_ERRORS = "SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "NOT_
 @pytest.mark.parametrize("seed", [0] + [pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 12)])
 @scenario(brokers=3, partitions=3, record_lock_duration_ms=600, delivery_count_limit=100)
 async def test_every_job_is_finished(queue, seed, logbook):
-    chance, cluster, done = random.Random(seed), queue.cluster, set()
+    chance = random.Random(seed)
+    cluster = queue.cluster
+    done = set()
 
     async def handle(record):
         await asyncio.sleep(chance.random())

@@ -1,15 +1,19 @@
 """Eight worker processes on a JobQueue with two partitions."""
+
 import subprocess
 import sys
 
 from tests.support.waiting import until
 
-WORKERS, LOCK_SECONDS = 8, 6
+WORKERS = 8
+LOCK_SECONDS = 6
 
 
 class WorkerPool:
     def __init__(self, queue, directory):
-        self._queue, self._log, self.jobs = queue, directory / "finished", 0
+        self._queue = queue
+        self._log = directory / "finished"
+        self.jobs = 0
         self._log.touch()
         self.workers = [self._start() for _ in range(WORKERS)]
 
@@ -30,7 +34,8 @@ class WorkerPool:
         return [tuple(map(int, line.split())) for line in self._log.read_text().split("\n")[:-1]]
 
     async def enqueue(self, count, seconds=0.1):
-        first, self.jobs = self.jobs, self.jobs + count
+        first = self.jobs
+        self.jobs = self.jobs + count
         for partition in range(2):
             await self._queue.put([(job, seconds) for job in range(first + partition, self.jobs, 2)], partition)
 

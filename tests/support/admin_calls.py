@@ -1,4 +1,5 @@
 """Waits for admin changes, which reach brokers only after the controller has acknowledged them. Python 3 only."""
+
 import asyncio
 
 import kiel

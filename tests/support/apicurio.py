@@ -1,4 +1,5 @@
 """A real Apicurio Registry from Maven Central, in memory (Python 3)."""
+
 import contextlib
 import glob
 import json

@@ -1,4 +1,5 @@
 """Apache Avro's Java library from Maven Central, behind AvroPeer.java (Python 3)."""
+
 import json
 import os
 
@@ -10,7 +11,8 @@ SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "AvroPeer.java
 
 def ask(requests):
     """Return the peer's answer to each request."""
-    name, artifacts = "avro-" + VERSION, [("org.apache.avro", "avro", VERSION)]
+    name = "avro-" + VERSION
+    artifacts = [("org.apache.avro", "avro", VERSION)]
     if maven.java() is None or not (maven.which("mvn") or os.path.isdir(cache.path(name))):
         needs.missing("Apache Avro requires java and mvn (Maven) on PATH")
     jars = cache.entry(name, lambda directory: maven.copy_jars(directory, artifacts))

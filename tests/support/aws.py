@@ -1,4 +1,5 @@
 """Made-up static credentials for AWS's signer, so that it looks nothing up."""
+
 import os
 
 import pytest

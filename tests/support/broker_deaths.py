@@ -1,4 +1,5 @@
 """Brokers that are killed with -9 one after another, and started again when the others have taken over."""
+
 import collections
 import time
 

@@ -1,4 +1,5 @@
 """Chromium without a window, for tests of pages."""
+
 import contextlib
 import os
 import shutil
@@ -10,9 +11,14 @@ import pytest
 from tests.support import needs
 
 ARGUMENTS = [
-    "--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-    "--disable-component-update", "--disable-sync",
-]  # fmt: skip
+    "--headless=new",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+]
 
 
 @contextlib.contextmanager
@@ -24,7 +30,8 @@ def browser(*arguments):
         from selenium import webdriver
     except ImportError:
         needs.missing("selenium is not installed")
-    chromium, driver = shutil.which("chromium"), shutil.which("chromedriver")
+    chromium = shutil.which("chromium")
+    driver = shutil.which("chromedriver")
     if not (chromium and driver):
         needs.missing("there is no browser: install chromium and chromium-driver")
     options = webdriver.ChromeOptions()

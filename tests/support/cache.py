@@ -1,4 +1,5 @@
 """Files that test runs build once and share, in $KIEL_CACHE (default: .cache in the repository)."""
+
 import contextlib
 import fcntl
 import hashlib

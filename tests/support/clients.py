@@ -1,4 +1,5 @@
 """Consumers for tests: connected, and quick to react. `cluster` is an EmbeddedCluster, KafkaServers, or scripted."""
+
 from tornado import gen
 
 from kiel import GroupedConsumer, ManagedConsumer, SingleConsumer
@@ -37,7 +38,7 @@ SCRIPTED = dict(
     retry_backoff_max_ms=100,
 )
 
-GROUP = u"g"
+GROUP = "g"
 
 # Defaults for every ManagedConsumer; the fixture both_group_protocols sets them.
 GROUP_OPTIONS = {}

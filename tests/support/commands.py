@@ -1,4 +1,5 @@
 """The commands of ``python -m kiel``, as a shell runs them: a process of their own, with pipes."""
+
 import asyncio
 import io
 import logging
@@ -37,9 +38,13 @@ def environment(home, **more):
 def run(home, line, **more):
     """Run it to its end: (exit status, stdout, stderr as text)."""
     ended = subprocess.run(
-        line, stdout=subprocess.PIPE, stderr=subprocess.PIPE, stdin=subprocess.DEVNULL, timeout=60,
+        line,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        stdin=subprocess.DEVNULL,
+        timeout=60,
         env=environment(home, **more),
-    )  # fmt: skip
+    )
     return ended.returncode, ended.stdout, ended.stderr.decode()
 
 
@@ -61,9 +66,13 @@ def typist(cluster, monkeypatch, capsys, caplog):
 def begin(home, line):
     """Start it: a Popen with pipes."""
     return subprocess.Popen(
-        line, stdout=subprocess.PIPE, stderr=subprocess.PIPE, stdin=subprocess.DEVNULL, env=environment(home),
+        line,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        stdin=subprocess.DEVNULL,
+        env=environment(home),
         preexec_fn=hears_of_ctrl_c,
-    )  # fmt: skip
+    )
 
 
 def fill(cluster, topic, records):

@@ -1,4 +1,5 @@
 """Makes docs/dashboard.png anew: python -m tests.support.dashboard_picture"""
+
 import os
 import sys
 import time
@@ -9,7 +10,8 @@ from tests.support.kafka import free_ports
 from tests.support.process import Server
 
 PICTURE = os.path.join(ROOT, "docs", "dashboard.png")
-WIDTH, HEIGHT = 1400, 1180
+WIDTH = 1400
+HEIGHT = 1180
 
 # A minute fills the chart.
 SECONDS = 65

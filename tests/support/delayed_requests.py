@@ -53,7 +53,8 @@ async def check_failed_record_is_fenced(address, topic):
     async with InterceptingProxy(address, ["produce"]) as proxy:
         async with kiel.Producer(address, address_map=proxy.address_map) as producer:
             await producer.produce(topic, "first")
-            proxy.hooks["produce"] = delay = Delay()
+            delay = Delay()
+            proxy.hooks["produce"] = delay
             failing = producer.produce(topic, "delayed")
             await delay.has_request.wait()
             proxy.hooks["produce"] = deny
@@ -81,7 +82,8 @@ async def check_delayed_commit_is_fenced(address, topic):
     await create_topic(address, topic)
     async with InterceptingProxy(address, ["end_txn"]) as proxy:
         async with kiel.Producer(address, address_map=proxy.address_map, transactional_id=topic) as producer:
-            proxy.hooks["end_txn"] = delay = Delay()
+            delay = Delay()
+            proxy.hooks["end_txn"] = delay
             first = producer.transaction()
             await first.begin()
             await first.produce(topic, "first")

@@ -1,11 +1,13 @@
 """An earlier version of kiel, for tests in which old and new members share a group."""
+
 import sys
 
 import pytest
 
 from tests.support import commands, process
 
-COMMITS = FORMAT_2, FORMAT_3 = "7f657d3", "92f1678"
+COMMITS = "7f657d3", "92f1678"
+FORMAT_2, FORMAT_3 = COMMITS
 
 
 def export(directory, commit):

@@ -1,4 +1,5 @@
 """Three real ZooKeepers on this machine, any of which can be cut off from the others."""
+
 import itertools
 import struct
 
@@ -26,7 +27,8 @@ class Peer(ZooKeeperServer):
 
     def __init__(self, number, addresses, tick_ms=TICK_MS, init_limit=10, sync_limit=5):
         super(Peer, self).__init__()
-        self.number, self._addresses = number, addresses
+        self.number = number
+        self._addresses = addresses
         self._times = {"tickTime": tick_ms, "initLimit": init_limit, "syncLimit": sync_limit}
 
     def _is_ready(self):
@@ -84,7 +86,8 @@ class Ensemble(object):
         free = [port for port in free_ports(2 * len(pairs) + len(taken)) if port not in taken]
         # {(who calls, whom): (the relay's port for followers, the relay's port for elections)}
         self._lines = dict(zip(pairs, zip(*[iter(free)] * 2)))
-        self._true, self._relays = true, {}
+        self._true = true
+        self._relays = {}
         self.peers = {number: Peer(number, self._known_to(number), **times) for number in NUMBERS}
 
     def _known_to(self, number):
@@ -119,7 +122,8 @@ class Ensemble(object):
     @gen.coroutine
     def disconnect(self):
         """Leave each alone, and nothing on the loop."""
-        relays, self._relays = self._relays, {}
+        relays = self._relays
+        self._relays = {}
         yield [relay.close() for pair in relays.values() for relay in pair]
 
     def addresses_but(self, number):

@@ -2,6 +2,7 @@
 
 Both have the same methods, which wait for their end. Values are numbers, and all records are in partition 0.
 """
+
 import os
 import subprocess
 import threading
@@ -19,10 +20,8 @@ class JavaTransactions(object):
     """One process, to be closed. An error there ends it, which ``_ask`` tells."""
 
     def __init__(self, servers):
-        self._process = subprocess.Popen(
-            java.command(SOURCE) + [",".join(servers.bootstrap)], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-            **process.OWN_GROUP
-        )  # fmt: skip
+        command = java.command(SOURCE) + [",".join(servers.bootstrap)]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, **process.OWN_GROUP)
 
     def close(self):
         try:
@@ -74,7 +73,8 @@ class JavaTransactions(object):
 
 class LibrdkafkaTransactions(object):
     def __init__(self, servers):
-        self._servers, self._producers = {"bootstrap.servers": ",".join(servers.bootstrap)}, {}
+        self._servers = {"bootstrap.servers": ",".join(servers.bootstrap)}
+        self._producers = {}
 
     def close(self):
         """(Its clients end with their last reference.)"""
@@ -83,7 +83,8 @@ class LibrdkafkaTransactions(object):
     def _producer(self, transactional_id):
         if transactional_id not in self._producers:
             settings = dict(self._servers, **{"transactional.id": transactional_id, "linger.ms": 0})
-            producer = self._producers[transactional_id] = confluent_kafka.Producer(settings)
+            producer = confluent_kafka.Producer(settings)
+            self._producers[transactional_id] = producer
             producer.init_transactions(SECONDS)
         return self._producers[transactional_id]
 
@@ -129,7 +130,8 @@ class LibrdkafkaTransactions(object):
         return found.offset, found.metadata
 
     def work(self, group, topic, count, metadata):
-        consumer, producer = self._consumer(group), self._producer(group + "-librdkafka")
+        consumer = self._consumer(group)
+        producer = self._producer(group + "-librdkafka")
         try:
             consumer.subscribe([topic])
             taken = [message for message, _ in zip(_messages(consumer), range(count))]

@@ -1,4 +1,5 @@
 """What tests of process() have in common: a group "billing" that handles the topic "orders"."""
+
 import asyncio
 import time
 

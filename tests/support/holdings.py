@@ -1,4 +1,5 @@
 """How much a client holds: the sizes of all that it keeps things in."""
+
 import collections
 
 CONTAINERS = (dict, list, set, frozenset, collections.deque)
@@ -10,7 +11,8 @@ def holdings(thing, without=()):
     What one container holds several of counts together, as "Fetcher.readers[]" does. Nothing counts that these lead to
     alone which it is to do `without`.
     """
-    found, seen = collections.Counter(), {id(each) for each in without}
+    found = collections.Counter()
+    seen = {id(each) for each in without}
     left = [(type(thing).__name__, thing)]
     while left:
         where, each = left.pop()

@@ -1,4 +1,5 @@
 """A proxy that lets a test read, replace or drop a real broker's responses (Python 3)."""
+
 import asyncio
 import collections
 import struct
@@ -26,9 +27,11 @@ class InterceptingProxy:
     """
 
     def __init__(self, address, watched):
-        self._address, self._tasks = address, []
+        self._address = address
+        self._tasks = []
         self._watched = {key: each for key, each in apis.REQUESTS.items() if each.api in watched}
-        self.seen, self.hooks = collections.defaultdict(list), {}
+        self.seen = collections.defaultdict(list)
+        self.hooks = {}
 
     async def __aenter__(self):
         self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)

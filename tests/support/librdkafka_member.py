@@ -1,8 +1,9 @@
 """librdkafka's consumer as a process of its own, that does and logs the same as group_member.py.
 
-    python -m tests.support.librdkafka_member '{"name": ..., "log": path, "brokers": [...], "group": ..., "topic": ...,
-        "options": {librdkafka's settings}}'
+python -m tests.support.librdkafka_member '{"name": ..., "log": path, "brokers": [...], "group": ..., "topic": ...,
+    "options": {librdkafka's settings}}'
 """
+
 import collections
 import json
 import signal
@@ -17,7 +18,8 @@ class Member(object):
     def __init__(self, name, log, brokers, group, topic, options):
         from confluent_kafka import Consumer
 
-        self.log, self.stopping = Log(log, name), False
+        self.log = Log(log, name)
+        self.stopping = False
         settings = {"bootstrap.servers": ",".join(brokers), "group.id": group, "log_level": 0}
         self.consumer = Consumer(dict(settings, **options))
         news = {"on_assign": self.note("take"), "on_revoke": self.note("release"), "on_lost": self.note("lost")}

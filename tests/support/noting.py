@@ -1,4 +1,5 @@
 """An application that notes when it was handed what, and how far that goes."""
+
 import time
 
 from tornado import gen
@@ -12,7 +13,9 @@ class Notes(object):
     """``events`` are what `member` was handed, as in group_log.py; ``ends`` is {partition: the last offset of it}."""
 
     def __init__(self, member):
-        self.events, self.ends, self._member = [], {}, member
+        self.events = []
+        self.ends = {}
+        self._member = member
 
     def add(self, handed):
         """`handed` is [[partition, first offset, last offset], ...]."""
@@ -29,7 +32,8 @@ class Takings(object):
     """
 
     def __init__(self, member):
-        self.events, self._member = [], member
+        self.events = []
+        self._member = member
 
     def note(self, consumer, old, new):
         for kind, places in ("lost", set(old) - set(new)), ("take", set(new) - set(old)):
@@ -47,7 +51,8 @@ class NotingApp(App):
     """An App whose ``notes`` are Notes. It goes on after what it is told, the texts in ``errors``."""
 
     def __init__(self, consumer, topic, name):
-        self.notes, self.errors = Notes(name), []
+        self.notes = Notes(name)
+        self.errors = []
         super(NotingApp, self).__init__(consumer, topic)
 
     @gen.coroutine

@@ -7,6 +7,7 @@ With an id it sends each value on, to GROUP.out, in transactions.
 A hundredth of the records can't be handled, and another one not at first: these are tried again later. Several may
 write into one file, which then has the order of what they did.
 """
+
 import asyncio
 import os
 import signal

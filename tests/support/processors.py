@@ -1,4 +1,5 @@
 """Processes that handle records by process() (processor.py), in trials that kill them."""
+
 import asyncio
 import os
 import random
@@ -11,7 +12,8 @@ from tests.support import commands
 
 RECORDS = 15000
 KEYS = 4999
-MEMBERS, PARTITIONS = 3, 6
+MEMBERS = 3
+PARTITIONS = 6
 
 
 class Members:
@@ -21,9 +23,11 @@ class Members:
     """
 
     def __init__(self, directory, *arguments, ids=()):
-        self._directory, self._path = str(directory), os.path.join(str(directory), "handled.txt")
+        self._directory = str(directory)
+        self._path = os.path.join(str(directory), "handled.txt")
         self._line = [sys.executable, "-m", "tests.support.processor", *arguments, self._path]
-        self.running, self._free = [], list(ids)
+        self.running = []
+        self._free = list(ids)
         self._ids = {}
         open(self._path, "a").close()
 
@@ -73,7 +77,9 @@ def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
 
     Returns how many handled records were beyond the committed offsets at the kills, and the duration in seconds.
     """
-    chance, began, uncommitted = random.Random(seed), time.monotonic(), 0
+    chance = random.Random(seed)
+    began = time.monotonic()
+    uncommitted = 0
 
     def wait_for(condition):
         while not condition():
@@ -98,7 +104,8 @@ def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
 
 def overtaken(values):
     """Those that come after a later one of their key."""
-    last, found = {}, []
+    last = {}
+    found = []
     for value in values:
         if value < last.get(value % KEYS, 0):
             found.append(value)

@@ -1,4 +1,5 @@
 """Random Avro schemas, their evolutions and their values (Python 3)."""
+
 import copy
 import datetime
 import decimal
@@ -28,7 +29,9 @@ class RandomAvro:
     """Every type is a dict or a union. {"type": NAME} refers to an enclosing record, which makes it recursive."""
 
     def __init__(self, seed):
-        self._random, self._numbers, self._records = random.Random(seed), itertools.count(), {}
+        self._random = random.Random(seed)
+        self._numbers = itertools.count()
+        self._records = {}
 
     def _chance(self, probability):
         return self._random.random() < probability
@@ -76,7 +79,8 @@ class RandomAvro:
     def _record(self, name, depth, parents, fewest=0, most=4):
         count = self._random.randint(fewest, most)
         fields = [{"name": self._name("f"), "type": self.schema(depth, (*parents, name))} for _ in range(count)]
-        record = self._records[name] = {"type": "record", "name": name, "fields": fields}
+        record = {"type": "record", "name": name, "fields": fields}
+        self._records[name] = record
         return record
 
     def evolved(self, schema):
@@ -93,7 +97,8 @@ class RandomAvro:
         return [{"type": "null"}, result] if result["type"] != "null" and self._chance(0.1) else result
 
     def _evolved_type(self, schema, may_promote):
-        schema, kind = copy.copy(schema), schema["type"]
+        kind = schema["type"]
+        schema = copy.copy(schema)
         if kind == "record":
             fields = [dict(each, type=self.evolved(each["type"])) for each in schema["fields"] if self._chance(0.85)]
             for field in fields:
@@ -139,7 +144,8 @@ class RandomAvro:
             theirs, ours = self.value(branch, depth)
             return [schema.index(branch), theirs], (branch_name(branch), ours)
         schema = self._records.get(schema["type"], schema)
-        kind, count = schema["type"], self._random.randint(0, 3)
+        kind = schema["type"]
+        count = self._random.randint(0, 3)
         if kind == "array":
             items = [self.value(schema["items"], depth + 1) for _ in range(count)]
             return [each[0] for each in items], [each[1] for each in items]
@@ -179,7 +185,9 @@ class RandomAvro:
         return number, moment.time() if name and moment.date() == UTC_EPOCH.date() else number
 
     def _binary(self, schema):
-        size, precision, scale = schema.get("size"), schema.get("precision"), schema.get("scale")
+        size = schema.get("size")
+        precision = schema.get("precision")
+        scale = schema.get("scale")
         if precision and 0 <= scale <= precision and (size is None or 10**precision < 2 ** (8 * size - 1)):
             limit = 10 ** self._random.randint(0, precision)
             number = self._random.randrange(1 - limit, limit)

@@ -1,4 +1,5 @@
 """Brokers that can be reached by way of relays as well, so that one client can be cut off from one of them."""
+
 from tests.support.kafka import KafkaServers, free_ports
 from tests.support.relay import DelayedRelay, Relay
 

@@ -1,4 +1,5 @@
 """Replaces the members of a consumer group one at a time while records keep arriving (Python 3)."""
+
 import asyncio
 import contextlib
 import time
@@ -16,8 +17,12 @@ class RollingDeploy:
     """``sent`` has the time at which each record was produced, and ``handled`` is [(record's index, delay)]."""
 
     def __init__(self, brokers, topic, assignor):
-        self._brokers, self._topic, self._assignor = brokers, topic, assignor
-        self._members, self.sent, self.handled = [], [], []
+        self._brokers = brokers
+        self._topic = topic
+        self._assignor = assignor
+        self._members = []
+        self.sent = []
+        self.handled = []
 
     async def run(self, members, replacements, quiet_seconds=0):
         """Return the longest delay of a record during each replacement, in seconds."""
@@ -49,9 +54,13 @@ class RollingDeploy:
 
     async def _start_member(self):
         consumer = kiel.ManagedConsumer(
-            self._brokers, self._topic, [self._topic], auto_offset_reset="earliest",
-            membership_protocol=self._assignor, heartbeat_interval_ms=HEARTBEAT_MS,
-        )  # fmt: skip
+            self._brokers,
+            self._topic,
+            [self._topic],
+            auto_offset_reset="earliest",
+            membership_protocol=self._assignor,
+            heartbeat_interval_ms=HEARTBEAT_MS,
+        )
         await consumer.connect()
         self._members.append((consumer, asyncio.ensure_future(self._consume(consumer))))
 

@@ -1,4 +1,5 @@
 """Groups and orders tests for ``--dist loadgroup``, so that an expensive server starts in only one worker."""
+
 import pytest
 
 # These groups take longest. Starting them first keeps all workers busy until the end.

@@ -1,4 +1,5 @@
 """Schemas and helpers for the tests and benchmarks of kiel.schemas (Python 3)."""
+
 import asyncio
 import functools
 import struct

@@ -1,4 +1,5 @@
 """The fake broker's state classes, with the history and overrides that scripted tests use."""
+
 import collections
 import copy
 
@@ -17,7 +18,8 @@ class StoppedTimers(BrokerTimers):
 class ScriptedLog(PartitionLog):
     """``stable`` overrides the last stable offset. ``aborted`` adds (producer id, first offset) pairs to fetches."""
 
-    stable, aborted = None, ()
+    stable = None
+    aborted = ()
 
     @property
     def last_stable_offset(self):
@@ -38,7 +40,8 @@ class ScriptedGroup(ClassicGroup):
 
     def __init__(self, *args):
         super(ScriptedGroup, self).__init__(*args)
-        self.commits, self.others = [], collections.OrderedDict()
+        self.commits = []
+        self.others = collections.OrderedDict()
 
     def add_dead_member(self, member_id):
         """Add a copy of the leader that never joins, so that rebalances wait until it is removed."""
@@ -61,7 +64,8 @@ class ScriptedTransactions(TransactionalId):
 
     def __init__(self, cluster):
         super(ScriptedTransactions, self).__init__(cluster)
-        self.ended, self.values = [], []
+        self.ended = []
+        self.values = []
 
     def complete(self, outcome, bumps_epoch):
         if self.state == ONGOING:

@@ -1,4 +1,5 @@
 """The spans that a test brings about. (A process has one provider of OpenTelemetry's for its whole life.)"""
+
 import contextlib
 
 from opentelemetry import trace
@@ -18,7 +19,8 @@ class WhileAsked(TracerProvider):
 
 class _Tracer(trace.Tracer):
     def __init__(self, provider, tracer):
-        self._provider, self._tracer = provider, tracer
+        self._provider = provider
+        self._tracer = tracer
 
     def start_span(self, *arguments, **options):
         tracer = self._tracer if self._provider.is_on else trace.NoOpTracer()
@@ -34,7 +36,8 @@ class Spans:
     """All spans that have ended since the test has begun; ``tracer`` is for its own."""
 
     def __init__(self):
-        self._provider, self._exporter = WhileAsked(), InMemorySpanExporter()
+        self._provider = WhileAsked()
+        self._exporter = InMemorySpanExporter()
         self._provider.add_span_processor(SimpleSpanProcessor(self._exporter))
         trace.set_tracer_provider(self._provider)
         self.tracer = trace.get_tracer("tests")

@@ -1,4 +1,5 @@
 """A loopback server for a TopicStream, and clients that behave like browsers (Python 3)."""
+
 import asyncio
 import json
 
@@ -11,9 +12,11 @@ from tests.support.handling import until
 
 # The headers of a WebSocket handshake
 UPGRADE = {
-    "Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Version": "13",
+    "Upgrade": "websocket",
+    "Connection": "Upgrade",
+    "Sec-WebSocket-Version": "13",
     "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
-}  # fmt: skip
+}
 
 _cleanups = []
 
@@ -39,7 +42,8 @@ class Site:
 
     def __init__(self, stream, handler=TopicStreamHandler, **methods):
         listener, port = bind_unused_port()
-        self.address, self._sockets = "127.0.0.1:%d/flights" % port, []
+        self.address = "127.0.0.1:%d/flights" % port
+        self._sockets = []
         handler = type("Handler", (handler,), methods) if methods else handler
         self.server = HTTPServer(web.Application([("/flights", handler, {"stream": stream})]))
         self.server.handle_stream = self._accept
@@ -75,7 +79,12 @@ class Page:
     """One connection of an EventSource. It uses HTTP/1.0, which has no chunked encoding."""
 
     def __init__(self, site, last=None, **headers):
-        self.data, self.missed, self.has_gap, self.last, self.code, self.headers = [], 0, False, last, None, {}
+        self.data = []
+        self.missed = 0
+        self.has_gap = False
+        self.last = last
+        self.code = None
+        self.headers = {}
         if last is not None:
             headers["Last-Event-ID"] = last
         self.ended = asyncio.ensure_future(self._read(site.address, headers))
@@ -89,7 +98,8 @@ class Page:
             lines = ["GET /%s HTTP/1.0" % path, "Host: " + authority] + ["%s: %s" % each for each in headers.items()]
             writer.write("\r\n".join(lines + ["", ""]).encode("ascii"))
             status, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
-            self.code, self.headers = int(status.split()[1]), dict(line.split(": ", 1) for line in lines)
+            self.code = int(status.split()[1])
+            self.headers = dict(line.split(": ", 1) for line in lines)
             while self.code == 200:
                 self._dispatch((await reader.readuntil(b"\n\n")).decode("utf-8")[:-2])
         except asyncio.IncompleteReadError:
@@ -99,7 +109,8 @@ class Page:
 
     def _dispatch(self, block):
         lines = [line.split(": ", 1) for line in block.split("\n")]
-        fields, data = dict(lines), "\n".join(value for name, value in lines if name == "data")
+        fields = dict(lines)
+        data = "\n".join(value for name, value in lines if name == "data")
         # A page's script sees only events with data.
         if "data" in fields:
             self.last = fields["id"]

@@ -1,4 +1,5 @@
 """Produces at a steady rate while many SSE clients read the topic from a server in another process (Python 3)."""
+
 import asyncio
 import collections
 import contextlib
@@ -30,7 +31,10 @@ class EventReader(asyncio.Protocol):
     """Timestamps the data as it arrives. Parsing waits until the end, to leave the CPU to the server."""
 
     def __init__(self):
-        self.count, self.has_position, self._chunks, self._rest = 0, False, [], b""
+        self.count = 0
+        self.has_position = False
+        self._chunks = []
+        self._rest = b""
 
     def data_received(self, data):
         events, _, self._rest = (self._rest + data).rpartition(b"\n\n")
@@ -47,8 +51,13 @@ class StreamLoad:
     """`readers` clients read all records or, with `per_user`, their own. `stalled` further clients never read."""
 
     def __init__(self, broker, topic, rate, readers, stalled=0, per_user=False):
-        self._broker, self._topic, self._rate, self._stalled, self._per_user = broker, topic, rate, stalled, per_user
-        self._readers, self._acknowledged = [EventReader() for _ in range(readers)], {}
+        self._broker = broker
+        self._topic = topic
+        self._rate = rate
+        self._stalled = stalled
+        self._per_user = per_user
+        self._readers = [EventReader() for _ in range(readers)]
+        self._acknowledged = {}
         (self._port,) = free_ports(1)
 
     async def run(self, warm_up, count):
@@ -61,9 +70,11 @@ class StreamLoad:
             await self._connect_clients(stack)
             async with kiel.Producer([self._broker]) as producer:
                 await self._produce(producer, range(warm_up), max(self._rate, 4000))
-                before, began = await self._state(), time.monotonic()
+                before = await self._state()
+                began = time.monotonic()
                 await self._produce(producer, range(warm_up, warm_up + count), self._rate)
-                after, seconds = await self._state(), time.monotonic() - began
+                after = await self._state()
+                seconds = time.monotonic() - began
         assert (after["consumed"], after["browsers"]) == (warm_up + count, len(self._readers) + self._stalled)
         latencies = []
         for user, reader in enumerate(self._readers):

@@ -4,6 +4,7 @@
 
 With ?user=NUMBER, a client receives only that user's records.
 """
+
 import asyncio
 import resource
 import sys

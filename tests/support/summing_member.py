@@ -16,6 +16,7 @@ sums.py says what the sums are. The log's lines are {"time", "member", "kind"} a
 - "anew": an "error" after which it began anew, with other clients
 - "closed": it has left the group
 """
+
 import asyncio
 import json
 import logging
@@ -38,10 +39,16 @@ class Member:
     def __init__(
         self, name, log, brokers, group, numbers, sums, place, options, stops=None, transaction_timeout_ms=60000
     ):
-        self._log, self._name = Log(log, name), name
-        self._brokers, self._group, self._place, self._stops = brokers, group, place, stops
+        self._log = Log(log, name)
+        self._name = name
+        self._brokers = brokers
+        self._group = group
+        self._place = place
+        self._stops = stops
         self._timeout_ms = transaction_timeout_ms
-        self._numbers, self._sums, self._options = numbers, sums, options
+        self._numbers = numbers
+        self._sums = sums
+        self._options = options
         self._producers = {}  # {partition: its own}
         self.stopping = False
 
@@ -59,9 +66,15 @@ class Member:
 
     def _consumer(self):
         return kiel.ManagedConsumer(
-            self._brokers, self._group, [self._numbers], autocommit=False, auto_offset_reset="earliest",
-            isolation_level="read_committed", pre_rebalance_callback=self._before,
-            post_rebalance_callback=self._after, **self._options
+            self._brokers,
+            self._group,
+            [self._numbers],
+            autocommit=False,
+            auto_offset_reset="earliest",
+            isolation_level="read_committed",
+            pre_rebalance_callback=self._before,
+            post_rebalance_callback=self._after,
+            **self._options,
         )
 
     async def _before(self, consumer, revoked):
@@ -71,9 +84,7 @@ class Member:
         self._log("take", partitions=sorted(partition for _, partition in new))
 
     def _producer(self, transactional_id):
-        return kiel.Producer(
-            self._brokers, transactional_id=transactional_id, transaction_timeout_ms=self._timeout_ms
-        )
+        return kiel.Producer(self._brokers, transactional_id=transactional_id, transaction_timeout_ms=self._timeout_ms)
 
     async def _close(self, partitions):
         closing = [self._producers.pop(partition).close() for partition in partitions if partition in self._producers]

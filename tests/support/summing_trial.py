@@ -1,4 +1,5 @@
 """A group whose members write sums by transactions, and are killed or stopped, as are the brokers."""
+
 import asyncio
 import collections
 import contextlib
@@ -10,9 +11,11 @@ from tests.support import sums
 from tests.support.broker_deaths import one_after_another
 from tests.support.group_trial import Flow, MemberProcess
 
-MEMBERS, PARTITIONS = 3, 6
+MEMBERS = 3
+PARTITIONS = 6
 # Short, for a group waits for the dead: most of the time it is to be at work when the next one is killed.
-SESSION_MS, HEARTBEAT_MS = 2000, 400
+SESSION_MS = 2000
+HEARTBEAT_MS = 400
 CONFIG = {
     "min.insync.replicas": 2,
     "group.min.session.timeout.ms": 1000,
@@ -22,9 +25,14 @@ CONFIG = {
 }
 # What members may be told while others, brokers or connections go; all else is a fault.
 EXPECTED = {
-    "BrokerConnectionError", "DeadlineError", "FencedError", "NoBrokersError", "RebalanceError",
-    "TransactionAbortedError", "UncertainError",
-}  # fmt: skip
+    "BrokerConnectionError",
+    "DeadlineError",
+    "FencedError",
+    "NoBrokersError",
+    "RebalanceError",
+    "TransactionAbortedError",
+    "UncertainError",
+}
 # Whatever hasn't gone on after so long is stuck.
 STUCK_SECONDS = 120
 # Those that know which member commits offsets (KIP-447)
@@ -36,8 +44,12 @@ class Reader:
     of a partition, and ``ends`` is {partition: the last offset that is counted}."""
 
     def __init__(self, brokers, topic):
-        self._consumer, self._topic = kiel.SingleConsumer(brokers, isolation_level="read_committed"), topic
-        self.sums, self.pause, self.ends, self._seen = [], 0.0, {}, {}
+        self._consumer = kiel.SingleConsumer(brokers, isolation_level="read_committed")
+        self._topic = topic
+        self.sums = []
+        self.pause = 0.0
+        self.ends = {}
+        self._seen = {}
 
     async def run(self):
         async with self._consumer as consumer:
@@ -49,7 +61,8 @@ class Reader:
         partition = each["partition"]
         self.sums.append(each)
         self.pause = max(self.pause, now - self._seen.get(partition, now))
-        self._seen[partition], self.ends[partition] = now, max(each["last"], self.ends.get(partition, -1))
+        self._seen[partition] = now
+        self.ends[partition] = max(each["last"], self.ends.get(partition, -1))
 
 
 async def everything(brokers, topic, isolation_level="read_committed"):
@@ -70,20 +83,32 @@ class Trial:
     """
 
     def __init__(self, servers, directory, name, seed, group_protocol="classic", **settings):
-        self._servers, self._directory, self.chance = servers, str(directory), random.Random(seed)
+        self._servers = servers
+        self._directory = str(directory)
+        self.chance = random.Random(seed)
         self._numbers, self._sums, self._group = ["%s-%s" % (name, what) for what in ("numbers", "sums", "group")]
-        copies, config = min(3, len(servers.bootstrap)), {"message.timestamp.type": "LogAppendTime"}
+        copies = min(3, len(servers.bootstrap))
+        config = {"message.timestamp.type": "LogAppendTime"}
         for topic in (self._numbers, self._sums):
             servers.create_topic(topic, PARTITIONS, copies, config)
         self._settings = dict(
-            brokers=servers.bootstrap, group=self._group, numbers=self._numbers, sums=self._sums,
-            options={"session_timeout_ms": SESSION_MS, "heartbeat_interval_ms": HEARTBEAT_MS}, place=None,
-        )  # fmt: skip
+            brokers=servers.bootstrap,
+            group=self._group,
+            numbers=self._numbers,
+            sums=self._sums,
+            options={"session_timeout_ms": SESSION_MS, "heartbeat_interval_ms": HEARTBEAT_MS},
+            place=None,
+        )
         self._settings.update(settings)
         self._settings["options"]["group_protocol"] = group_protocol
-        self.flow, self.reader = Flow(servers.bootstrap, self._numbers), Reader(servers.bootstrap, self._sums)
+        self.flow = Flow(servers.bootstrap, self._numbers)
+        self.reader = Reader(servers.bootstrap, self._sums)
         self.flow.partitions = PARTITIONS
-        self.events, self.processes, self.places, self.killed, self.deaths = [], [], {}, [], []
+        self.events = []
+        self.processes = []
+        self.places = {}
+        self.killed = []
+        self.deaths = []
         self._kinds = {}  # {name of a member: the kinds of its events}
 
     def close(self):
@@ -103,7 +128,8 @@ class Trial:
     @contextlib.asynccontextmanager
     async def counting(self):
         """Numbers flow and are counted meanwhile; at the end of it all of them are, and the members have left."""
-        flowing, reading = asyncio.ensure_future(_ended(self.flow.run())), asyncio.ensure_future(self.reader.run())
+        flowing = asyncio.ensure_future(_ended(self.flow.run()))
+        reading = asyncio.ensure_future(self.reader.run())
         try:
             for place in range(MEMBERS):
                 self.begin(place)
@@ -225,12 +251,17 @@ class Trial:
         )
         return (
             "Kafka %s: %d numbers in %d sums; %d members and %d brokers killed; longest pause of a partition %.1f s; "
-            "%s" % (
-                self._servers.version, len(self.flow.appended), len(self.reader.sums), len(self.killed),
-                len(self.deaths), self.reader.pause,
+            "%s"
+            % (
+                self._servers.version,
+                len(self.flow.appended),
+                len(self.reader.sums),
+                len(self.killed),
+                len(self.deaths),
+                self.reader.pause,
                 ", ".join("%s %d times" % each for each in sorted(told.items())) or "no errors",
             )
-        )  # fmt: skip
+        )
 
     def output(self):
         """What the members have written to stderr, the last of it."""

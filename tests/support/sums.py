@@ -3,6 +3,7 @@
 The numbers are those of a group_trial.Flow. A sum is {"partition", "first", "last", "sum"}: of the records of one
 partition from one offset to another.
 """
+
 import collections
 
 MOST_TOLD = 5
@@ -28,9 +29,13 @@ def expected(partition, first, last, partitions):
 def faults(sums, ends):
     """{kind of fault: texts} of sums in the order of their topic, and {partition: the last offset of it}."""
     counted = {partition: collections.Counter() for partition in ends}
-    latest, disorders, wrong = {}, [], []
+    latest = {}
+    disorders = []
+    wrong = []
     for each in sums:
-        partition, first, last = each["partition"], each["first"], each["last"]
+        partition = each["partition"]
+        first = each["first"]
+        last = each["last"]
         told = "[%d] %d to %d" % (partition, first, last)
         counted[partition].update(range(first, last + 1))
         if first <= latest.get(partition, -1):
@@ -38,7 +43,8 @@ def faults(sums, ends):
         if each["sum"] != expected(partition, first, last, len(ends)):
             wrong.append("%s: %d" % (told, each["sum"]))
         latest[partition] = last
-    lost, twice = [], []
+    lost = []
+    twice = []
     for partition, last in sorted(ends.items()):
         found = counted[partition]
         lost += ["[%d] %d" % (partition, offset) for offset in range(last + 1) if not found[offset]]

@@ -1,4 +1,5 @@
 """Serves a Table over HTTP until SIGTERM: ``python -m tests.support.table_site_py3 BROKERS TOPIC PORT``."""
+
 import asyncio
 import json
 import sys
@@ -17,13 +18,15 @@ class Prices(web.RequestHandler):
         self.write(dict(table))
 
     async def post(self):
-        table, (key, value) = self.settings["table"], json.loads(self.request.body)
+        table = self.settings["table"]
+        (key, value) = json.loads(self.request.body)
         await table.wait_for(await self.settings["producer"].produce(table.topic, value, key=key))
         self.write(dict(table))
 
 
 async def main(brokers, topic, port):
-    table, producer = kiel.Table(brokers, topic), kiel.Producer(brokers)
+    table = kiel.Table(brokers, topic)
+    producer = kiel.Producer(brokers)
     routes = [
         ("/prices", Prices),
         ("/health/(alive|ready)", HealthHandler, {"clients": [table], "details": True}),

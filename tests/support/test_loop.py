@@ -1,4 +1,5 @@
 """on_loop reports the real outcome of a test."""
+
 import pytest
 from tornado import gen
 

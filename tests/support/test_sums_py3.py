@@ -1,4 +1,5 @@
 """That sums.faults() finds what it is there to find."""
+
 import collections
 
 import pytest

@@ -1,4 +1,5 @@
 """The virtual clock hides the real delays of the threads that it knows."""
+
 import threading
 from time import sleep as real_sleep
 

@@ -1,4 +1,5 @@
 """Producers with a transactional id, and scripted brokers for them."""
+
 from tornado import gen
 
 from kiel import Producer
@@ -14,7 +15,7 @@ KAFKA_2_4 = dict(
     KAFKA_2_0, init_producer_id=(0, 2), txn_offset_commit=(0, 2), add_partitions_to_txn=(0, 1), end_txn=(0, 1)
 )
 
-ID = u"id"
+ID = "id"
 
 # What a producer sends to coordinators
 ASKED = "group_coordinator", "init_producer_id", "add_partitions_to_txn", "add_offsets_to_txn", "txn_offset_commit"

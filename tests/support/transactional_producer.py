@@ -1,4 +1,5 @@
 """A producer whose transactions go nowhere, for tests of what uses them: it keeps to what kiel.Transaction promises."""
+
 import asyncio
 from types import SimpleNamespace
 
@@ -9,7 +10,10 @@ UNKNOWN = UnknownTopicError(3, "UNKNOWN_TOPIC_OR_PARTITION", True)
 
 class Transaction:
     def __init__(self, producer):
-        self.producer, self.state, self.sent, self.offsets = producer, "new", [], {}
+        self.producer = producer
+        self.state = "new"
+        self.sent = []
+        self.offsets = {}
 
     async def begin(self):
         producer = self.producer
@@ -34,10 +38,12 @@ class Transaction:
         """It is made though the Future is cancelled."""
         assert self.state == "open"
         loop = asyncio.get_running_loop()
-        self.state, ended = "ending", loop.create_future()
+        self.state = "ending"
+        ended = loop.create_future()
 
         def end():
-            self.state, self.producer.current = "committed" if not self.has_failed() else "aborted", None
+            self.state = "committed" if not self.has_failed() else "aborted"
+            self.producer.current = None
             if self.state == "committed":
                 self.producer.committed(self.sent, self.offsets)
             if not ended.done() and self.state == "committed":
@@ -55,7 +61,8 @@ class Transaction:
         if self.state == "open":
             self.state = "ending"
             await asyncio.sleep(self.producer.chance.random() * 0.005)
-            self.state, self.producer.current = "aborted", None
+            self.state = "aborted"
+            self.producer.current = None
 
 
 class Producer:
@@ -64,8 +71,12 @@ class Producer:
     api_timeout_ms = 1000
 
     def __init__(self, committed, chance, failing=()):
-        self.committed, self.chance, self.failing = committed, chance, set(failing)
-        self.current, self.is_fenced, self.is_slow = None, False, False
+        self.committed = committed
+        self.chance = chance
+        self.failing = set(failing)
+        self.current = None
+        self.is_fenced = False
+        self.is_slow = False
         self.cluster = SimpleNamespace(topics={"out": {}}, topic=self._topic)
 
     async def _topic(self, name, timeout_ms):
@@ -75,7 +86,8 @@ class Producer:
         return Transaction(self)
 
     def produce(self, topic, message, *_):
-        transaction, loop = self.current, asyncio.get_running_loop()
+        transaction = self.current
+        loop = asyncio.get_running_loop()
         assert transaction.state == "open"
         sending = loop.create_future()
         if message in self.failing:

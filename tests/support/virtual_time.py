@@ -6,6 +6,7 @@ little real time, and a busy machine cannot make a timer fire before a response 
 The test's event loop waits for the embedded cluster's before each iteration, and the clock slows down while the default
 executor has a job. Other threads and processes run in real time, so the clock switches to it when a test starts one.
 """
+
 import collections
 import contextlib
 import functools
@@ -27,7 +28,8 @@ MAX_STEP_SECONDS = 0.003
 SKIP_SECONDS = 0.02
 SETTLE_SECONDS = 0.001
 # While the default executor has a job, the clock advances one step per real wait.
-JOB_STEP_SECONDS, JOB_WAIT_SECONDS = 0.001, 0.005
+JOB_STEP_SECONDS = 0.001
+JOB_WAIT_SECONDS = 0.005
 # A background loop checks this often whether the clock has switched to real time.
 BACKGROUND_WAIT_SECONDS = 0.05
 # A shorter timeout would be lost to rounding when it is added to time.time().
@@ -37,7 +39,8 @@ FOREVER = float("inf")
 WATCHDOG = "kiel-watchdog"
 CLUSTER_THREAD = "kiel-testing"
 
-_real_time, _real_sleep = clock.now, time.sleep
+_real_time = clock.now
+_real_sleep = time.sleep
 _cpu_time = getattr(time, "process_time", None) or time.clock
 
 Poll = collections.namedtuple("Poll", "loop function deadline")
@@ -47,7 +50,9 @@ class BackgroundLoops(object):
     """The event loops of embedded clusters, each in one of ``threads``."""
 
     def __init__(self):
-        self.threads, self._polls, self._changed = [], {}, threading.Condition(threading.Lock())
+        self.threads = []
+        self._polls = {}
+        self._changed = threading.Condition(threading.Lock())
 
     def poll(self, real_poll, deadline):
         """Wait for I/O events in a background thread whose next timer is due at `deadline`."""
@@ -84,17 +89,22 @@ class BackgroundLoops(object):
 class VirtualClock(object):
     def __init__(self):
         self._thread = threading.current_thread()
-        self._elapsed = self._ticks = self._skipped = 0.0
+        self._elapsed = 0.0
+        self._ticks = 0.0
+        self._skipped = 0.0
         self._cpu_time = _cpu_time()
         self._real_origin = None
-        self._background, self._jobs, self._is_submitting = BackgroundLoops(), set(), False
+        self._background = BackgroundLoops()
+        self._jobs = set()
+        self._is_submitting = False
 
     def read(self, origin=0.0):
         """Return `origin` plus the seconds since the clock was created."""
         if self._real_origin is not None:
             return origin + (_real_time() - self._real_origin)
         if self._is_virtual():
-            before, self._cpu_time = self._cpu_time, _cpu_time()
+            before = self._cpu_time
+            self._cpu_time = _cpu_time()
             self._elapsed += min(self._cpu_time - before, MAX_STEP_SECONDS)
         else:
             # Another thread may spin until a deadline that is less than a microsecond away.
@@ -173,7 +183,8 @@ class VirtualPoller(object):
 @contextlib.contextmanager
 def installed():
     """Make kiel, Tornado, asyncio and the `time` module use a new VirtualClock."""
-    virtual, patches = VirtualClock(), MonkeyPatch()
+    virtual = VirtualClock()
+    patches = MonkeyPatch()
 
     def wrap(owner, name, wrapper):
         original = getattr(owner, name)

@@ -5,6 +5,7 @@
 GET / produces a record; with ?hold=1 it first waits for the shutdown. Each record's handler takes half a second, and
 notes its start and end in FILE. With "fork" there are two processes that serve.
 """
+
 import asyncio
 import logging
 import os
@@ -38,7 +39,7 @@ async def main(brokers, sockets, path):
 
     consumer = kiel.ManagedConsumer(
         brokers, "serving", ["orders"], auto_offset_reset="earliest", session_timeout_ms=6000, heartbeat_interval_ms=300
-    )  # fmt: skip
+    )
     async with kiel.Producer(brokers) as producer:
         server = HTTPServer(web.Application([("/", Slow)], producer=producer))
         server.add_sockets(sockets)

@@ -1,4 +1,5 @@
 """The helpers behind ``--kiel-brokers``, with an embedded cluster in the role of Kafka."""
+
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
@@ -56,7 +57,8 @@ def test_threads_can_produce_concurrently(target, cluster):
 
 @asynchronous
 async def test_close_ends_the_read_of_a_cancelled_wait(target, cluster, monkeypatch):
-    consumers, build = [], kiel.SingleConsumer
+    consumers = []
+    build = kiel.SingleConsumer
 
     def build_and_remember(*args, **kwargs):
         consumers.append(build(*args, **kwargs))

@@ -1,4 +1,5 @@
 """Coordinator behaviour that takes too long to reach through a socket."""
+
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.testing.state.cluster import ClusterState
 from kiel.testing.state.transactions import MAX_EPOCH, NO_PRODUCER
@@ -18,7 +19,8 @@ class ManualTimers(dict):
 
 @on_loop()
 def test_initial_delay_collects_members_into_one_generation():
-    timers, joined = ManualTimers(), []
+    timers = ManualTimers()
+    joined = []
     group = ClusterState(timers, rebalance_delay_ms=3000).group("readers")
     for assignors in "ab", "ba", "cba":
         request = JoinGroupRequest(protocols=[JoinGroupRequestProtocol(name=name) for name in assignors])

@@ -1,4 +1,5 @@
 """A program that is checked and never run: with mypy's strict mode each ignored line has to be an error."""
+
 from dataclasses import dataclass
 from typing import Any
 

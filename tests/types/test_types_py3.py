@@ -1,4 +1,5 @@
 """kiel/__init__.pyi, from which editors and type checkers know kiel: it has to say what is so."""
+
 import os
 import subprocess
 import sys

@@ -1,4 +1,5 @@
 """Producing from handlers: where there is no room for a record, the answer says when to come again."""
+
 import asyncio
 
 import pytest
@@ -36,7 +37,8 @@ def test_full_buffer_responds_with_503(logbook):
             listener, port = bind_unused_port()
             server = HTTPServer(web.Application([("/", Orders)], producer=producer))
             server.add_socket(listener)
-            fetch, sent = httpclient.AsyncHTTPClient().fetch, dict(method="POST", body=b"x" * 2000, raise_error=False)
+            fetch = httpclient.AsyncHTTPClient().fetch
+            sent = dict(method="POST", body=b"x" * 2000, raise_error=False)
             answers = [await fetch("http://127.0.0.1:%d/" % port, **sent) for _ in range(20)]
             server.stop()
             codes = [answer.code for answer in answers]

@@ -1,4 +1,5 @@
 """StreamBuffer keeps the newest records within its limits, and event ids encode any position."""
+
 import collections
 
 import pytest
@@ -13,10 +14,13 @@ Record = collections.namedtuple("Record", "partition offset")
 
 @given(
     st.lists(st.tuples(st.sampled_from([0, 1, 47, 48, 200]), st.integers(0, 9), st.sets(st.sampled_from("abc")))),
-    st.integers(1, 8), st.integers(1, 150),
-)  # fmt: skip
+    st.integers(1, 8),
+    st.integers(1, 150),
+)
 def test_buffer_and_key_index_hold_newest_entries(records, max_records, max_bytes):
-    buffer, offsets, added = StreamBuffer(max_records, max_bytes), collections.Counter(), []
+    buffer = StreamBuffer(max_records, max_bytes)
+    offsets = collections.Counter()
+    added = []
     for partition, size, keys in records:
         added.append(buffer.add(Record(partition, offsets[partition]), "x" * size, 0, keys))
         offsets[partition] += 1
@@ -96,7 +100,8 @@ def test_invalid_id_is_ignored(mark):
 
 def test_encoded_events_are_shared_only_for_the_same_entries():
     buffer = StreamBuffer(10, 1000)
-    first, second = buffer.add(Record(0, 0), "a"), buffer.add(Record(0, 1), "b")
+    first = buffer.add(Record(0, 0), "a")
+    second = buffer.add(Record(0, 1), "b")
     assert buffer.encode_events([first, second]) is buffer.encode_events([first, second])
     for entries in [first], [second], [second._replace(position=("2.7",))], []:
         assert buffer.encode_events(entries) == b"".join(entry.event for entry in entries)

@@ -1,4 +1,5 @@
 """A stream's access checks fail closed, its deserializer is awaited, and cancellation leaves nothing open."""
+
 import asyncio
 import concurrent.futures
 import contextlib
@@ -182,7 +183,8 @@ def test_interrupted_connect_leaves_nothing_open(brokers, cancel):
         before = asyncio.all_tasks()
         for count in [*range(10), *range(10, 200, 7)]:
             stream = TopicStream(brokers, "orders")
-            client, connecting = stream.client, asyncio.ensure_future(stream.connect())
+            client = stream.client
+            connecting = asyncio.ensure_future(stream.connect())
             for _ in range(count):
                 await asyncio.sleep(0)
             if not (cancel and connecting.cancel()):
@@ -197,7 +199,8 @@ def test_interrupted_connect_leaves_nothing_open(brokers, cancel):
 
 def test_cancelled_run_until_stopped_cancels_only_its_own_tasks():
     async def scene():
-        given, before = asyncio.Future(), asyncio.all_tasks()
+        given = asyncio.Future()
+        before = asyncio.all_tasks()
         running = asyncio.ensure_future(kiel.run_until_stopped(None, given, asyncio.Event().wait()))
         await asyncio.sleep(0)
         running.cancel()

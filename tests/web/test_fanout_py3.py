@@ -1,4 +1,5 @@
 """Browsers are isolated from each other, only slow ones miss records, and routing reaches only the right ones."""
+
 import asyncio
 import contextlib
 import weakref
@@ -55,7 +56,8 @@ both_selections = pytest.mark.parametrize(
 @both_transports
 @pytest.mark.parametrize("method", ["close", "finish", "end", "cut_off", "send_error"])
 def test_ending_one_stream_leaves_others_running(transport, method):
-    handlers, closed = [], []
+    handlers = []
+    closed = []
 
     async def scene():
         async with streaming() as (stream, append):
@@ -86,7 +88,8 @@ def test_close_during_authorize_makes_browser_reconnect():
             append([1])
             await until(lambda: stream.offsets[0])
             site = Site(stream, authorize=authorize, on_close=lambda self: closed.append(self))
-            page, socket = Page(site), await open_websocket("ws://" + site.address)
+            page = Page(site)
+            socket = await open_websocket("ws://" + site.address)
             await page.ended
             # An EventSource does not reconnect after any other status or content type.
             assert (page.code, page.headers["Content-Type"]) == (200, "text/event-stream")
@@ -203,7 +206,8 @@ def test_gap_is_reported_once_without_other_users_count(transport, options, meth
 
 
 def test_expensive_filter_yields_to_other_browsers(monkeypatch):
-    calls, real_time = [], clock.now
+    calls = []
+    real_time = clock.now
     monkeypatch.setattr(clock, "now", lambda: real_time() + len(calls) / 1000)
 
     async def scene():
@@ -297,7 +301,8 @@ def test_long_id_is_compacted_and_logged_once(monkeypatch, logbook, transport):
 
 
 def test_backfill_memory_is_bounded():
-    alive, counts = weakref.WeakSet(), []
+    alive = weakref.WeakSet()
+    counts = []
 
     class Value:
         def __init__(self, raw):
@@ -334,7 +339,8 @@ def test_only_own_origin_is_allowed_by_default(logbook, headers, accepted):
 
 
 def test_only_allowed_origins_get_cors_headers(logbook):
-    origin, allow = "https://app.example", "Access-Control-Allow-Origin"
+    origin = "https://app.example"
+    allow = "Access-Control-Allow-Origin"
 
     class Shared(TopicStreamHandler):
         def check_origin(self, other):
@@ -354,7 +360,8 @@ def test_only_allowed_origins_get_cors_headers(logbook):
 
     async def scene():
         async with streaming() as (stream, _):
-            site, own = Site(stream, Shared), Site(stream, type("Own", (Shared, OwnCors), {}))
+            site = Site(stream, Shared)
+            own = Site(stream, type("Own", (Shared, OwnCors), {}))
             pages = await connected(Page(site, Origin=origin), Page(own, Origin=origin), Page(site))
             assert [page.headers.get(allow) for page in pages] == [origin, "*", None]
             assert [page.headers.get("Access-Control-Allow-Credentials") for page in pages] == ["true", None, None]

@@ -1,4 +1,5 @@
 """HealthHandler: liveness and readiness probes."""
+
 import asyncio
 import json
 
@@ -47,12 +48,14 @@ def brokers(kiel_cluster):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_readiness_requires_connection_and_membership(brokers, logbook):
     async def scene():
-        consumer, producer = member(brokers), kiel.Producer(brokers)
+        consumer = member(brokers)
+        producer = kiel.Producer(brokers)
         monitor = Monitor(consumer, producer)
         assert await monitor.ask("alive") == (200, [])
         assert await monitor.ask("ready") == (
-            503, ["ManagedConsumer: not connected yet", "Producer: not connected yet"]
-        )  # fmt: skip
+            503,
+            ["ManagedConsumer: not connected yet", "Producer: not connected yet"],
+        )
         await producer.connect()
         await consumer.connect()
         await consumer.determine_offsets("orders")
@@ -69,7 +72,8 @@ def test_readiness_requires_connection_and_membership(brokers, logbook):
 
 def test_connecting_client_is_alive(on_scripted_cluster, logbook):
     async def scene(cluster):
-        brokers, (broker,) = cluster.addresses, cluster.brokers
+        brokers = cluster.addresses
+        (broker,) = cluster.brokers
         responding = asyncio.Future()
         broker.on("metadata", responding)
         clients = member(brokers), kiel.Producer(brokers), TopicStream(brokers, "orders")
@@ -93,7 +97,8 @@ def test_connecting_client_is_alive(on_scripted_cluster, logbook):
 
 def test_idle_client_becomes_ready_after_outage(brokers, kiel_cluster, logbook):
     async def scene():
-        stream, producer = TopicStream(brokers, "orders"), kiel.Producer(brokers, delivery_timeout_ms=300)
+        stream = TopicStream(brokers, "orders")
+        producer = kiel.Producer(brokers, delivery_timeout_ms=300)
         monitor = Monitor(stream, producer)
         unconnected = ["TopicStream: not connected yet", "Producer: not connected yet"]
         assert await monitor.ask("ready") == (503, unconnected)
@@ -202,7 +207,8 @@ def test_open_circuit_breaker_is_not_a_stall(brokers, logbook):
 def test_failed_process_fails_readiness_then_liveness(brokers, logbook):
     async def scene():
         async with member(brokers) as consumer:
-            monitor, patient = Monitor(consumer, stuck_ms=300), Monitor(consumer)
+            monitor = Monitor(consumer, stuck_ms=300)
+            patient = Monitor(consumer)
             await sent(brokers, 1)
             with pytest.raises(ZeroDivisionError):
                 await consumer.process(lambda record: 1 / 0, max_attempts=1, on_failure="raise")
@@ -225,7 +231,8 @@ def test_failed_process_fails_readiness_then_liveness(brokers, logbook):
 def test_uncancellable_handler_fails_liveness(brokers, logbook):
     async def scene():
         async with member(brokers) as consumer:
-            monitor, may_end = Monitor(consumer), asyncio.Event()
+            monitor = Monitor(consumer)
+            may_end = asyncio.Event()
 
             async def stubborn(record):
                 while not may_end.is_set():
@@ -239,8 +246,9 @@ def test_uncancellable_handler_fails_liveness(brokers, logbook):
             while (await monitor.ask("alive"))[0] == 200:
                 await asyncio.sleep(0.05)
             assert await monitor.ask("ready") == (
-                503, ["ManagedConsumer: the handler for orders[0] at 0 is still running after cancellation"]
-            )  # fmt: skip
+                503,
+                ["ManagedConsumer: the handler for orders[0] at 0 is still running after cancellation"],
+            )
             may_end.set()
             while (await monitor.ask("alive"))[0] == 503:
                 await asyncio.sleep(0.05)

@@ -1,4 +1,5 @@
 """What Prometheus and OpenTelemetry get of clients."""
+
 import asyncio
 import gc
 import weakref
@@ -117,7 +118,8 @@ def test_broker_with_new_id_keeps_its_series():
                 await producer.produce("orders", 1)
                 (broker,) = cluster.brokers
                 broker.down()
-                broker.node_id = cluster.coordinator = 7
+                broker.node_id = 7
+                cluster.coordinator = 7
                 cluster.move("orders", 0, 7)
                 broker.up()
                 await producer.produce("orders", 2)
@@ -152,7 +154,8 @@ class Exporter(MetricExporter):
 
     def __init__(self):
         super().__init__()
-        self.found, self.is_shut_down = {}, False
+        self.found = {}
+        self.is_shut_down = False
 
     def export(self, metrics_data, timeout_millis=10000, **options):
         self.found = read_metrics(metrics_data)
@@ -249,7 +252,8 @@ def test_new_client_with_same_id_continues_counter(kiel_cluster):
 
 def test_totals_are_monotonic_and_bounded(monkeypatch):
     monkeypatch.setattr(otel_metrics, "MOST_PAST", 2)
-    total, crowd = otel_metrics.Total(), object()
+    total = otel_metrics.Total()
+    crowd = object()
 
     def samples(counts):
         return [({"messaging.client.id": name}, count) for name, count in counts.items()]
@@ -312,7 +316,8 @@ def test_attributes_are_those_of_the_conventions(kiel_cluster, exporter, provide
     kiel_cluster.create_topic("orders", 1)
 
     async def scene():
-        producer, consumer = kiel.Producer(kiel_cluster.brokers), kiel.SingleConsumer(kiel_cluster.brokers)
+        producer = kiel.Producer(kiel_cluster.brokers)
+        consumer = kiel.SingleConsumer(kiel_cluster.brokers)
         async with producer, consumer:
             instrument(producer, consumer, meter_provider=provider)
             await producer.produce("orders", 1)
@@ -325,9 +330,10 @@ def test_attributes_are_those_of_the_conventions(kiel_cluster, exporter, provide
     for name, operation in ("client.sent.messages", "send"), ("client.consumed.messages", "poll"):
         assert value(exporter.found["messaging." + name], **{"messaging.operation.name": operation}) == 1
     (attributes,) = [
-        dict(each) for each in exporter.found["messaging.client.operation.duration"]
+        dict(each)
+        for each in exporter.found["messaging.client.operation.duration"]
         if ("messaging.operation.name", "produce") in each
-    ]  # fmt: skip
+    ]
     assert attributes["server.port"] == port and attributes["messaging.operation.type"] == "send"
 
 

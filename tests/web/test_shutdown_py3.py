@@ -1,4 +1,5 @@
 """kiel.run_until_stopped: what was accepted is finished, and the rest is left to others."""
+
 import asyncio
 import contextlib
 import os
@@ -40,9 +41,11 @@ class Application:
         arguments = [",".join(brokers), str(self.port), self._path, *more]
         with open(self._log, "wb") as log:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "tests.support.web_application", *arguments], stdout=log, stderr=log,
+                [sys.executable, "-m", "tests.support.web_application", *arguments],
+                stdout=log,
+                stderr=log,
                 env=commands.environment(str(directory)),
-            )  # fmt: skip
+            )
 
     def lines(self):
         if not os.path.exists(self._path):
@@ -141,7 +144,9 @@ def test_children_end_when_their_parent_is_killed(brokers, tmp_path):
 
 
 def test_consumers_close_concurrently(brokers):
-    begun, done, closing = [], [], set()
+    begun = []
+    done = []
+    closing = set()
 
     class Observed(kiel.ManagedConsumer):
         def close(self, *arguments, **options):
@@ -205,7 +210,8 @@ def test_first_task_error_is_raised(brokers):
 
 def test_task_cancelled_during_shutdown_is_no_error(brokers):
     async def scene():
-        consumer, ticking = member(brokers), asyncio.ensure_future(asyncio.sleep(1000))
+        consumer = member(brokers)
+        ticking = asyncio.ensure_future(asyncio.sleep(1000))
 
         async def handle(record):
             os.kill(os.getpid(), signal.SIGTERM)
@@ -226,7 +232,8 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
     billed = []
 
     async def scene():
-        consumer, producer = member(brokers), kiel.Producer(brokers)
+        consumer = member(brokers)
+        producer = kiel.Producer(brokers)
 
         async def bill():
             async for order in consumer.records("orders"):
@@ -312,7 +319,8 @@ def test_keep_alive_connections_close_after_next_response():
 
     async def scene():
         listener, port = bind_unused_port()
-        server, over = HTTPServer(web.Application([("/", Quick)])), asyncio.get_running_loop().create_future()
+        server = HTTPServer(web.Application([("/", Quick)]))
+        over = asyncio.get_running_loop().create_future()
         server.add_socket(listener)
         running = asyncio.ensure_future(kiel.run_until_stopped(server, over))
         asking = [asyncio.ensure_future(ask_on(port)) for _ in range(3)]
@@ -335,7 +343,8 @@ def test_request_on_keep_alive_connection_finishes():
                     await asyncio.sleep(0.5)
 
         listener, port = bind_unused_port()
-        server, over = HTTPServer(web.Application([("/", Slow)])), asyncio.get_running_loop().create_future()
+        server = HTTPServer(web.Application([("/", Slow)]))
+        over = asyncio.get_running_loop().create_future()
         server.add_socket(listener)
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -356,7 +365,8 @@ def test_request_on_keep_alive_connection_finishes():
 
 def test_stalled_upload_does_not_block_shutdown(logbook):
     async def scene():
-        begun, store = [], asyncio.Event()
+        begun = []
+        store = asyncio.Event()
 
         @web.stream_request_body
         class Upload(web.RequestHandler):
@@ -368,7 +378,8 @@ def test_stalled_upload_does_not_block_shutdown(logbook):
                 self.finish()
 
         listener, port = bind_unused_port()
-        server, over = HTTPServer(web.Application([("/", Upload)])), asyncio.get_running_loop().create_future()
+        server = HTTPServer(web.Application([("/", Upload)]))
+        over = asyncio.get_running_loop().create_future()
         server.add_socket(listener)
         running = asyncio.ensure_future(kiel.run_until_stopped(server, over, timeout_ms=500))
         clients = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
@@ -456,7 +467,8 @@ def test_delay_fails_readiness_and_keeps_serving(logbook):
         listener, port = bind_unused_port()
         server = HTTPServer(web.Application([("/(alive|ready)", HealthHandler, {"clients": []})]))
         server.add_socket(listener)
-        fetch, url = httpclient.AsyncHTTPClient().fetch, "http://127.0.0.1:%d/" % port
+        fetch = httpclient.AsyncHTTPClient().fetch
+        url = "http://127.0.0.1:%d/" % port
 
         async def probes():
             return [(await fetch(url + each, raise_error=False)).code for each in ("ready", "alive")]
@@ -485,7 +497,8 @@ def test_without_tornado_internals_requests_get_their_full_time(missing):
         server = types.SimpleNamespace(close_all_connections=close)
         if missing == "_read_regex":
             server._connections = [types.SimpleNamespace(stream=object(), close=close)]
-        requests, end = ActiveRequests(server), clock.now() + 0.4
+        requests = ActiveRequests(server)
+        end = clock.now() + 0.4
         await requests.done(end)
         assert clock.now() >= end - 0.01
         await requests.close(end + 60)

@@ -1,4 +1,5 @@
 """Closing a stream ends a healthy browser's response gracefully."""
+
 import asyncio
 
 from tornado import httpclient, httpserver, testing, web

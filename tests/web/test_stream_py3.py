@@ -1,4 +1,5 @@
 """A topic in browsers: as server-sent events and by WebSockets, from where each was."""
+
 import asyncio
 import json
 import random
@@ -73,7 +74,8 @@ def test_page_resumes_after_server_downtime(brokers):
             await producer.produce_many("flights", range(1000), partition=0)
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20) as stream:
             site = Site(stream)
-            new, again = Page(site), Page(site, page.last)
+            new = Page(site)
+            again = Page(site, page.last)
             await again.until(1000)
             await new.until(5)
             assert (list(map(int, again.data)), again.missed) == (list(range(1000)), 0)
@@ -85,7 +87,8 @@ def test_page_resumes_after_server_downtime(brokers):
 def test_backfill_reads_little_beyond_its_limits(brokers):
     async def connected(**options):
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20, **options) as stream:
-            entries, read = stream.window.entries(), stream.metrics()["consumed"]["flights"]
+            entries = stream.window.entries()
+            read = stream.metrics()["consumed"]["flights"]
             return [entry.text for entry in entries], sum(each["records"] for each in read.values())
 
     async def scene():
@@ -267,7 +270,8 @@ def test_skipped_records_do_not_stall_a_page(brokers):
     async def scene():
         async with TopicStream(brokers, "flights") as stream:
             site = Site(stream)
-            page, filtered = Page(site), Page(Site(stream, Last))
+            page = Page(site)
+            filtered = Page(Site(stream, Last))
             await send(brokers, ["x" * 50000] * 20, partition=0)
             await page.until(20)
             await page.leave()
@@ -340,7 +344,9 @@ def test_many_pages_ahead_share_a_polling_budget(monkeypatch):
             async with TopicStream(cluster.addresses, "flights", max_wait_time=20) as stream:
                 stream.client.pause("flights")
                 cluster.append("flights", 0, batches.batch([b"0", b"1"]))
-                polls, ahead, lookups = [], stream.window.ahead, len(cluster.seen("offset"))
+                polls = []
+                ahead = stream.window.ahead
+                lookups = len(cluster.seen("offset"))
                 stream.window.ahead = lambda seen: polls.append(seen) or ahead(seen)
                 began = clock.now()
                 waiting = asyncio.gather(*[stream.catch_up("2") for _ in range(pages)])
@@ -405,7 +411,8 @@ def test_nan_and_infinity_become_null(brokers):
 def test_websocket_receives_and_resumes(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", latest=2) as stream:
-            site, texts = Site(stream), []
+            site = Site(stream)
+            texts = []
             browser = await open_websocket("ws://" + site.address)
             await send(brokers, range(10))
             while len(texts) < 10:
@@ -492,7 +499,8 @@ def test_authorize_may_redirect(brokers):
 
 
 def test_disconnect_during_authorize_leaves_no_subscriber(brokers):
-    arrived, left = [], []
+    arrived = []
+    left = []
 
     class Slow(TopicStreamHandler):
         async def authorize(self):
@@ -528,7 +536,9 @@ def test_on_close_can_be_overridden(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream:
             site = Site(stream, Noting)
-            page, leaving, browser = Page(site), Page(site), await open_websocket("ws://" + site.address)
+            page = Page(site)
+            leaving = Page(site)
+            browser = await open_websocket("ws://" + site.address)
             await until(lambda: stream.spectator_count == 3)
             browser.close()
             await leaving.leave()
@@ -582,7 +592,8 @@ def test_failing_render_or_filter_hides_record(brokers, logbook):
 
     async def scene():
         async with TopicStream(brokers, "flights", render) as stream:
-            picky, page = Page(Site(stream, Picky)), Page(Site(stream))
+            picky = Page(Site(stream, Picky))
+            page = Page(Site(stream))
             values = [{"text": 1}, None, {"text": "a"}, {"number": 1, "text": "b"}, {"number": 2, "text": "c"}]
             await send(brokers, values, partition=0)
             await asyncio.wait([asyncio.ensure_future(page.until(3)), asyncio.ensure_future(picky.until(1))])
@@ -641,7 +652,8 @@ def test_disconnect_during_write_pass(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream, kiel.Producer(brokers) as producer:
             site = Site(stream, Busy)
-            page, leaving = Page(site), [Page(site) for _ in range(6)]
+            page = Page(site)
+            leaving = [Page(site) for _ in range(6)]
             sockets = [await open_websocket("ws://" + site.address) for _ in range(6)]
             while stream.spectator_count < 13:
                 await asyncio.sleep(0.01)
@@ -663,7 +675,8 @@ def test_stalled_browser_delays_no_other(brokers, slow):
         options = dict(render=lambda record: record.value, kept=50, slow=slow, max_wait_time=20)
         async with TopicStream(brokers, "flights", **options) as stream, kiel.Producer(brokers) as producer:
             site = Site(stream)
-            connection, page = deaf(site), Page(site)
+            connection = deaf(site)
+            page = Page(site)
             while stream.spectator_count < 2:
                 await asyncio.sleep(0.01)
             for number in range(1, 41):
@@ -700,10 +713,12 @@ def test_closed_stream_disconnects_new_browsers(brokers):
 def test_stalled_browser_does_not_block_shutdown(brokers):
     async def scene():
         async with TopicStream(brokers, "flights", render=lambda record: record.value) as stream:
-            site, over = Site(stream), asyncio.get_running_loop().create_future()
+            site = Site(stream)
+            over = asyncio.get_running_loop().create_future()
             running = asyncio.ensure_future(kiel.run_until_stopped(site.server, stream, over))
             await asyncio.sleep(0)
-            connection, page = deaf(site), Page(site)
+            connection = deaf(site)
+            page = Page(site)
             await send(brokers, ["x" * 100000] * 60)
             await page.until(60)
             over.set_result(None)
@@ -796,14 +811,17 @@ def test_failed_connect_can_be_retried():
 
 
 def test_switching_processes_delivers_or_reports_each_record(brokers):
-    chance, count = random.Random(7), 2000
+    chance = random.Random(7)
+    count = 2000
 
     async def browse(sites, page):
-        data, missed = [], 0
+        data = []
+        missed = 0
         while True:
             await asyncio.sleep(chance.choice([0.03, 0.1, 0.5]))
             await page.leave()
-            data, missed = data + page.data, missed + page.missed
+            data = data + page.data
+            missed = missed + page.missed
             if len(data) + missed >= count:
                 return list(map(int, data)), missed
             await asyncio.sleep(chance.choice([0, 0, 0.3]))

@@ -1,4 +1,5 @@
 """PartitionAllocator with an ensemble of three ZooKeepers, of which some stand still."""
+
 import pytest
 
 from tests.support.ensemble import NUMBERS, Peer
@@ -23,7 +24,8 @@ def ensemble():
 @on_loop(timeout=90)
 def test_a_server_that_has_lost_its_leader_vouches_for_no_session(logbook, group):
     """It answers whoever reads, while others may have a leader already that ends sessions."""
-    first, second, third = peers = ensemble()
+    peers = ensemble()
+    first, second, third = peers
     with first, second, third:
         yield until(lambda: sorted(str(peer.mode) for peer in peers) == ["follower", "follower", "leader"])
         (leader,) = [peer for peer in peers if peer.mode == "leader"]

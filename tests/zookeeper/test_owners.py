@@ -1,4 +1,5 @@
 """Partitions that change hands: nobody gives away another's, and a thousand take hardly longer than one."""
+
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.zookeeper.test_allocator import SOON, T0, beside, close_session, joined, plain_client, stop, taken_by
@@ -11,8 +12,10 @@ def test_a_member_whose_session_ends_while_it_lets_go_leaves_its_successor_alone
     """kazoo begins another session by itself, and what it was told before is done in that one."""
     member = yield joined(zookeeper.address, group)
     assert (yield taken_by(member, T0)) == {T0}
-    link, path = member.allocator.link, "/kiel/groups/%s/owners/t/0" % group
-    transact, known = link.transact, link.session_id
+    link = member.allocator.link
+    path = "/kiel/groups/%s/owners/t/0" % group
+    transact = link.transact
+    known = link.session_id
     with plain_client(zookeeper.address) as successor:
 
         def transact_late(operations):

@@ -1,4 +1,5 @@
 """What is more than ZooKeeper takes: it hangs up, and nothing says why but kiel."""
+
 from kiel.exc import ZooKeeperError
 from kiel.zookeeper.znode_limits import MOST_BYTES, WARNING_FRACTION
 from tests.support.loop import on_loop

@@ -3,6 +3,7 @@
 Every client uses orjson. Consumers are group members that read each record's key, value, headers and offset.
 Producers are idempotent and compress with lz4.
 """
+
 import asyncio
 import itertools
 import time

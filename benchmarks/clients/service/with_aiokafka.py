@@ -1,4 +1,5 @@
 """The service scenarios with aiokafka."""
+
 import asyncio
 from typing import Any
 
@@ -13,9 +14,12 @@ from benchmarks.orders import HEADERS
 
 def _member(job: Any) -> Any:
     return aiokafka.AIOKafkaConsumer(
-        *job.topics, bootstrap_servers=job.brokers, group_id=job.group, value_deserializer=orjson.loads,
+        *job.topics,
+        bootstrap_servers=job.brokers,
+        group_id=job.group,
+        value_deserializer=orjson.loads,
         auto_offset_reset="earliest",
-    )  # fmt: skip
+    )
 
 
 async def batches(job: Any, meter: Meter) -> None:
@@ -36,9 +40,12 @@ async def iterate(job: Any, meter: Meter) -> None:
 
 def _producer(job: Any, **settings: Any) -> Any:
     return aiokafka.AIOKafkaProducer(
-        bootstrap_servers=job.brokers, value_serializer=orjson.dumps, compression_type="lz4", enable_idempotence=True,
+        bootstrap_servers=job.brokers,
+        value_serializer=orjson.dumps,
+        compression_type="lz4",
+        enable_idempotence=True,
         **settings,
-    )  # fmt: skip
+    )
 
 
 async def bursts(job: Any, meter: Meter) -> None:

@@ -1,4 +1,5 @@
 """The service scenarios with confluent-kafka's blocking clients."""
+
 import contextlib
 import itertools
 import time
@@ -65,7 +66,8 @@ def _delivered(error: Any, _: Any) -> None:
 
 
 def bursts(job: Any, meter: Meter) -> None:
-    (topic,), producer = job.topics, _producer(job)
+    (topic,) = job.topics
+    producer = _producer(job)
     for burst in meter.rounds(service.BURST):
         for key, value in burst:
             producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
@@ -74,7 +76,8 @@ def bursts(job: Any, meter: Meter) -> None:
 
 def awaited(job: Any, meter: Meter) -> None:
     """One thread that flushes after each record."""
-    (topic,), producer = job.topics, _producer(job, **{"linger.ms": 0})
+    (topic,) = job.topics
+    producer = _producer(job, **{"linger.ms": 0})
     for key, value in service.BURST:
         producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
     producer.flush()
@@ -87,7 +90,8 @@ def awaited(job: Any, meter: Meter) -> None:
 
 
 def transactions(job: Any, meter: Meter) -> None:
-    (topic,), producer = job.topics, _producer(job, **{"transactional.id": job.transactional_id})
+    (topic,) = job.topics
+    producer = _producer(job, **{"transactional.id": job.transactional_id})
     producer.init_transactions()
     for records in meter.rounds(service.TRANSACTION):
         producer.begin_transaction()

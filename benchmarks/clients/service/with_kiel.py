@@ -1,4 +1,5 @@
 """The service scenarios with kiel."""
+
 import asyncio
 from typing import Any
 
@@ -32,7 +33,8 @@ async def iterate(job: Any, meter: Meter) -> None:
 
 
 async def process(job: Any, meter: Meter) -> None:
-    count, enough = 0, asyncio.get_running_loop().create_future()
+    count = 0
+    enough = asyncio.get_running_loop().create_future()
 
     async def handle(record: Any) -> None:
         nonlocal count

@@ -45,9 +45,7 @@ async def _describe(chosen: Any, admin: Admin) -> None:
     output.show_table(("BROKER", "HOST", "PORT", "RACK", ""), rows)
     if found.features:
         output.show("")
-        output.show_table(
-            ("FEATURE", "LEVEL", "MIN", "MAX"), [(name,) + each for name, each in found.features.items()]
-        )
+        output.show_table(("FEATURE", "LEVEL", "MIN", "MAX"), [(name,) + each for name, each in found.features.items()])
 
 
 def _parse_partition(text: str) -> Tuple[str, int]:

@@ -66,8 +66,12 @@ class ConsumeCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, client_settings: Dict[str, Any]) -> None:
-        self._topic, self._left, self._numbers = chosen.topic, chosen.count, chosen.partition or ()
-        self._settings, self._timeout_ms, self._group = client_settings, chosen.timeout_ms, chosen.group
+        self._topic = chosen.topic
+        self._left = chosen.count
+        self._numbers = chosen.partition or ()
+        self._settings = client_settings
+        self._timeout_ms = chosen.timeout_ms
+        self._group = chosen.group
         self._is_committed = chosen.isolation == "read_committed"
         self._begin = offset_bounds.parse("--from", chosen.begin or "end")
         self._until = None if chosen.until is None else offset_bounds.parse_until(chosen.until)
@@ -84,7 +88,8 @@ class ConsumeCommand:
             isolation_level=chosen.isolation,
             max_wait_time=1000 if self._until is None else LOOK_MS,
         )
-        self._has_skipped, transcoder = False, schema_options.of(chosen)
+        self._has_skipped = False
+        transcoder = schema_options.of(chosen)
         if transcoder is not None:
             common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._skip)
         self._consumer = self._single(common) if chosen.group is None else self._member(chosen, common)

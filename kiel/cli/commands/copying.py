@@ -22,7 +22,8 @@ Copy records to an existing topic, preserving keys, values, headers, timestamps,
 partition. By default, stop at the end offsets found when the command starts."""
 
 # Records per batch, and batches in flight. Each record has about 1 KB of memory overhead.
-AT_A_TIME, BATCHES = 2000, 10
+AT_A_TIME = 2000
+BATCHES = 10
 
 
 def add_to(commands: Any) -> None:
@@ -80,13 +81,16 @@ class Copy:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, here: Dict[str, Any], there: Dict[str, Any]) -> None:
-        self._source, self._target, self._source_settings = chosen.source, chosen.target, here
-        self._numbers, self._keeps_partitions = chosen.partition or (), not chosen.any_partition
+        self._source = chosen.source
+        self._target = chosen.target
+        self._source_settings = here
+        self._numbers = chosen.partition or ()
+        self._keeps_partitions = not chosen.any_partition
         self._begin = offset_bounds.parse("--from", chosen.begin or "beginning")
         self._until = offset_bounds.parse_until(chosen.until or "end")
-        self._is_committed, self._is_json, self._timeout_ms = (
-            chosen.isolation == "read_committed", chosen.json, chosen.timeout_ms
-        )  # fmt: skip
+        self._is_committed = chosen.isolation == "read_committed"
+        self._is_json = chosen.json
+        self._timeout_ms = chosen.timeout_ms
         self._consumer: Any = SingleConsumer(
             deserializer=bytes,
             partitions={self._source: self._numbers} if self._numbers else None,
@@ -132,7 +136,8 @@ class Copy:
         await self._check_target(numbers)
         async with RangeResolver(self._source, numbers, self._is_committed, self._source_settings) as resolver:
             found = await resolver.resolve(self._begin, self._until)
-        self._copied, self._left_behind = dict(found.starts), found.unstable
+        self._copied = dict(found.starts)
+        self._left_behind = found.unstable
         return await found.open(self._consumer, self._source), found.size
 
     async def _check_target(self, numbers: List[int]) -> None:
@@ -154,7 +159,8 @@ class Copy:
 
     async def _copy(self, found: Tuple[RangeReader, int]) -> None:
         reader, total = found
-        progress, reported_at = output.ProgressLine(), clock.now()
+        progress = output.ProgressLine()
+        reported_at = clock.now()
         sent: Deque[_Sent] = collections.deque()
         try:
             while not reader.is_over:
@@ -178,7 +184,8 @@ class Copy:
         progress.clear()
 
     def _send(self, records: Sequence[Record]) -> _Sent:
-        produce, topic = self._producer.produce, self._target
+        produce = self._producer.produce
+        topic = self._target
         return records, [
             produce(
                 topic,

@@ -56,7 +56,8 @@ async def reset(chosen: Any, admin: Admin) -> None:
         # This comes first, because the commit may fail for only some partitions.
         show_undo(chosen.group, before)
         await admin.set_offsets(chosen.group, planned)
-    before, planned = _without_metadata(before), _without_metadata(planned)
+    before = _without_metadata(before)
+    planned = _without_metadata(planned)
     rows = [(topic, n, before[topic][n], offset) for topic, each in planned.items() for n, offset in each.items()]
     running.present(chosen, planned, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
 

@@ -107,9 +107,14 @@ def run(chosen: Any) -> int:
     if chosen.header_line is not None:
         settings.whole("--header-line", chosen.header_line, 1)
     known = format_detection.Settings(
-        chosen.format, chosen.field, _unescaped(chosen.delimiter), chosen.header_line, chosen.encoding,
-        chosen.null_marker, chosen.restore,
-    )  # fmt: skip
+        chosen.format,
+        chosen.field,
+        _unescaped(chosen.delimiter),
+        chosen.header_line,
+        chosen.encoding,
+        chosen.null_marker,
+        chosen.restore,
+    )
     format_detection.check(known)
     reader = format_detection.Reader(chosen.file or STDIN, known)
     command = ProduceCommand(chosen, reader, schema_options.of(chosen), source(chosen.file))
@@ -130,16 +135,20 @@ class ProduceCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, reader: format_detection.Reader, transcoder: Any, file: BinaryIO) -> None:
-        self._chosen, self._reader, self._file = chosen, reader, file
+        self._chosen = chosen
+        self._reader = reader
+        self._file = file
         self._headers = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
         if transcoder is not None:
             self._headers = transcoder.without_id_headers(self._headers)
         self._producer = producer_options.create_producer(chosen, options.client_settings(chosen), chosen.restore)
-        self._partition_count, self._transcoder = 0, transcoder
+        self._partition_count = 0
+        self._transcoder = transcoder
 
     async def run(self) -> int:
         """Send the input and return the exit status. Raise KielError if reading or sending fails."""
-        topic, number = self._chosen.topic, self._chosen.partition
+        topic = self._chosen.topic
+        number = self._chosen.partition
         with self._file:
             try:
                 await self._producer.connect()

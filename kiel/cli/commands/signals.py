@@ -11,7 +11,8 @@ from kiel import signals
 
 async def until_stopped(work: Coroutine[Any, Any, Any]) -> Any:
     """Return the result of `work`. A signal cancels it and returns 128 + its number. A second signal does not wait."""
-    loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
+    loop = asyncio.get_running_loop()
+    task = asyncio.ensure_future(work)
     received: List[int] = []
     # A script's background jobs ignore SIGINT. Keep ignored signals ignored.
     watched = [each for each in signals.STOP_SIGNALS if signal.getsignal(each) is not signal.SIG_IGN]

@@ -31,10 +31,15 @@ async def _describe(chosen: Any, admin: Admin) -> None:
     async with running.successes(admin.describe_transactions(chosen.ids)) as found:
         rows = [
             (
-                each.id, each.state, each.producer_id, each.producer_epoch, each.timeout_ms,
-                output.time_text(each.start_time_ms), running.partitions_text(each.partitions),
+                each.id,
+                each.state,
+                each.producer_id,
+                each.producer_epoch,
+                each.timeout_ms,
+                output.time_text(each.start_time_ms),
+                running.partitions_text(each.partitions),
             )
             for each in found.values()
-        ]  # fmt: skip
+        ]
         names = "TRANSACTIONAL ID", "STATE", "PRODUCER", "EPOCH", "TIMEOUT MS", "STARTED", "PARTITIONS"
         running.present(chosen, found, names, rows)

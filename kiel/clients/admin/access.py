@@ -27,13 +27,29 @@ from kiel.sasl.scram import HASHES, LEAST_ITERATIONS
 # Kafka's protocol codes. In a filter, ANY matches every value.
 ANY = 1
 RESOURCES = {
-    "topic": 2, "group": 3, "cluster": 4, "transactional-id": 5, "delegation-token": 6, "user": 7,
-}  # fmt: skip
+    "topic": 2,
+    "group": 3,
+    "cluster": 4,
+    "transactional-id": 5,
+    "delegation-token": 6,
+    "user": 7,
+}
 OPERATIONS = {
-    "all": 2, "read": 3, "write": 4, "create": 5, "delete": 6, "alter": 7, "describe": 8, "cluster-action": 9,
-    "describe-configs": 10, "alter-configs": 11, "idempotent-write": 12, "create-tokens": 13, "describe-tokens": 14,
+    "all": 2,
+    "read": 3,
+    "write": 4,
+    "create": 5,
+    "delete": 6,
+    "alter": 7,
+    "describe": 8,
+    "cluster-action": 9,
+    "describe-configs": 10,
+    "alter-configs": 11,
+    "idempotent-write": 12,
+    "create-tokens": 13,
+    "describe-tokens": 14,
     "two-phase-commit": 15,
-}  # fmt: skip
+}
 PATTERNS = {"match": 2, "literal": 3, "prefixed": 4}
 PERMISSIONS = {"deny": 2, "allow": 3}
 
@@ -44,7 +60,8 @@ NOT_FOUND = errors.named("RESOURCE_NOT_FOUND").code
 
 MECHANISMS = {"SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2}
 # Kafka accepts at most 16384 iterations.
-ITERATIONS, MOST_ITERATIONS = 8192, 16384
+ITERATIONS = 8192
+MOST_ITERATIONS = 16384
 SALT_BYTES = 24
 
 
@@ -166,15 +183,19 @@ class AccessAdmin(Routing):
         """Set a user's SCRAM password. Only a salted hash is sent to the broker. Requires Kafka 2.7."""
         settings.one_of("mechanism", mechanism, sorted(MECHANISMS))
         settings.whole("iterations", iterations, LEAST_ITERATIONS, MOST_ITERATIONS)
-        salt, typed = os.urandom(SALT_BYTES), settings.secret("password", password).encode("utf-8")
+        salt = os.urandom(SALT_BYTES)
+        typed = settings.secret("password", password).encode("utf-8")
         # Hashing would block the event loop for milliseconds.
         salted = await asyncio.get_running_loop().run_in_executor(
             None, hashlib.pbkdf2_hmac, HASHES[mechanism]().name, typed, salt, iterations
         )
         made = ScramCredentialUpsertion(
-            name=settings.secret("user", user), mechanism=MECHANISMS[mechanism], iterations=iterations, salt=salt,
+            name=settings.secret("user", user),
+            mechanism=MECHANISMS[mechanism],
+            iterations=iterations,
+            salt=salt,
             salted_password=salted,
-        )  # fmt: skip
+        )
         await self._alter_scram(user, AlterUserScramCredentialsRequest(upsertions=[made]))
 
     async def delete_scram_password(self, user: str, mechanism: str = "SCRAM-SHA-256") -> None:
@@ -200,9 +221,14 @@ def _name(numbers: Mapping[str, int], number: int) -> str:
 
 
 def _filter(
-    principal: Optional[str], operation: Optional[str], resource: Optional[str], name: Optional[str],
-    pattern: Optional[str], host: Optional[str], permission: Optional[str],
-) -> Dict[str, Any]:  # fmt: skip
+    principal: Optional[str],
+    operation: Optional[str],
+    resource: Optional[str],
+    name: Optional[str],
+    pattern: Optional[str],
+    host: Optional[str],
+    permission: Optional[str],
+) -> Dict[str, Any]:
     if isinstance(principal, (list, tuple)):
         raise ConfigurationError("ACLs are selected by principal, operation and other filters; for one Acl, pass *acl")
     for what, value in ("principal", principal), ("name", name), ("host", host):
@@ -241,6 +267,11 @@ def _acl(each: Any, resource: Any) -> Acl:
     """Build an Acl from an entry struct and the struct that describes its resource."""
     pattern = getattr(resource, "pattern_type", None) or resource.resource_pattern_type
     return Acl(
-        each.principal, _name(OPERATIONS, each.operation), _name(RESOURCES, resource.resource_type),
-        resource.resource_name, _name(PATTERNS, pattern), each.host, _name(PERMISSIONS, each.permission_type),
-    )  # fmt: skip
+        each.principal,
+        _name(OPERATIONS, each.operation),
+        _name(RESOURCES, resource.resource_type),
+        resource.resource_name,
+        _name(PATTERNS, pattern),
+        each.host,
+        _name(PERMISSIONS, each.permission_type),
+    )

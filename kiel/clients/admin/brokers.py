@@ -27,7 +27,8 @@ METADATA_TOPIC = "__cluster_metadata"
 
 NOT_NEEDED = errors.named("ELECTION_NOT_NEEDED").code
 
-PREFERRED, UNCLEAN = 0, 1
+PREFERRED = 0
+UNCLEAN = 1
 
 
 class Broker(NamedTuple):
@@ -212,7 +213,8 @@ class BrokerAdmin(TopicAdmin):
         # Progress is unknown for a topic that ACLs hide, and for a broker that does not report its sizes.
         topics = successes(await self._describe_topics({topic for topic, _ in found}, preliminary(deadline)))
         by_broker = await self._describe_log_dirs(topics, deadline)
-        sizes, moves = _by_partition(successes(by_broker)), {}
+        sizes = _by_partition(successes(by_broker))
+        moves = {}
         for (topic, number), each in found.items():
             held = sizes.get((topic, number), {})
             partition = topics[topic].partitions.get(number) if topic in topics else None

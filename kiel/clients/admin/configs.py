@@ -22,14 +22,21 @@ KINDS = {"topic": 2, "broker": 4, "broker-logger": 8, "client-metrics": 16, "gro
 
 # Config sources, by Kafka's code.
 SOURCES = {
-    1: "topic", 2: "broker", 3: "all brokers", 4: "server.properties", 5: "default", 6: "broker-logger",
-    7: "client-metrics", 8: "group",
-}  # fmt: skip
+    1: "topic",
+    2: "broker",
+    3: "all brokers",
+    4: "server.properties",
+    5: "default",
+    6: "broker-logger",
+    7: "client-metrics",
+    8: "group",
+}
 # The sources that count as overrides.
 OWN = ("topic", "broker", "all brokers", "broker-logger", "client-metrics", "group")
 
 # Kafka's config operation codes.
-OPERATIONS, DELETE = {"set": 0, "append": 2, "subtract": 3}, 1
+OPERATIONS = {"set": 0, "append": 2, "subtract": 3}
+DELETE = 1
 
 
 class Config(NamedTuple):
@@ -57,7 +64,8 @@ class ConfigAdmin(Routing):
         :param names: one resource name or several. For brokers, pass ids, or "" for the cluster-wide defaults
         :param keys: one config name or several; all by default
         """
-        resource_type, wanted = _kind(kind), None if keys is None else texts("keys", keys)
+        resource_type = _kind(kind)
+        wanted = None if keys is None else texts("keys", keys)
 
         def request(these: List[str]) -> DescribeConfigsRequest:
             return DescribeConfigsRequest(
@@ -94,7 +102,8 @@ class ConfigAdmin(Routing):
 
         :param operation: "set", or "append" or "subtract" to add or remove items of a list, such as cleanup.policy
         """
-        resource_type, code = _kind(kind), OPERATIONS[settings.one_of("operation", operation, list(OPERATIONS))]
+        resource_type = _kind(kind)
+        code = OPERATIONS[settings.one_of("operation", operation, list(OPERATIONS))]
         check_mapping("changes", changes, "{resource name: {config name: value}}", Mapping)
         if operation != "set" and any(None in configs.values() for configs in changes.values()):
             raise ConfigurationError('cannot %s None; use operation="set" to reset a config' % operation)

@@ -34,7 +34,8 @@ STATES = ("Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Assig
 _BY_INSTANCE = 3
 
 # The protocol types of consumer groups and share groups.
-CONSUMERS, SHARE = "consumer", "share"
+CONSUMERS = "consumer"
+SHARE = "share"
 
 # The prefixes of the commit metadata that consume() and process() write.
 COMMIT_METADATA_PREFIXES = ("committed by ", MARK)
@@ -102,7 +103,8 @@ class GroupAdmin(TopicAdmin):
 
         :param states: only groups in these states, such as "Empty" or "Stable". Requires Kafka 2.6
         """
-        wanted, deadline = state_names(states, STATES), self._deadline()
+        wanted = state_names(states, STATES)
+        deadline = self._deadline()
         sources = await self._ask_all(ListGroupsRequest, deadline)
         if self._observer is not None and not failures(sources):
             sources[ZOOKEEPER] = await self._ask_zookeeper(deadline, _zookeeper_listings(self._observer))
@@ -277,9 +279,10 @@ class GroupAdmin(TopicAdmin):
         }
         # Old brokers report a coordinator's errors on each partition.
         retriable = {
-            tp: each for tp, each in failures(found).items()
+            tp: each
+            for tp, each in failures(found).items()
             if each.retriable and not is_error(each, "UNKNOWN_TOPIC_OR_PARTITION")
-        }  # fmt: skip
+        }
         return {name: error_of(group, "group %s" % name) or first_error(retriable) or found}
 
     async def _check_inactive(self, names: List[str], deadline: float, only_zookeeper: bool = False) -> Results:
@@ -334,7 +337,8 @@ def described_groups(response: Any, kind: str) -> Dict[str, Any]:
             )
             for member in each.members
         ]
-        state, protocol = each.group_state, each.assignor_name
+        state = each.group_state
+        protocol = each.assignor_name
         found[each.group_id] = Group(each.group_id, state, kind, kind, protocol, response.broker_id, members)
     return found
 

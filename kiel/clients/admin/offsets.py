@@ -55,7 +55,8 @@ class OffsetAdmin(GroupAdmin):
     ``BEGINNING`` and ``END`` stand for a partition's log start and end offsets.
     """
 
-    BEGINNING, END = EARLIEST, LATEST
+    BEGINNING = EARLIEST
+    END = LATEST
 
     async def lag(self, group: str) -> Dict[str, Dict[int, GroupLag]]:
         """Return {topic: {partition: :class:`GroupLag`}} for the topics that a group consumes or has offsets for."""
@@ -68,9 +69,10 @@ class OffsetAdmin(GroupAdmin):
         for member in getattr(groups[group], "members", ()):
             names.update(member.partitions)
         topics = {
-            name: each for name, each in (await self._describe_topics(names, preliminary(deadline))).items()
+            name: each
+            for name, each in (await self._describe_topics(names, preliminary(deadline))).items()
             if not isinstance(each, (UnknownTopicError, AuthorizationError))
-        }  # fmt: skip
+        }
         leaders = {
             (name, number): each.leader
             for name, topic in successes(topics).items()
@@ -78,9 +80,12 @@ class OffsetAdmin(GroupAdmin):
         }
         online = {tp: LATEST for tp, leader in leaders.items() if leader is not None}
         ends = await self._look_up(online, deadline, is_enough=_only_offline_partitions_failed)
-        committed, known_ends, lags = _offsets(successes(commits)), _offsets(successes(ends)), failures(topics)
+        committed = _offsets(successes(commits))
+        known_ends = _offsets(successes(ends))
+        lags = failures(topics)
         for tp in set(leaders).union(committed):
-            offset, end = committed.get(tp), known_ends.get(tp)
+            offset = committed.get(tp)
+            end = known_ends.get(tp)
             lags[tp] = GroupLag(offset, end, None if offset is None or end is None else max(0, end - offset))
             if offset is not None and commits[tp].lag is not None:
                 # A share group may have finished records beyond its start offset.
@@ -104,7 +109,8 @@ class OffsetAdmin(GroupAdmin):
         :param time: a datetime, a timedelta before now, or milliseconds since 1970
         :returns: {topic: {partition: OffsetAndTimestamp, or None if there is no such record}}
         """
-        timestamp, deadline = _timestamp(time), self._deadline()
+        timestamp = _timestamp(time)
+        deadline = self._deadline()
         results = await self._select_partitions(topics, deadline)
         results.update(await self._records_at(dict.fromkeys(successes(results), timestamp), deadline))
         return by_topic(checked(results))
@@ -170,7 +176,8 @@ class OffsetAdmin(GroupAdmin):
         deadline = self._deadline()
         checked(await self._check_inactive([group], deadline))
         selected = await self._select_partitions(topics, deadline)
-        tps, results = list(successes(selected)), failures(selected)
+        tps = list(successes(selected))
+        results = failures(selected)
         if by is not None:
             results.update(await self._shifted(group, tps, by, isinstance(topics, Mapping), deadline))
         else:
@@ -205,7 +212,8 @@ class OffsetAdmin(GroupAdmin):
 
         :raises UsageError: the group has active members, whose commits would overwrite the new offsets
         """
-        wanted, deadline = partition_values("offsets", offsets), self._deadline()
+        wanted = partition_values("offsets", offsets)
+        deadline = self._deadline()
         commits = {tp: self._as_commit(offset) for tp, offset in wanted.items() if offset is not None}
         checked(await self._check_inactive([group], deadline))
         previous = with_metadata(await self._committed(group, deadline, list(wanted)))
@@ -263,7 +271,8 @@ class OffsetAdmin(GroupAdmin):
 
         :raises UsageError: active members subscribe to the topic, or the group has running GroupedConsumers
         """
-        tps, deadline = partition_list("partitions", partitions), self._deadline()
+        tps = partition_list("partitions", partitions)
+        deadline = self._deadline()
         checked(await self._check_inactive([group], deadline, only_zookeeper=True))
         results = await self._delete_offsets(group, tps, deadline)
         for tp in tps:

@@ -71,10 +71,12 @@ class Routing(OffsetLookup):
         A change that may have been applied is not retried: its result is an UncertainError.
         """
         self.check_usable()
-        began, end = clock.now(), self._deadline() if deadline is None else deadline
+        began = clock.now()
+        end = self._deadline() if deadline is None else deadline
         results: Results = dict.fromkeys(resources)
 
-        pending, attempt = list(results), 0
+        pending = list(results)
+        attempt = 0
         while pending:
             routes = await self._within(end, route(pending))
             latest = dict.fromkeys(pending, routes) if isinstance(routes, KielError) else dict(routes)

@@ -182,7 +182,8 @@ class TopicAdmin(Routing):
     async def _await_partition_counts(self, counts: Mapping[str, int], deadline: float) -> Results:
         """Describe {topic: expected partition count}. Retry briefly if a broker reports fewer, as it may be stale."""
         found: Results = {}
-        pending, end = list(counts), min(deadline, clock.now() + UNKNOWN_SECONDS)
+        pending = list(counts)
+        end = min(deadline, clock.now() + UNKNOWN_SECONDS)
         for attempt in itertools.count():
             found.update(await self._describe_topics(pending, deadline))
             pending = [name for name, topic in successes(found).items() if len(topic.partitions) < counts[name]]
@@ -246,7 +247,8 @@ class TopicAdmin(Routing):
                 validate_only=validate_only,
             )
 
-        names, deadline = texts("totals", totals), self._deadline()
+        names = texts("totals", totals)
+        deadline = self._deadline()
         results = await self._ask_each(names, self._at_controller, request, not validate_only, deadline)
         if exist_ok:
             rejected = {name: totals[name] for name in names if is_error(results[name], "INVALID_PARTITIONS")}

@@ -1,4 +1,5 @@
 """BlockingProducer: a Producer for threads and forked workers that have no event loop."""
+
 from __future__ import annotations
 
 import atexit
@@ -59,9 +60,14 @@ class BlockingProducer:
         self._is_closed = False
 
     def produce(
-        self, topic: str, message: Any, key: Any = None, partition: Optional[int] = None, timestamp: Any = None,
+        self,
+        topic: str,
+        message: Any,
+        key: Any = None,
+        partition: Optional[int] = None,
+        timestamp: Any = None,
         headers: Any = None,
-    ) -> Future[Any]:  # fmt: skip
+    ) -> Future[Any]:
         """Serialize and queue a record, and return a ``concurrent.futures.Future`` of its RecordMetadata.
 
         The arguments are those of :meth:`kiel.Producer.produce`. The call blocks while the buffer is full.
@@ -70,7 +76,8 @@ class BlockingProducer:
         :raises BufferFullError: the buffer stayed full for `delivery_timeout_ms`
         :raises ClosedError: the producer is closed
         """
-        thread, chosen = self._thread(), self._settings
+        thread = self._thread()
+        chosen = self._settings
         try:
             if key is None and chosen.key_maker is not None:
                 key = callbacks.refuse_awaitable("key_maker", chosen.key_maker(message))
@@ -83,7 +90,9 @@ class BlockingProducer:
                 headers = without_id_header(headers, chosen.serializer, False)
                 headers = without_id_header(headers, chosen.key_serializer, True)
         except Exception as error:  # the application's callbacks may raise anything; the Producer reports it
-            key, value, headers = None, error, None
+            key = None
+            value = error
+            headers = None
         size = RECORD_BYTES + _size(key) + _size(value) + sum(_size(part) for pair in headers or () for part in pair)
         return thread.submit((topic, value, _frozen(key), partition, timestamp, headers), size)
 

@@ -1,4 +1,5 @@
 """Runs one process's Producer on a private event loop, and passes records to it from other threads."""
+
 from __future__ import annotations
 
 import asyncio
@@ -97,31 +98,40 @@ class ProducerThread:
     """
 
     def __init__(self, producer: Any) -> None:
-        self.pid, self.busy, self._producer = os.getpid(), threading.RLock(), producer
+        self.pid = os.getpid()
+        self.busy = threading.RLock()
+        self._producer = producer
         self._thread = threading.Thread(target=self._run, name="kiel-producer", daemon=True)
         # The lock guards the attributes below. Unlike a Condition, it is acquired and released atomically.
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
         self._queue: Deque[_Queued] = collections.deque()
         self._pending: Dict[_RecordFuture, int] = {}  # {Future: bytes}, taken from the queue
-        self._taken_bytes = self._freed_bytes = self._lost = 0
+        self._taken_bytes = 0
+        self._freed_bytes = 0
+        self._lost = 0
         self._close_by: Optional[float] = None
-        self._must_flush = self._is_awake = self._has_ended = False
+        self._must_flush = False
+        self._is_awake = False
+        self._has_ended = False
         self._loop: Any = None
         # The thread alone uses these.
-        self._wakeup, self._warnings = futures.Bell(), TopicWarnings(log)
+        self._wakeup = futures.Bell()
+        self._warnings = TopicWarnings(log)
 
     # -- in the application's threads
 
     def submit(self, arguments: Tuple[Any, ...], size: int) -> _RecordFuture:
         """Queue a call of ``Producer.produce``, after waiting for buffer space."""
-        limit, seconds = self._producer.buffer_bytes, self._producer.delivery_timeout_ms / 1000
+        limit = self._producer.buffer_bytes
+        seconds = self._producer.delivery_timeout_ms / 1000
         # A done-callback cannot wait, because its own thread frees the space.
         patience = 0 if threading.current_thread() is self._thread else seconds
         with self._lock:
             if not self._changed.wait_for(self._is_ready, patience):
                 raise BufferFullError(limit, len(self._unfinished()))
-            future, context = _RecordFuture(), contextvars.copy_context()
+            future = _RecordFuture()
+            context = contextvars.copy_context()
             if self._loop is None and self._close_by is None:
                 self._start()
             record = _Queued(arguments, future, clock.now() + seconds, self._total_bytes() + size, context)
@@ -191,7 +201,8 @@ class ProducerThread:
         with self._lock:
             if self._thread.is_alive():
                 self._changed.wait_for(lambda: self._has_ended, timeout_ms / 1000 + OVERRUN_SECONDS)
-            lost, self._lost = self._lost + len(self._unfinished()), 0
+            lost = self._lost + len(self._unfinished())
+            self._lost = 0
         if self._has_ended:
             self._thread.join(OVERRUN_SECONDS)
         if lost:
@@ -202,7 +213,8 @@ class ProducerThread:
     def _run(self) -> None:
         with self.busy:
             asyncio.set_event_loop(self._loop)
-            executor, io_loop = _Executor(thread_name_prefix="kiel-producer"), IOLoop.current()
+            executor = _Executor(thread_name_prefix="kiel-producer")
+            io_loop = IOLoop.current()
             self._loop.set_default_executor(executor)
             io_loop.set_default_executor(executor)
             try:
@@ -272,7 +284,9 @@ class ProducerThread:
 
     async def _connect(self) -> bool:
         """Retry while records are queued, and fail each at its deadline. Return whether it is connected."""
-        producer, failures, retry_at = self._producer, 0, 0.0
+        producer = self._producer
+        failures = 0
+        retry_at = 0.0
         attempt: Any = None
         cause: Optional[BaseException] = None
         while self._queue:
@@ -282,14 +296,16 @@ class ProducerThread:
             deadline = min(self._queue[0].deadline, self._close_by or float("inf"))
             await self._wakeup.wait((deadline if attempt is not None else min(deadline, retry_at)) - clock.now())
             if attempt is not None and attempt.done():
-                cause, attempt = attempt.exception(), None
+                cause = attempt.exception()
+                attempt = None
                 if cause is None:
                     return True
                 if not isinstance(cause, NoBrokersError):
                     self._fail_queued(float("inf"), cause)
                 longest = producer.reconnect_backoff_max_ms
                 pause_ms = backoff.delay(failures, producer.reconnect_backoff_ms, longest, random.random())
-                failures, retry_at = failures + 1, clock.now() + pause_ms / 1000
+                failures = failures + 1
+                retry_at = clock.now() + pause_ms / 1000
             is_closed = self._close_by is not None and clock.now() >= self._close_by
             limit = "before close() timed out" if is_closed else "within delivery_timeout_ms"
             error = DeadlineError("could not connect %s: %s" % (limit, cause or "no broker has answered"), cause)

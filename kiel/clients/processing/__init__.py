@@ -1,4 +1,5 @@
 """Attaches the engine of ``process()`` to a group consumer."""
+
 from __future__ import annotations
 
 import asyncio
@@ -50,15 +51,20 @@ class OutputProducer(Producer):
     def __init__(self, transactional_id: Optional[str], **client_settings: Any) -> None:
         largest = constants.MAX_FRAME_BYTES
         super().__init__(
-            serializer=bytes, compression="gzip" if transactional_id is None else "lz4", max_request_bytes=largest,
-            buffer_bytes=2 * largest, transactional_id=transactional_id,
+            serializer=bytes,
+            compression="gzip" if transactional_id is None else "lz4",
+            max_request_bytes=largest,
+            buffer_bytes=2 * largest,
+            transactional_id=transactional_id,
             # Key order needs the offset of each retry, which a pipelined batch may not get after a broker restart.
-            max_in_flight_requests=1, **client_settings
-        )  # fmt: skip
+            max_in_flight_requests=1,
+            **client_settings,
+        )
 
     def disable_compression(self) -> None:
         """Leave new batches uncompressed."""
-        self.compression, self._prototype = None, BatchBuilder(compression.number(None), None)
+        self.compression = None
+        self._prototype = BatchBuilder(compression.number(None), None)
 
 
 def failure_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
@@ -105,18 +111,30 @@ class Processing(Processor):
     """One call of process(). It passes rebalances to the Runner first, then to the application's callbacks."""
 
     def __init__(
-        self, consumer: Any, group: Any, take: Callable[[int], Any], handler: Any, chosen: Options,
-        transactional_id: Optional[str], serializer: Optional[Callable[[Any], Any]],
+        self,
+        consumer: Any,
+        group: Any,
+        take: Callable[[int], Any],
+        handler: Any,
+        chosen: Options,
+        transactional_id: Optional[str],
+        serializer: Optional[Callable[[Any], Any]],
         key_serializer: Optional[Callable[[Any], Any]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._transactional_id = transactional_id
-        self._serializer, self._key_serializer = serializer or to_json, key_serializer
-        self._consumer, self._group, self._take, self._handler, self._options = consumer, group, take, handler, chosen
+        self._serializer = serializer or to_json
+        self._key_serializer = key_serializer
+        self._consumer = consumer
+        self._group = group
+        self._take = take
+        self._handler = handler
+        self._options = chosen
         self._runner: Optional[Runner] = None
         self._is_ready = False  # for rebalances; `_connect` passes on any earlier assignment
 
     def _serialize(self, output: Message) -> Message:
-        key, value = output.key, output.message
+        key = output.key
+        value = output.message
         if key is not None and self._key_serializer is not None:
             key = serialized(key, self._key_serializer, output.topic, True)
         if value is not None:
@@ -126,18 +144,30 @@ class Processing(Processor):
 
     async def run(self, client_settings: Any) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
-        consumer, assignment, options = self._consumer, self._group.assignment, self._options
-        topics, transactions = failure_topics(client_settings, self._transactional_id), None
+        consumer = self._consumer
+        assignment = self._group.assignment
+        options = self._options
+        topics = failure_topics(client_settings, self._transactional_id)
+        transactions = None
         if self._transactional_id is not None:
             transactions = TransactionalOutput(topics, self._send_offsets, self._serialize)
         retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
         dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
         self._group.subscription.exclude(options.names.is_excluded)
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
-        runner = self._runner = Runner(
-            consumer, self._group, self._take, deserializer, self._handler, options, dead_letters, retries,
-            AssignedConsumer(**client_settings), transactions,
-        )  # fmt: skip
+        runner = Runner(
+            consumer,
+            self._group,
+            self._take,
+            deserializer,
+            self._handler,
+            options,
+            dead_letters,
+            retries,
+            AssignedConsumer(**client_settings),
+            transactions,
+        )
+        self._runner = runner
         assignment.processor = self
         assignment.on_start.append(runner.feeder.started)
         assignment.on_topic_recreated.append(runner.rebalancer.topic_recreated)

@@ -1,4 +1,5 @@
 """A consumer with manually assigned partitions and offsets, used for retry topics."""
+
 from __future__ import annotations
 
 from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple
@@ -18,9 +19,12 @@ class AssignedConsumer(BaseConsumer):
 
     def __init__(self, **client_settings: Any) -> None:
         super().__init__(
-            deserializer=bytes, auto_offset_reset="earliest", prefetch_bytes=PREFETCH_BYTES,
-            isolation_level="read_committed", **client_settings
-        )  # fmt: skip
+            deserializer=bytes,
+            auto_offset_reset="earliest",
+            prefetch_bytes=PREFETCH_BYTES,
+            isolation_level="read_committed",
+            **client_settings,
+        )
         self._source = PartitionSource(self._assignment)
 
     @property

@@ -1,4 +1,5 @@
 """ShareConsumer: a member of a share group (KIP-932)."""
+
 from __future__ import annotations
 
 import asyncio
@@ -90,13 +91,15 @@ class ShareConsumer(Client):
         self.skipped: Counter[str] = collections.Counter()
         self._fetcher = ShareFetcher(self, self._tasks)
         self._holds = Holds(self, self._tasks, None)
-        self._fetcher.receiver = self._delivery = ShareDelivery(self._fetcher, self._holds)
+        self._fetcher.receiver = ShareDelivery(self._fetcher, self._holds)
+        self._delivery = self._fetcher.receiver
         self._group = ShareContext(self._fetcher, self._subscription, self._delivery.abandon)
         self._delivery.member = self._group.member
         self._processing: Any = None
         self._processing_failed: Optional[Tuple[Optional[BaseException], float]] = None
         self._events: Counter[str] = collections.Counter()  # of earlier process() calls
-        self._has_started, self._close_seconds = False, 0.0
+        self._has_started = False
+        self._close_seconds = 0.0
 
     @property
     def subscribed(self) -> List[str]:
@@ -154,7 +157,8 @@ class ShareConsumer(Client):
     @gen.coroutine
     def wind_down(self) -> Any:
         """Drain the handlers, release the remaining records, and leave the group."""
-        seconds, began = self._close_seconds, clock.now()
+        seconds = self._close_seconds
+        began = clock.now()
         if self._processing is not None:
             yield self._processing.drain(began + max(seconds / 2, seconds - PARTING_SECONDS), began + seconds)
         if self._has_started:
@@ -261,7 +265,8 @@ class ShareConsumer(Client):
         return running
 
     def _processed(self, running: asyncio.Future[None]) -> None:
-        processing, self._processing = self._processing, None
+        processing = self._processing
+        self._processing = None
         self._events.update(processing.health()["events"])
         if not running.cancelled() and running.exception() is not None:
             self._processing_failed = running.exception(), clock.now()
@@ -287,9 +292,11 @@ class ShareConsumer(Client):
         found: Dict[str, Any] = dict(super().metrics(), consumed={}, acknowledgements=dict(self._fetcher.outcomes))
         for (topic, partition), counts in self._fetcher.consumed.items():
             found["consumed"].setdefault(topic, {})[partition] = dict(counts)
-        group, is_member = self._group, self._group.member.is_assigned
+        group = self._group
+        is_member = self._group.member.is_assigned
         found["group"] = dict(name=group.name, is_member=is_member, rebalances=group.rebalances, commits={})
-        running, events = 0, self._events.copy()
+        running = 0
+        events = self._events.copy()
         if self._processing is not None:
             status = self._processing.health()
             running = status["running"]

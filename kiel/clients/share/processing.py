@@ -1,4 +1,5 @@
 """Attaches the engine of ``process()`` to a ShareConsumer."""
+
 from __future__ import annotations
 
 import inspect
@@ -36,13 +37,15 @@ class ShareProcessing:
     """One call of process()."""
 
     def __init__(self, consumer: Any, handler: Any, arguments: Dict[str, Any]) -> None:
-        self._consumer, self._options = consumer, _validate(consumer, arguments)
+        self._consumer = consumer
+        self._options = _validate(consumer, arguments)
         self._handler = options.check_handler(handler, self._options.executor)
         self._runner: Optional[ShareRunner] = None
 
     async def run(self) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
-        consumer, names = self._consumer, self._options.names
+        consumer = self._consumer
+        names = self._options.names
         topics = failure_topics(consumer._client_settings())
         dead_letters = DeadLetters(names, topics) if self._options.on_failure == options.DEAD_LETTER else None
         try:
@@ -61,9 +64,12 @@ class ShareProcessing:
 
     async def _run(self, retries: RetryTopics, dead_letters: Optional[DeadLetters]) -> None:
         consumer = self._consumer
-        fetcher, delivery, member = consumer._fetcher, consumer._delivery, consumer._group.member
+        fetcher = consumer._fetcher
+        delivery = consumer._delivery
+        member = consumer._group.member
         runner = ShareRunner(fetcher, member, consumer._holds, self._handler, self._options, dead_letters, retries)
-        self._runner = fetcher.receiver = runner
+        self._runner = runner
+        fetcher.receiver = runner
         try:
             runner.receive(delivery.suspend())
             await runner.run()

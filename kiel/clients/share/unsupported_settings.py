@@ -1,4 +1,5 @@
 """Explains the settings of consumer groups that share groups do not have."""
+
 from __future__ import annotations
 
 from typing import Iterable

@@ -1,4 +1,5 @@
 """Table: a compacted topic as a read-only dict."""
+
 from __future__ import annotations
 
 import asyncio
@@ -59,19 +60,26 @@ class Table(Mapping[K, V]):
         unknown = set(options).difference(settings.names(SingleConsumer))
         if unknown:
             settings.refuse_unknown(Table, unknown, settings.names(SingleConsumer).difference(_FIXED))
-        self.topic, self.on_change = topic, settings.function("on_change", on_change)
+        self.topic = topic
+        self.on_change = settings.function("on_change", on_change)
         self.load_timeout_ms = settings.number("load_timeout_ms", load_timeout_ms, 1)
         # With "none", the consumer reports missed or truncated records, and the table reloads.
         self.client: Any = SingleConsumer(
-            brokers, "none", deserializer=deserializer, key_deserializer=key_deserializer,
-            isolation_level=isolation_level, **options,
-        )  # fmt: skip
+            brokers,
+            "none",
+            deserializer=deserializer,
+            key_deserializer=key_deserializer,
+            isolation_level=isolation_level,
+            **options,
+        )
         # Its requests do not wait behind fetches. It reads uncommitted, because the last stable offsets would miss
         # committed records behind an open transaction.
         self._lookups: Any = SingleConsumer(brokers, **options)
         self._contents: Optional[Dict[K, V]] = None
-        self._progress, self._changed = Progress(self.client, self._lookups, topic), futures.Bell()
-        self._loads_started = self._last_load = 0
+        self._progress = Progress(self.client, self._lookups, topic)
+        self._changed = futures.Bell()
+        self._loads_started = 0
+        self._last_load = 0
         self._error: Optional[Exception] = None
         self._invalid_keys = 0
         self._key_warnings, self._callback_warnings, self._read_warnings = (TopicWarnings(log) for _ in range(3))
@@ -128,7 +136,8 @@ class Table(Mapping[K, V]):
         await self._lookups.connect()
         self.client.check_usable()
         if self._following is None or self._following.done():
-            self._error, self._following = None, asyncio.ensure_future(self._follow())
+            self._error = None
+            self._following = asyncio.ensure_future(self._follow())
         await self._wait(lambda: self._contents is not None, deadline, "load_timeout_ms")
 
     async def wait_for(self, sent: Any, timeout_ms: float = 30000) -> None:
@@ -148,7 +157,8 @@ class Table(Mapping[K, V]):
 
         :raises DeadlineError: `timeout_ms` passed
         """
-        deadline, loads = self._deadline(timeout_ms), self._loads_started
+        deadline = self._deadline(timeout_ms)
+        loads = self._loads_started
         lookup = futures.keep_quiet(self._lookups.end_offsets(self.topic))
         lookup.add_done_callback(lambda _: self._changed.ring())
         try:
@@ -207,7 +217,8 @@ class Table(Mapping[K, V]):
     # -- following the topic
 
     async def _follow(self) -> None:
-        must_load, failures = True, 0
+        must_load = True
+        failures = 0
         while not self.client.closing:
             try:
                 if must_load:
@@ -215,7 +226,8 @@ class Table(Mapping[K, V]):
                 else:
                     must_load = not await self._update(self._loaded(), self.on_change)
                 if not must_load and self._progress.sample():
-                    self._error, failures = None, 0
+                    self._error = None
+                    failures = 0
             except Exception as error:  # the application's deserializers may raise anything
                 if self.client.closing:
                     return
@@ -223,7 +235,8 @@ class Table(Mapping[K, V]):
                     text = "records of topic %s were deleted or truncated, so its Table reloads"
                     self._read_warnings.warn(self.topic, text, self.topic)
                     # Waits must not trust the old offsets during the backoff.
-                    must_load, self._loads_started = True, self._loads_started + 1
+                    must_load = True
+                    self._loads_started = self._loads_started + 1
                 elif self._contents is None:
                     self._error = error
                     return
@@ -240,13 +253,16 @@ class Table(Mapping[K, V]):
         """Read the topic into a new dict, and serve that. Return False if the topic was recreated meanwhile."""
         self._loads_started += 1
         contents: Dict[K, V] = {}
-        started_at, ends = clock.now(), await self._progress.rewind()
+        started_at = clock.now()
+        ends = await self._progress.rewind()
         while not (self._progress.is_recreated or self._progress.has_read(ends)):
             await self._update(contents, None)
         if self._progress.is_recreated:
             return False
         self._progress.mark_loaded(started_at)
-        old, self._contents, self._last_load = self._contents, contents, self._loads_started
+        old = self._contents
+        self._contents = contents
+        self._last_load = self._loads_started
         self._changed.ring()
         if old is not None and self.on_change is not None:
             async for key in _in_slices(contents):
@@ -277,7 +293,8 @@ class Table(Mapping[K, V]):
         """Store the records, and append each (key, old, new) to `changes` unless that is None."""
         is_text = self.client.key_deserializer is None
         for record in records:
-            key, value = record.key, record.value
+            key = record.key
+            value = record.value
             if key is None:
                 self._skip(record, "it has no key")
                 continue

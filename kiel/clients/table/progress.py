@@ -1,4 +1,5 @@
 """How far a Table has read its topic, and when it was last up to date."""
+
 from __future__ import annotations
 
 from typing import Any, Dict, Optional
@@ -17,16 +18,20 @@ class Progress:
     """
 
     def __init__(self, consumer: Any, lookups: Any, topic: str) -> None:
-        self._consumer, self._lookups, self._topic = consumer, lookups, topic
+        self._consumer = consumer
+        self._lookups = lookups
+        self._topic = topic
         self._topic_id: Any = None
-        self.current_at = self._sampled_at = float("-inf")
+        self.current_at = float("-inf")
+        self._sampled_at = self.current_at
         self._sampled_ends: Optional[Dict[int, int]] = None
 
     async def rewind(self) -> Dict[int, int]:
         """Seek to the beginning of the topic, and return its high watermarks."""
         # If the topic is recreated between the lookups, is_recreated says so.
         await self._consumer.determine_offsets(self._topic, self._consumer.BEGINNING)
-        self._topic_id, self._sampled_ends = self._consumer.cluster.topic_ids.get(self._topic), None
+        self._topic_id = self._consumer.cluster.topic_ids.get(self._topic)
+        self._sampled_ends = None
         ends: Dict[int, int] = await self._lookups.end_offsets(self._topic)
         if self.is_recreated or not self.is_assigned(ends):
             await self._consumer.cluster.heal()
@@ -69,12 +74,15 @@ class Progress:
     def sample(self) -> bool:
         """Between calls, advance ``current_at`` if the last sample's end offsets are applied. Return whether it did."""
         if self._sampled_ends is None and clock.now() >= self._sampled_at + SAMPLE_SECONDS:
-            self._sampled_at, lags, positions = clock.now(), self._consumer.lag(self._topic), self._note_positions()
+            self._sampled_at = clock.now()
+            lags = self._consumer.lag(self._topic)
+            positions = self._note_positions()
             if lags and None not in lags.values():
                 self._sampled_ends = {partition: positions[partition] + lag for partition, lag in lags.items()}
         if self._sampled_ends is None or not self.has_applied(self._sampled_ends):
             return False
-        self.current_at, self._sampled_ends = self._sampled_at, None
+        self.current_at = self._sampled_at
+        self._sampled_ends = None
         return True
 
 

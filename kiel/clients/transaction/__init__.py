@@ -1,4 +1,5 @@
 """The public Transaction class and its lifecycle: begin, produce, commit and abort."""
+
 import sys
 
 from tornado import gen
@@ -37,8 +38,10 @@ class Transaction(object):
 
     def __init__(self, turn, consumer, topics=None):
         # type: (TransactionSlot, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
-        self._slot, self._manager = turn, turn.manager
-        self._consumer, self._consumers = consumer, TransactionConsumers(turn.manager, consumer, topics)
+        self._slot = turn
+        self._manager = turn.manager
+        self._consumer = consumer
+        self._consumers = TransactionConsumers(turn.manager, consumer, topics)
         self._block = None  # type: Optional[Block]
         # Futures of the produce_many() calls that are still reading their iterables
         self._reading = set()  # type: Set[Any]
@@ -47,7 +50,8 @@ class Transaction(object):
         # Whether begin() was cancelled, which may leave nobody to end the transaction, or abort() preceded its end
         self._is_cancelled = False
         # The Future that commit() returned, and the error that left its outcome unknown
-        self._committing, self._outcome_error = None, None  # type: Any, Optional[KielError]
+        self._committing = None  # type: Any
+        self._outcome_error = None  # type: Optional[KielError]
 
     def begin(self):
         # type: () -> Any
@@ -61,7 +65,8 @@ class Transaction(object):
         result = Handover()  # type: Any
         result.give_back = lambda: futures.keep_quiet(self.abort())
         if self._state == "new":
-            self._is_cancelled, result.on_cancel = False, self._cancel_begin
+            self._is_cancelled = False
+            result.on_cancel = self._cancel_begin
             self._consumers.owner = Owner()
 
         def pass_on(begun):
@@ -77,7 +82,8 @@ class Transaction(object):
     def _cancel_begin(self):
         # type: () -> None
         """Cancel a pending begin(). The consumer's unacknowledged records are redelivered, as after an abort."""
-        is_first, self._is_cancelled = not self._is_cancelled, True
+        is_first = not self._is_cancelled
+        self._is_cancelled = True
         for source in self._consumers if is_first else ():
             if self._state == "waiting":
                 source.give_back()
@@ -104,7 +110,8 @@ class Transaction(object):
         if self._is_cancelled:
             self._state = "aborted"
             raise TransactionAbortedError(_BEGIN_CANCELLED)
-        self._slot.transaction, self._state = self, "beginning"
+        self._slot.transaction = self
+        self._state = "beginning"
         ended = Future()  # type: Future[Any]
         self._ended = ended
         try:
@@ -136,9 +143,14 @@ class Transaction(object):
         """
         self._check_open()
         return self._slot.scope.call_bound(
-            self._slot.producer.produce, topic, message, key=key, partition=partition, timestamp=timestamp,
+            self._slot.producer.produce,
+            topic,
+            message,
+            key=key,
+            partition=partition,
+            timestamp=timestamp,
             headers=headers,
-        )  # fmt: skip
+        )
 
     def produce_many(self, topic, messages, key=None, partition=None):
         # type: (str, Iterable[Any], Any, Optional[int]) -> Any
@@ -155,6 +167,7 @@ class Transaction(object):
     def _include(self, reading):
         # type: (Any) -> None
         """Make the commit wait until a produce_many() call has read its iterable, and fail if it cannot."""
+
         def ended(_):
             # type: (Any) -> None
             self._reading.remove(reading)
@@ -220,6 +233,7 @@ class Transaction(object):
     def _shielded(self, ending):
         # type: (Any) -> Any
         """Return a Future of `ending` for the application. If that is cancelled, a later failure is logged."""
+
         def report(_):
             # type: (Any) -> None
             if future.cancelled() and ending.exception() is not None:
@@ -233,7 +247,9 @@ class Transaction(object):
     @delegating
     def _commit(self, is_in_doubt):
         # type: (bool) -> Any
-        self._state, self._ended, self._outcome_error = "ending", Future(), None
+        self._state = "ending"
+        self._ended = Future()
+        self._outcome_error = None
         for source in self._consumers:
             source.seal()
         try:
@@ -243,7 +259,8 @@ class Transaction(object):
                 yield futures.ended(list(self._reading))
             yield self._manager.commit()
         except UncertainError as error:
-            self._state, self._outcome_error = "in doubt", error
+            self._state = "in doubt"
+            self._outcome_error = error
             if self._manager.is_closing:
                 # The outcome can no longer be resolved, so release the consumers.
                 self._leave_inputs()
@@ -252,7 +269,8 @@ class Transaction(object):
             # An earlier successful response may have been lost.
             self._outcome_error = error
             self._leave_inputs()
-            self._slot.transaction, self._state = None, "fenced"
+            self._slot.transaction = None
+            self._state = "fenced"
             raise
         except Exception as error:
             yield self._manager.abort()
@@ -292,7 +310,8 @@ class Transaction(object):
     @gen.coroutine
     def _abort(self):
         # type: () -> Any
-        self._state, self._ended = "ending", Future()
+        self._state = "ending"
+        self._ended = Future()
         try:
             # Rewind first: a cancelled caller consumes again without waiting for the coordinator.
             for source in self._consumers:
@@ -310,7 +329,8 @@ class Transaction(object):
 
     def _finish(self, is_committed):
         # type: (bool) -> None
-        self._slot.transaction, self._state = None, "committed" if is_committed else "aborted"
+        self._slot.transaction = None
+        self._state = "committed" if is_committed else "aborted"
         if self._block is not None:
             self._block.is_committed = is_committed
         for source in self._consumers:

@@ -1,4 +1,5 @@
 """The consumers that take part in a transaction: validates them and sends their offsets."""
+
 import six
 from tornado import gen
 
@@ -24,7 +25,8 @@ class TransactionConsumers(object):
         # type: (TransactionManager, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
         if consumer is not None:
             check_consumer(consumer)
-        self._manager, self._consumer = manager, consumer
+        self._manager = manager
+        self._consumer = consumer
         self._topics = None if topics is None else _checked_topics(consumer, topics)
         self.owner = None  # type: Optional[Owner]
         # Keyed by id(consumer)

@@ -1,4 +1,5 @@
 """Limits a producer to one transaction at a time, and resolves the previous one before the next begins."""
+
 from tornado import gen
 
 from kiel import escaping, futures
@@ -23,7 +24,9 @@ class TransactionSlot(object):
 
     def __init__(self, producer, manager, tasks):
         # type: (Any, TransactionManager, Any) -> None
-        self.producer, self.manager, self.tasks = producer, manager, tasks
+        self.producer = producer
+        self.manager = manager
+        self.tasks = tasks
         self.scope = TransactionScope(producer.transactional_id)
         self.transaction = None  # type: Any
 

@@ -18,6 +18,7 @@ session_timeout: a delayed heartbeat on a closed connection can receive an assig
 Silence is not loss. When session_timeout has passed since the last answered heartbeat was sent, the partitions are in
 doubt: the member keeps them but delivers nothing. They are lost only when the coordinator says so.
 """
+
 from kiel.exc import text_of
 from kiel.groups import events, verdict
 from kiel.groups.actions import Adopt, FindCoordinator, Revoke, SendGroupHeartbeat, SendLeave, Warn
@@ -76,7 +77,8 @@ class HeartbeatMembership(MembershipMachine):
 
     def _move(self, trigger):
         # type: (str) -> None
-        before, self.state = self.state, TRANSITIONS[self.state, trigger]
+        before = self.state
+        self.state = TRANSITIONS[self.state, trigger]
         if self.state != before:
             if not self.is_settled:
                 self._request = None
@@ -119,7 +121,8 @@ class HeartbeatMembership(MembershipMachine):
         elif kind is SendLeave:
             self._ask(kind, self.member_id)
         elif self._must_report or self._tries or self.state == "joining" or self.now >= self._full_heartbeat_at:
-            self._must_report, self._may_be_member = False, True
+            self._must_report = False
+            self._may_be_member = True
             self._full_heartbeat_at = self.now + self.settings.session_timeout
             self._ask(kind, self.member_id, max(0, self.generation), sorted(self._topics), self._partitions.claimed())
         else:
@@ -127,7 +130,8 @@ class HeartbeatMembership(MembershipMachine):
 
     def _heartbeat_succeeded(self, event):
         # type: (Any) -> None
-        sent, self._request = self._sent_at[SendGroupHeartbeat], None
+        sent = self._sent_at[SendGroupHeartbeat]
+        self._request = None
         is_reassigned = event.assignment is not None and event.assignment != self._partitions.target
         if is_reassigned:
             self._partitions.assign(event.assignment)
@@ -136,8 +140,11 @@ class HeartbeatMembership(MembershipMachine):
             self._must_report = self._must_report or not self.giving_up
         if is_reassigned or event.epoch != self.generation:
             self._rebalanced_at = self.now
-        self.generation, self.has_joined, self.heartbeat_answered_at = event.epoch, True, self.now
-        self._tries = self._failures = 0
+        self.generation = event.epoch
+        self.has_joined = True
+        self.heartbeat_answered_at = self.now
+        self._tries = 0
+        self._failures = 0
         self._renewed_until = sent + self.settings.session_timeout
         self._send_at = sent + min(event.interval, self._heartbeat_pause(sent))
         self._move("heartbeat succeeded")
@@ -147,12 +154,15 @@ class HeartbeatMembership(MembershipMachine):
         self._is_callback_due = True
         self._send_at = max(self.now, self._restart_at)
         if before != "releasing":
-            self._tries = self._failures = 0
+            self._tries = 0
+            self._failures = 0
             self._release_by = None
 
     def _subscription_changed(self, event):
         # type: (Any) -> None
-        self._topics, self._must_report, self._rebalanced_at = frozenset(event.topics), True, self.now
+        self._topics = frozenset(event.topics)
+        self._must_report = True
+        self._rebalanced_at = self.now
 
     # -- reconciliation
 
@@ -175,26 +185,33 @@ class HeartbeatMembership(MembershipMachine):
 
     def _revoke(self, by_id, by_name):
         # type: (Dict[bytes, FrozenSet[int]], FrozenSet[Tuple[str, int]]) -> None
-        self._revoking, self._task = by_id, self._act(Revoke, by_name, False)
+        self._revoking = by_id
+        self._task = self._act(Revoke, by_name, False)
 
     def _revoked(self, event):
         # type: (Any) -> None
         self._partitions.release(self._revoking)
         self.owned -= self._task.partitions
         self.giving_up -= self._task.partitions
-        self._task, self._must_report, self._is_callback_due = None, True, True
+        self._task = None
+        self._must_report = True
+        self._is_callback_due = True
 
     def _drop(self):
         # type: () -> None
         super(HeartbeatMembership, self)._drop()
-        self._partitions, self.giving_up = Reconciliation(), frozenset()
+        self._partitions = Reconciliation()
+        self.giving_up = frozenset()
 
     # -- errors
 
     def _failed(self, event):
         # type: (Any) -> None
-        request, self._request, error = self._request, None, event.error
-        trigger, name = verdict.word(error), getattr(error, "name", None)
+        request = self._request
+        self._request = None
+        error = event.error
+        trigger = verdict.word(error)
+        name = getattr(error, "name", None)
         self._note_failure(request, error)
         if self.state == "releasing" or (self.state == "leaving" and trigger != "retry"):
             self._move("leave completed")
@@ -241,7 +258,8 @@ class HeartbeatMembership(MembershipMachine):
         if reaction == errors.REJOIN_AS_NEW:
             self._end_membership("lost", event.error)
         elif reaction == errors.FIND_COORDINATOR:
-            self.coordinator, self._send_at = None, self.now
+            self.coordinator = None
+            self._send_at = self.now
         elif verdict.is_stale_epoch(event.error):
             self._send_at = self.now
 

@@ -15,7 +15,10 @@ class Reconciliation(object):
 
     def __init__(self):
         # type: () -> None
-        self.target, self.owned, self.surplus, self.missing = {}, {}, {}, {}  # type: ById, ById, ById, ById
+        self.target = {}  # type: ById
+        self.owned = {}  # type: ById
+        self.surplus = {}  # type: ById
+        self.missing = {}  # type: ById
         self._names = {}  # type: Dict[bytes, str]  # of owned topics, which metadata may no longer list
 
     def assign(self, target):
@@ -55,7 +58,8 @@ class Reconciliation(object):
 
     def _compare(self):
         # type: () -> None
-        self.surplus, self.missing = _difference(self.owned, self.target), _difference(self.target, self.owned)
+        self.surplus = _difference(self.owned, self.target)
+        self.missing = _difference(self.target, self.owned)
 
 
 def _union(first, second):

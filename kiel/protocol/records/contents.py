@@ -1,4 +1,5 @@
 """Per-record work on keys, values and headers, in pure Python. ``contents.pxi`` has the same functions, compiled."""
+
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Callable, Iterable, List, Tuple  # noqa: F401
 
@@ -10,7 +11,8 @@ def convert(function, values, is_obstacle, clock, slice_end):
     Returns (results, obstacle or None). An obstacle is an exception that `function` raised, or a result for which
     `is_obstacle` is true. That test may depend only on the result's type.
     """
-    results, checked = [], dict  # type: List[Any], type
+    results = []  # type: List[Any]
+    checked = dict  # type: type
     try:
         for value in values:
             if value is not None:

@@ -1,4 +1,5 @@
 """Converts an application's keys, values and headers to the types that builders accept."""
+
 import six
 
 if False:  # type checking only: Python 2.7 has no typing module

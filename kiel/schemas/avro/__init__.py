@@ -1,4 +1,5 @@
 """Avro values. fastavro encodes and decodes them; this package adds the checks that it omits."""
+
 from __future__ import annotations
 
 import json
@@ -32,26 +33,50 @@ class Avro(RegistryFormat[T]):
 
     @overload
     def __init__(
-        self: Avro[Any], registry: Registry, schema: Any = None, model: None = None, register: Register = True,
-        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
-    ) -> None: ...  # fmt: skip
+        self: Avro[Any],
+        registry: Registry,
+        schema: Any = None,
+        model: None = None,
+        register: Register = True,
+        subject: Strategy = "topic",
+        references: References = None,
+        legacy_bytes: bool = False,
+    ) -> None: ...
 
     @overload
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Optional[Type[T]] = None, register: Register = True,
-        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
-    ) -> None: ...  # fmt: skip
+        self,
+        registry: Registry,
+        schema: Any = None,
+        model: Optional[Type[T]] = None,
+        register: Register = True,
+        subject: Strategy = "topic",
+        references: References = None,
+        legacy_bytes: bool = False,
+    ) -> None: ...
 
     @overload
     def __init__(
-        self: Avro[Any], registry: Registry, schema: Any = None, model: Any = None, register: Register = True,
-        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
-    ) -> None: ...  # fmt: skip
+        self: Avro[Any],
+        registry: Registry,
+        schema: Any = None,
+        model: Any = None,
+        register: Register = True,
+        subject: Strategy = "topic",
+        references: References = None,
+        legacy_bytes: bool = False,
+    ) -> None: ...
 
     def __init__(
-        self, registry: Registry, schema: Any = None, model: Any = None, register: Register = True,
-        subject: Strategy = "topic", references: References = None, legacy_bytes: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        registry: Registry,
+        schema: Any = None,
+        model: Any = None,
+        register: Register = True,
+        subject: Strategy = "topic",
+        references: References = None,
+        legacy_bytes: bool = False,
+    ) -> None:
         codec()
         self._model = None if model is None else Model(model)
         self._legacy_bytes = settings.flag("legacy_bytes", legacy_bytes)

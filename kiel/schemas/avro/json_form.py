@@ -1,4 +1,5 @@
 """Avro values as JSON. Times are ISO 8601, decimals are strings, bytes are Base64, and unions have no wrapper."""
+
 from __future__ import annotations
 
 import base64
@@ -25,9 +26,15 @@ _NUMBERS = "int", "long", "float", "double"
 _INTEGER = re.compile(r"[-+]?\d+", re.ASCII)
 _REAL = re.compile(r"[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?", re.ASCII | re.IGNORECASE)
 _CONSTANTS = {
-    "": None, "true": True, "false": False, "nan": math.nan, "inf": math.inf, "infinity": math.inf, "-inf": -math.inf,
+    "": None,
+    "true": True,
+    "false": False,
+    "nan": math.nan,
+    "inf": math.inf,
+    "infinity": math.inf,
+    "-inf": -math.inf,
     "-infinity": -math.inf,
-}  # fmt: skip
+}
 
 
 class JsonChecks(ValueChecks):

@@ -1,4 +1,5 @@
 """Converts Avro's logical types. fastavro would round decimals, and fail for values that Python cannot hold."""
+
 from __future__ import annotations
 
 import contextlib
@@ -74,7 +75,8 @@ def _time(name: str, microseconds: int) -> LogicalType:
     return LogicalType(name, datetime.time, read, write)
 
 
-_EPOCH_DAY, _LAST_DAY = _EPOCH.toordinal(), datetime.date.max.toordinal()
+_EPOCH_DAY = _EPOCH.toordinal()
+_LAST_DAY = datetime.date.max.toordinal()
 
 
 def _read_date(days: int) -> Any:
@@ -147,7 +149,8 @@ _TYPES: Dict[Tuple[Any, str], LogicalType] = {
 
 def of(kind: str, definition: Dict[str, Any]) -> Optional[LogicalType]:
     """Return a type's logical type. An unknown or invalid one is ignored, as the Avro specification requires."""
-    name, size = definition.get("logicalType"), definition["size"] if kind == "fixed" else None
+    name = definition.get("logicalType")
+    size = definition["size"] if kind == "fixed" else None
     if name == "decimal" and kind in ("bytes", "fixed"):
         return _decimal(definition.get("precision"), definition.get("scale", 0), size)
     return _TYPES.get((kind if size is None else size, name)) if isinstance(name, str) else None

@@ -1,4 +1,5 @@
 """Decodes Avro payloads with schema resolution, and finds the field at which an invalid one fails."""
+
 from __future__ import annotations
 
 import io
@@ -20,15 +21,21 @@ _WIDTHS = {"null": 0, "boolean": 1, "float": 4, "double": 8}
 
 
 def compile_reader(
-    writer: AvroSchema, reader: Optional[AvroSchema] = None, model: Optional[Model] = None, legacy_bytes: bool = False,
+    writer: AvroSchema,
+    reader: Optional[AvroSchema] = None,
+    model: Optional[Model] = None,
+    legacy_bytes: bool = False,
     names_branches: bool = False,
-) -> Read:  # fmt: skip
-    target, hint = reader or writer, Hint() if model is None else model.hint
+) -> Read:
+    target = reader or writer
+    hint = Hint() if model is None else model.hint
     # Without a reader schema, only its name says which of several event types a record is.
     by_name = reader is None and len(hint.classes) > 1
     schema, convert = Resolver(target, model, names_branches).plan(writer.root, target.root, hint, by_name)
-    wrap, lacks_length = writer.root.kind != "record", has_no_length(writer.root, legacy_bytes)
-    parsed, decode = parse_wrapped(schema) if wrap else codec().parse_schema(schema), codec().schemaless_reader
+    wrap = writer.root.kind != "record"
+    lacks_length = has_no_length(writer.root, legacy_bytes)
+    parsed = parse_wrapped(schema) if wrap else codec().parse_schema(schema)
+    decode = codec().schemaless_reader
     arrays = [each for each in writer.types if each.kind == "array"]
     must_scan = writer.is_recursive or any(_is_empty(each.children[0]) for each in arrays)
 
@@ -66,7 +73,9 @@ class PayloadScanner:
 
     def __init__(self, data: bytes, checks_text: bool = False) -> None:
         self._checks_text = checks_text
-        self._data, self._position, self._items_left = data, 0, len(data) + MAX_EMPTY_ITEMS
+        self._data = data
+        self._position = 0
+        self._items_left = len(data) + MAX_EMPTY_ITEMS
 
     def scan(self, node: AvroType, depth: int = 0) -> None:
         """Skip a value that was written as `node`."""

@@ -3,6 +3,7 @@
 fastavro's own resolution takes the first union branch that a value can be promoted to, and ignores the reader's logical
 types. A type that needs no conversion has no function, so it costs nothing.
 """
+
 from __future__ import annotations
 
 import contextlib
@@ -24,9 +25,12 @@ from kiel.schemas.model_classes import Hint, annotations_of, field_hint
 Convert = Callable[[Any], Any]
 
 _PROMOTIONS = {
-    "int": ("long", "float", "double"), "long": ("float", "double"), "float": ("double",), "string": ("bytes",),
+    "int": ("long", "float", "double"),
+    "long": ("float", "double"),
+    "float": ("double",),
+    "string": ("bytes",),
     "bytes": ("string",),
-}  # fmt: skip
+}
 _UNDERLYING = {"int": int, "long": int, "bytes": bytes, "fixed": bytes, "string": str}
 _SYMBOL = re.compile(r"[A-Za-z_][A-Za-z\d_]*", re.ASCII)
 
@@ -53,7 +57,9 @@ class Resolver:
     """
 
     def __init__(self, reader: AvroSchema, model: Optional[Model], names_branches: bool) -> None:
-        self._reader, self._model, self._names_branches = reader, model, names_branches
+        self._reader = reader
+        self._model = model
+        self._names_branches = names_branches
         self._ambiguous = set() if names_branches else reader.ambiguous_records()
         self._records: Dict[Any, Plan] = {}
         self._names = (f"t{number}" for number in itertools.count())
@@ -144,7 +150,8 @@ class Resolver:
         return read
 
     def _enum(self, written: AvroType, wanted: AvroType) -> Plan:
-        symbols, known = written.definition["symbols"], set(wanted.definition["symbols"])
+        symbols = written.definition["symbols"]
+        known = set(wanted.definition["symbols"])
         if known.issuperset(symbols) and all(map(_SYMBOL.fullmatch, symbols)):
             return Plan({"type": "enum", "name": next(self._names), "symbols": symbols})
         default = wanted.definition.get("default")
@@ -160,7 +167,8 @@ class Resolver:
 
     def _union(self, written: AvroType, wanted: Optional[AvroType], hint: Hint) -> Plan:
         plans = [self.plan(each, wanted, hint) for each in written.children]
-        schemas, not_null = [each.schema for each in plans], [each for each in plans if each != Plan("null")]
+        schemas = [each.schema for each in plans]
+        not_null = [each for each in plans if each != Plan("null")]
         if not any(each.convert for each in plans):
             return Plan(schemas)
         if len(not_null) == 1 and not_null[0].schema != "null":
@@ -203,7 +211,8 @@ class Resolver:
         # A field may refer to its own record.
         label = next(self._names)
         self._records[key] = Plan(label, convert if wanted else None)
-        fields, missing = [], {field["name"]: (field, child) for field, child in wanted.fields()} if wanted else {}
+        fields = []
+        missing = {field["name"]: (field, child) for field, child in wanted.fields()} if wanted else {}
         renamed = _field_names(written, wanted)
         for field, child in written.fields():
             # No Avro name contains a space.
@@ -216,7 +225,8 @@ class Resolver:
             elif step is not None:
                 steps.append((name, step))
         defaults += [(name, self._default(*each, field_hint(kind, name))) for name, each in missing.items()]
-        plan = self._records[key] = Plan(label, convert if wanted and (steps or dropped or defaults) else None)
+        plan = Plan(label, convert if wanted and (steps or dropped or defaults) else None)
+        self._records[key] = plan
         return plan._replace(schema={"type": "record", "name": label, "fields": fields})
 
     def _default(self, field: Dict[str, Any], node: AvroType, hint: Hint) -> Callable[[], Any]:
@@ -228,7 +238,8 @@ class Resolver:
         except ValueError as error:
             raise FieldError(f"the reader schema's default is invalid: {error}", field["name"]) from None
         schema, convert = Resolver(self._reader, self._model, self._names_branches).plan(node, node, hint)
-        parsed, decode = parse_wrapped(schema), codec().schemaless_reader
+        parsed = parse_wrapped(schema)
+        decode = codec().schemaless_reader
 
         def read() -> Any:
             value = decode(io.BytesIO(data), parsed)["value"]

@@ -1,4 +1,5 @@
 """An Avro schema with its references, as a graph of types."""
+
 from __future__ import annotations
 
 from typing import Any, Dict, Iterator, List, Optional, Set
@@ -44,8 +45,11 @@ class AvroType:
     """
 
     def __init__(self, kind: str, definition: Dict[str, Any], name: Optional[str] = None) -> None:
-        self.kind, self.definition, self.name = kind, definition, name or kind
-        self.label, self.logical = kind, logical_types.of(kind, definition)
+        self.kind = kind
+        self.definition = definition
+        self.name = name or kind
+        self.label = kind
+        self.logical = logical_types.of(kind, definition)
         self.children: List[AvroType] = []
 
     def fields(self) -> Iterator[Any]:
@@ -101,7 +105,8 @@ class AvroSchema:
         self.is_recursive |= name in self._open
         if name not in self._named:
             definition = self._definitions[name]
-            named = self._named[name] = AvroType(definition["type"].replace("error", "record"), definition, name)
+            named = AvroType(definition["type"].replace("error", "record"), definition, name)
+            self._named[name] = named
             named.label = f"t{len(self._named)}"
             self._open.add(name)
             fields = definition["fields"] if named.kind == "record" else ()

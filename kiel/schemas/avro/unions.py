@@ -1,4 +1,5 @@
 """Chooses the union branch for a value that is written."""
+
 from __future__ import annotations
 
 import decimal

@@ -1,4 +1,5 @@
 """Validates values and prepares them for fastavro, which would coerce wrong types and guess union branches."""
+
 from __future__ import annotations
 
 import datetime
@@ -42,9 +43,11 @@ def payload_writer(root: AvroType, checks: ValueChecks, legacy_bytes: bool) -> W
 
 
 def type_writer(root: AvroType, checks: ValueChecks) -> Write:
-    wrap, layout = root.kind != "record", _layout(root, set())
+    wrap = root.kind != "record"
+    layout = _layout(root, set())
     parsed = parse_wrapped(layout) if wrap else codec().parse_schema(layout)
-    encode, check = codec().schemaless_writer, checks.field(root)
+    encode = codec().schemaless_writer
+    check = checks.field(root)
 
     def write(value: Any) -> bytes:
         value = check(value)
@@ -90,7 +93,8 @@ class ValueChecks:
     """
 
     def __init__(self, model: Optional[Model]) -> None:
-        self._model, self._classes = model, Hint(*(model.classes if model else ()))
+        self._model = model
+        self._classes = Hint(*(model.classes if model else ()))
         self._records: Dict[AvroType, Check] = {}
 
     def field(self, node: AvroType) -> Check:
@@ -106,11 +110,21 @@ class ValueChecks:
 
     def of(self, node: AvroType) -> Check:
         builders = {
-            "null": self._exact, "boolean": self._exact, "int": self._integer, "long": self._integer,
-            "float": self._real, "double": self._real, "bytes": self._binary, "fixed": self._binary,
-            "string": self._string, "enum": self._enum, "array": self._array, "map": self._map,
-            "record": self._record, "union": self._union,
-        }  # fmt: skip
+            "null": self._exact,
+            "boolean": self._exact,
+            "int": self._integer,
+            "long": self._integer,
+            "float": self._real,
+            "double": self._real,
+            "bytes": self._binary,
+            "fixed": self._binary,
+            "string": self._string,
+            "enum": self._enum,
+            "array": self._array,
+            "map": self._map,
+            "record": self._record,
+            "union": self._union,
+        }
         return self._records.get(node) or builders[node.kind](node)
 
     def _exact(self, node: AvroType) -> Check:
@@ -122,8 +136,10 @@ class ValueChecks:
         return check
 
     def _integer(self, node: AvroType) -> Check:
-        high, logical = 2 ** (31 if node.kind == "int" else 63), node.logical
-        low, wants_timestamp = -high, bool(logical and logical.python is datetime.datetime)
+        high = 2 ** (31 if node.kind == "int" else 63)
+        logical = node.logical
+        low = -high
+        wants_timestamp = bool(logical and logical.python is datetime.datetime)
 
         def check(value: Any) -> Any:
             if type(value) is not int:
@@ -152,7 +168,8 @@ class ValueChecks:
         return check
 
     def _binary(self, node: AvroType) -> Check:
-        logical, size = node.logical, node.definition["size"] if node.kind == "fixed" else None
+        logical = node.logical
+        size = node.definition["size"] if node.kind == "fixed" else None
 
         def check(value: Any) -> Any:
             value = self._parse(node, value)
@@ -210,7 +227,8 @@ class ValueChecks:
         return check
 
     def _map(self, node: AvroType) -> Check:
-        check_key, check_item = self._string(AvroType("string", {})), self.of(node.children[0])
+        check_key = self._string(AvroType("string", {}))
+        check_item = self.of(node.children[0])
 
         def check(value: Any) -> Dict[str, Any]:
             if not isinstance(value, Mapping):

@@ -4,6 +4,7 @@ A handler takes the BrokerNode, the Call and an InjectedError. It returns a resp
 response, or ``produce.CLOSE_CONNECTION``. Each module's ``APIS`` lists (request class, highest version, handler). The
 version is explicit so that extending kiel's codec does not advertise behaviour that the handler lacks.
 """
+
 from kiel.testing.apis import (
     classic_groups,
     configs,
@@ -23,8 +24,18 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, List  # noqa: F401
 
 _FAMILIES = (
-    classic_groups, configs, consumer_groups, fetch, groups, metadata, offsets, produce, share_fetch, share_groups,
-    topics, transactions,
+    classic_groups,
+    configs,
+    consumer_groups,
+    fetch,
+    groups,
+    metadata,
+    offsets,
+    produce,
+    share_fetch,
+    share_groups,
+    topics,
+    transactions,
 )
 _APIS = [api for family in _FAMILIES for api in family.APIS]  # type: List[Any]
 

@@ -1,4 +1,5 @@
 """The classic group protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups."""
+
 from tornado.concurrent import Future
 
 from kiel import futures
@@ -35,7 +36,8 @@ def _request_error(broker, request, error, wrong_type=codes.UNKNOWN_MEMBER_ID):
 
 def handle_join_group(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    cluster, request = broker.cluster, call.body
+    cluster = broker.cluster
+    request = call.body
     if request.group_id in cluster.groups and not error.code:
         cluster.convert_empty_group(request.group_id, cluster.group_class(cluster.timers, cluster.rebalance_delay_ms))
     code = _request_error(broker, request, error, codes.INCONSISTENT_GROUP_PROTOCOL)
@@ -44,7 +46,7 @@ def handle_join_group(broker, call, error):
         respond(error_code=code or codes.INVALID_SESSION_TIMEOUT)
     else:
         group = broker.cluster.group(request.group_id, create=not request.member_id)
-        group.join(request, call.version, call.client_id or u"", respond)
+        group.join(request, call.version, call.client_id or "", respond)
     return future
 
 
@@ -68,7 +70,8 @@ def handle_heartbeat(broker, call, error):
 
 def handle_leave_group(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    request, code = call.body, _request_error(broker, call.body, error, wrong_type=0)
+    request = call.body
+    code = _request_error(broker, call.body, error, wrong_type=0)
     group = broker.cluster.group(request.group_id, create=False)
     if call.version < 3:
         return leave_group.LeaveGroupResponse(error_code=code or group.leave(request.member_id, None))
@@ -94,25 +97,29 @@ def handle_describe_groups(broker, call, error):
 
 def _describe(broker, name, version, injected):
     # type: (BrokerNode, str, int, int) -> Any
-    group, code = broker.cluster.groups.get(name), group_error(broker, name, injected)
+    group = broker.cluster.groups.get(name)
+    code = group_error(broker, name, injected)
     if code or not isinstance(group, ClassicGroup):
         code = code or (codes.GROUP_ID_NOT_FOUND if version >= 6 else 0)
-        return describe_groups.DescribedGroup(error_code=code, group_id=name, group_state=u"Dead")
+        return describe_groups.DescribedGroup(error_code=code, group_id=name, group_state="Dead")
     is_stable = group.state == STABLE
     members = [
         describe_groups.DescribedGroupMember(
             member_id=member_id,
             group_instance_id=member.instance_id,
             client_id=member.client_id,
-            client_host=u"/" + broker.host,  # Every client is on the loopback interface.
+            client_host="/" + broker.host,  # Every client is on the loopback interface.
             member_metadata=member.protocols[group.protocol] if is_stable else b"",
             member_assignment=group.assignments.get(member_id, b"") if is_stable else b"",
         )
         for member_id, member in group.members.items()
     ]
     return describe_groups.DescribedGroup(
-        group_id=name, group_state=group.state_name, protocol_type=group.protocol_type,
-        protocol_data=group.protocol if is_stable else u"", members=members,
+        group_id=name,
+        group_state=group.state_name,
+        protocol_type=group.protocol_type,
+        protocol_data=group.protocol if is_stable else "",
+        members=members,
     )
 
 

@@ -1,4 +1,5 @@
 """DescribeConfigs and IncrementalAlterConfigs. Topic and group configs can change; a few broker configs can be read."""
+
 from kiel.protocol import describe_configs, incremental_alter_configs
 from kiel.testing.state import configs
 from kiel.testing.state.cluster import DEFAULT_PARTITIONS
@@ -12,8 +13,13 @@ if False:  # Python 2.7 has no typing module.
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
-TOPIC, BROKER, GROUP = 2, 4, 32  # resource types
-TOPIC_SOURCE, DEFAULT_SOURCE, GROUP_SOURCE = 1, 5, 8
+# resource types
+TOPIC = 2
+BROKER = 4
+GROUP = 32
+TOPIC_SOURCE = 1
+DEFAULT_SOURCE = 5
+GROUP_SOURCE = 8
 SET, DELETE, APPEND, SUBTRACT = range(4)
 
 
@@ -55,14 +61,11 @@ def _overrides(cluster, resource):
 
 def _for_each_resource(broker, call, error, operation, result_class):
     # type: (BrokerNode, Call, InjectedError, Any, Any) -> List[Any]
-    return [
-        result_class(
-            resource_type=each.resource_type,
-            resource_name=each.resource_name,
-            **attempt(error.code_for(each.resource_name), operation, broker.cluster, call, each)
-        )
-        for each in call.body.resources
-    ]
+    results = []
+    for each in call.body.resources:
+        fields = attempt(error.code_for(each.resource_name), operation, broker.cluster, call, each)
+        results.append(result_class(resource_type=each.resource_type, resource_name=each.resource_name, **fields))
+    return results
 
 
 def handle_describe_configs(broker, call, error):
@@ -99,13 +102,15 @@ def _alter(cluster, call, resource):
     # type: (ClusterState, Call, Any) -> None
     overrides = _overrides(cluster, resource)
     for change in resource.configs:
-        name, operation = change.name, change.config_operation
+        name = change.name
+        operation = change.config_operation
         if operation == SET:
             overrides[name] = change.value
         elif operation == DELETE:
             overrides.pop(name, None)
         elif operation in (APPEND, SUBTRACT) and name in configs.LISTS:
-            old, given = configs.items(cluster.config(resource.resource_name, name)), configs.items(change.value or "")
+            old = configs.items(cluster.config(resource.resource_name, name))
+            given = configs.items(change.value or "")
             if operation == APPEND:
                 overrides[name] = ",".join(old + [item for item in given if item not in old])
             else:

@@ -1,4 +1,5 @@
 """The consumer group protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe."""
+
 import itertools
 import re
 import uuid
@@ -28,13 +29,14 @@ def handle_consumer_group_heartbeat(broker, call, error):
 
 def _heartbeat(cluster, call):
     # type: (ClusterState, Call) -> Dict[str, Any]
-    request, name = call.body, call.body.group_id
+    request = call.body
+    name = call.body.group_id
     if call.version == 0 and request.member_epoch == JOIN:
         request.member_id = request.member_id or uuid.uuid4().hex
     _validate(request)
     if request.member_epoch == JOIN:
         cluster.convert_empty_group(name, ConsumerProtocolGroup(cluster, name))
-    fields = _group(cluster, name).heartbeat(request, call.client_id or u"")
+    fields = _group(cluster, name).heartbeat(request, call.client_id or "")
     if fields.get("assignment") is not None:
         topics = [heartbeat.HeartbeatTopicPartitions(**each) for each in _by_topic(fields["assignment"])]
         fields["assignment"] = heartbeat.HeartbeatAssignment(topic_partitions=topics)
@@ -53,7 +55,7 @@ def _validate(request):
     if request.server_assignor is not None and request.server_assignor not in ASSIGNORS:
         raise ApiError(codes.UNSUPPORTED_ASSIGNOR, "The assignors are %s." % " and ".join(sorted(ASSIGNORS)))
     try:
-        re.compile(anchored(request.subscribed_topic_regex or u""))
+        re.compile(anchored(request.subscribed_topic_regex or ""))
     except re.error as error:
         raise ApiError(codes.INVALID_REGULAR_EXPRESSION, str(error))
 
@@ -88,7 +90,8 @@ def handle_consumer_group_describe(broker, call, error):
 
 def _describe(broker, name):
     # type: (BrokerNode, str) -> Dict[str, Any]
-    group, names = _group(broker.cluster, name), broker.cluster.names_by_id()
+    group = _group(broker.cluster, name)
+    names = broker.cluster.names_by_id()
 
     def assignment(partitions):
         # type: (Iterable[Tuple[bytes, int]]) -> Any
@@ -99,16 +102,26 @@ def _describe(broker, name):
 
     members = [
         describe.Member(
-            member_id=member_id, instance_id=member.instance_id, rack_id=member.rack_id, member_epoch=member.epoch,
-            client_id=member.client_id, client_host=u"/" + broker.host, member_type=CONSUMER_MEMBER_TYPE,
-            subscribed_topic_names=member.subscribed_topic_names, subscribed_topic_regex=member.subscribed_topic_regex,
-            assignment=assignment(member.assigned), target_assignment=assignment(member.target),
+            member_id=member_id,
+            instance_id=member.instance_id,
+            rack_id=member.rack_id,
+            member_epoch=member.epoch,
+            client_id=member.client_id,
+            client_host="/" + broker.host,
+            member_type=CONSUMER_MEMBER_TYPE,
+            subscribed_topic_names=member.subscribed_topic_names,
+            subscribed_topic_regex=member.subscribed_topic_regex,
+            assignment=assignment(member.assigned),
+            target_assignment=assignment(member.target),
         )
         for member_id, member in group.members.items()
     ]
     return dict(
-        group_state=group.state_name, group_epoch=group.epoch, assignment_epoch=group.epoch,
-        assignor_name=group.assignor, members=members,
+        group_state=group.state_name,
+        group_epoch=group.epoch,
+        assignment_epoch=group.epoch,
+        assignor_name=group.assignor,
+        members=members,
     )
 
 

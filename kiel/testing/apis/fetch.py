@@ -1,4 +1,5 @@
 """Reading logs: Fetch, ListOffsets and OffsetForLeaderEpoch."""
+
 import datetime
 import itertools
 
@@ -18,7 +19,8 @@ if False:  # Python 2.7 has no typing module.
 # Kafka's fetch.max.bytes
 MAX_FETCH_BYTES = 55 * 1024 * 1024
 # Special timestamps in ListOffsets
-MAX_TIMESTAMP, EARLIEST_LOCAL = -3, -4
+MAX_TIMESTAMP = -3
+EARLIEST_LOCAL = -4
 
 
 @gen.coroutine
@@ -51,18 +53,24 @@ def handle_fetch(broker, call, error):
 def _read(broker, call, error, session):
     # type: (BrokerNode, Call, InjectedError, Any) -> Iterator[Tuple[Any, Any]]
     """Yield (session key, PartitionData) for the partitions that have something new to report."""
-    cluster, request = broker.cluster, call.body
-    names, has_followers = cluster.names_by_id(), bool(cluster.read_replicas)
+    cluster = broker.cluster
+    request = call.body
+    names = cluster.names_by_id()
+    has_followers = bool(cluster.read_replicas)
     replica = cluster.read_replicas.get(request.rack_id, broker.node_id)
-    max_bytes, size = min(request.max_bytes, MAX_FETCH_BYTES), 0
+    max_bytes = min(request.max_bytes, MAX_FETCH_BYTES)
+    size = 0
     for key, wanted in session.partitions.items():
-        topic, partition, offset = key[0] or names.get(key[1], u""), wanted.partition, wanted.fetch_offset
+        topic = key[0] or names.get(key[1], "")
+        partition = wanted.partition
+        offset = wanted.fetch_offset
         code = error.code_for(topic, partition) if topic else codes.UNKNOWN_TOPIC_ID
         code = code or broker.partition_error(topic, partition, wanted.current_leader_epoch, has_followers)
         if code:
             yield key, fetch.PartitionData(partition_index=partition, error_code=code, high_watermark=-1, records=b"")
             continue
-        log, fields = cluster.log(topic, partition), {}  # type: Any, Dict[str, Any]
+        log = cluster.log(topic, partition)  # type: Any
+        fields = {}  # type: Dict[str, Any]
         if not log.start <= offset <= log.end:
             fields["error_code"] = codes.OFFSET_OUT_OF_RANGE
         elif replica != broker.node_id == cluster.topics[topic][partition]:
@@ -71,10 +79,8 @@ def _read(broker, call, error, session):
             fields = _read_log(log, call, offset, max(0, min(max_bytes - size, wanted.partition_max_bytes)), not size)
         if fields or session.reported.get(key) != (log.end, log.last_stable_offset, log.start):
             size += len(fields.setdefault("records", b""))
-            yield key, fetch.PartitionData(
-                partition_index=partition, high_watermark=log.end, last_stable_offset=log.last_stable_offset,
-                log_start_offset=log.start, **fields
-            )
+            fields.update(high_watermark=log.end, last_stable_offset=log.last_stable_offset, log_start_offset=log.start)
+            yield key, fetch.PartitionData(partition_index=partition, **fields)
 
 
 def _read_log(log, call, offset, max_bytes, at_least_one):
@@ -116,7 +122,8 @@ def _find_offset(log, call, target):
         timestamp, offset = log.find_timestamp(target if target >= 0 else log.max_timestamp(), end)
     else:
         ends = {list_offsets.LATEST: end, list_offsets.EARLIEST: log.start, EARLIEST_LOCAL: log.start}
-        timestamp, offset = -1, ends.get(target, -1)
+        timestamp = -1
+        offset = ends.get(target, -1)
     if call.version == 0:
         return dict(old_style_offsets=[offset])
     epoch = log.epoch_at(offset) if call.version >= 4 and offset >= 0 else -1

@@ -1,4 +1,5 @@
 """Requests for groups of any protocol: ListGroups and DeleteGroups."""
+
 from kiel.protocol import delete_groups, list_groups
 from kiel.protocol.coordinator import GROUP
 from kiel.testing.state.errors import codes
@@ -11,7 +12,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
 
-def group_error(broker, group_id, injected, member_id=u""):
+def group_error(broker, group_id, injected, member_id=""):
     # type: (BrokerNode, str, int, str) -> int
     """Return the injected error code, NOT_COORDINATOR or 0."""
     if injected == codes.UNKNOWN_MEMBER_ID:
@@ -41,7 +42,8 @@ def _matches(value, accepted):
 
 def handle_delete_groups(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    groups, results = broker.cluster.groups, []
+    groups = broker.cluster.groups
+    results = []
     for name in call.body.groups_names:
         code = group_error(broker, name, error.code_for(name)) or (0 if name in groups else codes.GROUP_ID_NOT_FOUND)
         code = code or (codes.NON_EMPTY_GROUP if groups[name].members else 0)

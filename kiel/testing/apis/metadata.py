@@ -1,4 +1,5 @@
 """Discovery: ApiVersions, Metadata and FindCoordinator."""
+
 from kiel.protocol import api_versions, coordinator, metadata
 from kiel.testing.state.errors import attempt, codes
 
@@ -34,11 +35,14 @@ def handle_api_versions(broker, call, error):
 
 def handle_metadata(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    cluster, request = broker.cluster, call.body
+    cluster = broker.cluster
+    request = call.body
     wanted = request.topics
     if wanted is None or (call.version == 0 and not wanted):
         wanted = [metadata.MetadataRequestTopic(name=name) for name in sorted(cluster.topics)]
-    brokers, names, topics = cluster.live_brokers(), cluster.names_by_id(), []
+    brokers = cluster.live_brokers()
+    names = cluster.names_by_id()
+    topics = []
     live = {each.node_id for each in brokers}
     for topic in wanted:
         name = topic.name or names.get(topic.topic_id, topic.name)
@@ -66,7 +70,8 @@ def _endpoint(broker):
 
 def _partition(cluster, topic, partition, live):
     # type: (ClusterState, str, int, Set[int]) -> Any
-    leader, replicas = cluster.topics[topic][partition], cluster.replicas(topic, partition)
+    leader = cluster.topics[topic][partition]
+    replicas = cluster.replicas(topic, partition)
     return metadata.MetadataResponsePartition(
         error_code=codes.LEADER_NOT_AVAILABLE if leader is None else 0,
         partition_index=partition,
@@ -80,7 +85,8 @@ def _partition(cluster, topic, partition, live):
 
 def handle_find_coordinator(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    cluster, request = broker.cluster, call.body
+    cluster = broker.cluster
+    request = call.body
 
     def find(key):
         # type: (str) -> Dict[str, Any]

@@ -1,4 +1,5 @@
 """Committed offsets: OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete."""
+
 import itertools
 
 from kiel.protocol import offset_commit, offset_delete, offset_fetch, txn_offset_commit
@@ -24,7 +25,9 @@ PARTITION_ERRORS = codes.UNKNOWN_TOPIC_OR_PARTITION, codes.TOPIC_AUTHORIZATION_F
 def _member_error(broker, request, error, transactional):
     # type: (BrokerNode, Any, InjectedError, bool) -> int
     group = broker.cluster.group(request.group_id, create=False)
-    member_id, epoch, ids = request.member_id, request.generation_id_or_member_epoch, broker.cluster.topic_ids
+    member_id = request.member_id
+    epoch = request.generation_id_or_member_epoch
+    ids = broker.cluster.topic_ids
     code = group_error(broker, request.group_id, error.request_code, member_id)
     code = code or group.commit_error(member_id, epoch, request.group_instance_id, transactional)
     partitions = (
@@ -41,7 +44,8 @@ def _accept(cluster, topic, partitions, request_code, error, accepted):
     # type: (ClusterState, str, List[Any], int, InjectedError, Dict[Any, Any]) -> Iterator[Dict[str, int]]
     """Add a topic's valid commits to `accepted`, and yield each partition's response fields."""
     for each in partitions:
-        partition, metadata = each.partition_index, each.committed_metadata or u""
+        partition = each.partition_index
+        metadata = each.committed_metadata or ""
         code = request_code or (error.code_for(topic, partition) if topic else codes.UNKNOWN_TOPIC_ID)
         code = code or (0 if cluster.has_partition(topic, partition) else codes.UNKNOWN_TOPIC_OR_PARTITION)
         code = code or (codes.OFFSET_METADATA_TOO_LARGE if len(metadata) > MAX_METADATA else 0)
@@ -52,11 +56,14 @@ def _accept(cluster, topic, partitions, request_code, error, accepted):
 
 def handle_offset_commit(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    cluster, request = broker.cluster, call.body
-    code, names, topics = _member_error(broker, request, error, False), cluster.names_by_id(), []
+    cluster = broker.cluster
+    request = call.body
+    code = _member_error(broker, request, error, False)
+    names = cluster.names_by_id()
+    topics = []
     accepted = {}  # type: Dict[Any, Any]
     for topic in request.topics:
-        name = topic.name or names.get(topic.topic_id, u"")
+        name = topic.name or names.get(topic.topic_id, "")
         results = _accept(cluster, name, topic.partitions, code, error, accepted)
         parts = [offset_commit.OffsetCommitResponsePartition(**fields) for fields in results]
         topics.append(offset_commit.OffsetCommitResponseTopic(name=name, topic_id=topic.topic_id, partitions=parts))
@@ -67,7 +74,9 @@ def handle_offset_commit(broker, call, error):
 
 def handle_txn_offset_commit(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    cluster, request, topics = broker.cluster, call.body, []
+    cluster = broker.cluster
+    request = call.body
+    topics = []
     code = group_error(broker, request.group_id, error.request_code, request.member_id)
     code = code or _transaction_error(cluster, call) or _member_error(broker, request, error, True)
     accepted = {}  # type: Dict[Any, Any]
@@ -82,7 +91,8 @@ def handle_txn_offset_commit(broker, call, error):
 
 def _transaction_error(cluster, call):
     # type: (ClusterState, Call) -> int
-    request, transaction = call.body, cluster.transactional(call.body.transactional_id)
+    request = call.body
+    transaction = cluster.transactional(call.body.transactional_id)
     code = transaction.producer_error((request.producer_id, request.producer_epoch))
     if code:
         return codes.INVALID_PRODUCER_EPOCH if code == codes.PRODUCER_FENCED else code
@@ -102,7 +112,7 @@ def handle_offset_fetch(broker, call, error):
 def _fetch(broker, call, error, wanted):
     # type: (BrokerNode, Call, InjectedError, Any) -> Any
     group = broker.cluster.group(wanted.group_id, create=False)
-    if group.group_type == u"share":  # Its start offsets are not committed offsets.
+    if group.group_type == "share":  # Its start offsets are not committed offsets.
         group = CoordinatedGroup()
     group_code = group_error(broker, wanted.group_id, 0 if error.code in PARTITION_ERRORS else error.request_code)
 
@@ -111,10 +121,13 @@ def _fetch(broker, call, error, wanted):
         tp = topic, partition
         code = group_code or error.code_for(*tp) or (0 if topic else codes.UNKNOWN_TOPIC_ID)
         code = code or (codes.UNSTABLE_OFFSET_COMMIT if call.body.require_stable and group.is_pending(tp) else 0)
-        offset, metadata = (-1, u"") if code else group.offsets.get(tp, (-1, u""))
+        offset, metadata = (-1, "") if code else group.offsets.get(tp, (-1, ""))
         return offset_fetch.OffsetFetchResponsePartition(
-            partition_index=partition, committed_offset=offset, committed_leader_epoch=group.epochs.get(tp, -1),
-            metadata=metadata, error_code=code,
+            partition_index=partition,
+            committed_offset=offset,
+            committed_leader_epoch=group.epochs.get(tp, -1),
+            metadata=metadata,
+            error_code=code,
         )
 
     # Before version 2, only partitions have an error code.
@@ -135,18 +148,21 @@ def _select(cluster, group, topics):
         by_topic = itertools.groupby(sorted(group.offsets), lambda tp: tp[0])
         return [(name, cluster.topic_id(name), [partition for _, partition in tps]) for name, tps in by_topic]
     names = cluster.names_by_id()
-    return [(each.name or names.get(each.topic_id, u""), each.topic_id, each.partition_indexes) for each in topics]
+    return [(each.name or names.get(each.topic_id, ""), each.topic_id, each.partition_indexes) for each in topics]
 
 
 def handle_offset_delete(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    cluster, request, topics = broker.cluster, call.body, []
+    cluster = broker.cluster
+    request = call.body
+    topics = []
     code = group_error(broker, request.group_id, error.request_code)
     if code or request.group_id not in cluster.groups:
         return offset_delete.OffsetDeleteResponse(error_code=code or codes.GROUP_ID_NOT_FOUND)
     group = cluster.groups[request.group_id]
     for topic in request.topics:
-        topic_code, results = codes.GROUP_SUBSCRIBED_TO_TOPIC if group.is_subscribed(topic.name) else 0, []
+        topic_code = codes.GROUP_SUBSCRIBED_TO_TOPIC if group.is_subscribed(topic.name) else 0
+        results = []
         for each in topic.partitions:
             tp = topic.name, each.partition_index
             code = topic_code if cluster.has_partition(*tp) else codes.UNKNOWN_TOPIC_OR_PARTITION

@@ -1,4 +1,5 @@
 """Produce: validates batches and appends them."""
+
 from kiel.exc import ProtocolError, UnsupportedCodecError
 from kiel.protocol import produce
 from kiel.protocol.leaders import LeaderIdAndEpoch
@@ -23,14 +24,16 @@ CLOSE_CONNECTION = object()
 
 def handle_produce(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    topics, failed = [], False
+    topics = []
+    failed = False
     for topic in call.body.topic_data:
         results = []
         for part in topic.partition_data:
             code = error.code_for(topic.name, part.index) or broker.partition_error(topic.name, part.index)
             fields = attempt(code, _produce, broker.cluster, call, topic.name, part)
             if fields["error_code"]:
-                fields["base_offset"], failed = -1, True
+                fields["base_offset"] = -1
+                failed = True
             if fields["error_code"] == codes.NOT_LEADER_OR_FOLLOWER and call.version >= NAMES_LEADER:
                 fields.update(_current_leader(broker.cluster, topic.name, part.index))
             results.append(produce.PartitionProduceResponse(index=part.index, **fields))
@@ -42,7 +45,8 @@ def handle_produce(broker, call, error):
 
 def _current_leader(cluster, topic, partition):
     # type: (ClusterState, str, int) -> Dict[str, Any]
-    leader, epoch = cluster.topics.get(topic, {}).get(partition), cluster.epochs.get((topic, partition), 0)
+    leader = cluster.topics.get(topic, {}).get(partition)
+    epoch = cluster.epochs.get((topic, partition), 0)
     return {} if leader is None else dict(current_leader=LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch))
 
 
@@ -98,12 +102,15 @@ def append(cluster, topic, partition, data):
     """Apply the topic's configs and the memory limit, append `data`, and return the partition's response fields."""
     if max(map(len, batch_format.split(data))) > int(cluster.config(topic, "max.message.bytes")):
         raise ApiError(codes.MESSAGE_TOO_LARGE)
-    parsed, now, append_time = batch_format.parse(data), cluster.timers.timestamp(), -1
+    parsed = batch_format.parse(data)
+    now = cluster.timers.timestamp()
+    append_time = -1
     if "compact" in cluster.config(topic, "cleanup.policy"):
         if any(key is None for batch in parsed for _, _, key, _, _ in batch_format.rows(batch)):
             raise ApiError(codes.INVALID_RECORD, "Records for compacted topic %s need a key." % topic)
     if parsed[0].magic == 2 and cluster.config(topic, "message.timestamp.type") == "LogAppendTime":
-        data, append_time = batch_format.with_append_time(data, now), now
+        data = batch_format.with_append_time(data, now)
+        append_time = now
     elif parsed[0].max_timestamp - now > int(cluster.config(topic, "message.timestamp.after.max.ms")):
         raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.after.max.ms.")
     cluster.check_capacity(len(data))

@@ -1,4 +1,5 @@
 """Share sessions: ShareFetch and ShareAcknowledge."""
+
 import collections
 import datetime
 
@@ -17,7 +18,8 @@ if False:  # Python 2.7 has no typing module.
 
     Key = Tuple[bytes, int]  # topic id and partition
 
-OPEN, CLOSE = 0, -1
+OPEN = 0
+CLOSE = -1
 
 
 class BrokerShareSession(object):
@@ -25,8 +27,11 @@ class BrokerShareSession(object):
 
     def __init__(self, broker, request):
         # type: (Any, Any) -> None
-        self._broker, self._group_id, self._member_id = broker, request.group_id, request.member_id
-        self.connection = self.epoch = 0
+        self._broker = broker
+        self._group_id = request.group_id
+        self._member_id = request.member_id
+        self.connection = 0
+        self.epoch = 0
         self.is_closed = False
         self.partitions = collections.deque()  # type: Deque[Key]
         self._windows = set()  # type: Set[Any]
@@ -60,7 +65,8 @@ class BrokerShareSession(object):
     def acquire(self, request, error):
         # type: (Any, InjectedError) -> Dict[Key, Dict[str, Any]]
         results = {}  # type: Dict[Key, Dict[str, Any]]
-        count, size = request.max_records, request.max_bytes
+        count = request.max_records
+        size = request.max_bytes
         for key in self.partitions:
             try:
                 data, ranges = self._window(key, error).acquire(self._member_id, count if size > 0 else 0, size)
@@ -68,7 +74,8 @@ class BrokerShareSession(object):
                 results[key] = dict(error_code=failure.code)
                 continue
             if ranges:
-                count, size = count - sum(last - first + 1 for first, last, _ in ranges), size - len(data)
+                count = count - sum(last - first + 1 for first, last, _ in ranges)
+                size = size - len(data)
                 acquired = [
                     share_fetch.AcquiredRecords(first_offset=first, last_offset=last, delivery_count=deliveries)
                     for first, last, deliveries in ranges
@@ -90,8 +97,10 @@ def _named(request):
 def _session(broker, call, error):
     # type: (Any, Call, InjectedError) -> Any
     """Return the request's session, with its epoch advanced, or raise ApiError."""
-    request, code = call.body, error.request_code
-    key, epoch = (request.group_id, request.member_id), request.share_session_epoch
+    request = call.body
+    code = error.request_code
+    key = (request.group_id, request.member_id)
+    epoch = request.share_session_epoch
     session = broker.share_sessions.get(key)
     if code == codes.SHARE_SESSION_NOT_FOUND and session is not None:
         session.close()
@@ -126,7 +135,8 @@ def _response(broker, request, results, topic_class, partition_class, **defaults
 @gen.coroutine
 def handle_share_fetch(broker, call, error):
     # type: (Any, Call, InjectedError) -> Any
-    request, deadline = call.body, clock.now() + call.body.max_wait_ms / 1000.0
+    request = call.body
+    deadline = clock.now() + call.body.max_wait_ms / 1000.0
     try:
         session = _session(broker, call, error)
     except ApiError as refusal:
@@ -139,7 +149,8 @@ def handle_share_fetch(broker, call, error):
         session.close()
     results = {}  # type: Dict[Key, Dict[str, Any]]
     while not (session.is_closed or request.is_renew_ack):
-        results, wait = session.acquire(request, error), datetime.timedelta(seconds=deadline - clock.now())
+        results = session.acquire(request, error)
+        wait = datetime.timedelta(seconds=deadline - clock.now())
         if results or wait.total_seconds() <= 0 or not (yield broker.cluster.changed.wait(wait)):
             break
     for key, fields in acknowledged.items():

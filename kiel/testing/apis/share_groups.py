@@ -1,4 +1,5 @@
 """Share group membership and administration."""
+
 import itertools
 
 from kiel.protocol import alter_share_group_offsets as alter
@@ -35,7 +36,7 @@ def _at_coordinator(operation):
 
     def handle(broker, call, error):
         # type: (BrokerNode, Call, InjectedError) -> Any
-        code = group_error(broker, call.body.group_id, error.code, getattr(call.body, "member_id", u""))
+        code = group_error(broker, call.body.group_id, error.code, getattr(call.body, "member_id", ""))
         return call.body.response(**attempt(code, operation, broker.cluster, call))
 
     return handle
@@ -45,7 +46,7 @@ def _heartbeat(cluster, call):
     # type: (ClusterState, Call) -> Dict[str, Any]
     request = call.body
     group = share_group(cluster, request.group_id, create=request.member_epoch == 0)
-    epoch, assignment = group.heartbeat(request, call.client_id or u"")
+    epoch, assignment = group.heartbeat(request, call.client_id or "")
     if assignment is not None:
         topics = [HeartbeatTopicPartitions(topic_id=key, partitions=each) for key, each in assignment.items()]
         assignment = HeartbeatAssignment(topic_partitions=topics)
@@ -66,7 +67,9 @@ def handle_describe(broker, call, error):
 
 def _describe(cluster, name):
     # type: (ClusterState, str) -> Dict[str, Any]
-    group, names, members = share_group(cluster, name), cluster.names_by_id(), []
+    group = share_group(cluster, name)
+    names = cluster.names_by_id()
+    members = []
     for member_id, member in sorted(group.members.items()):
         topics = [
             TopicPartitions(topic_id=topic_id, topic_name=names[topic_id], partitions=partitions)
@@ -75,11 +78,15 @@ def _describe(cluster, name):
         ]
         members.append(
             share_group_describe.DescribedShareMember(
-                member_id=member_id, member_epoch=member.epoch, client_id=member.client_id, client_host=u"/127.0.0.1",
-                subscribed_topic_names=member.topics, assignment=Assignment(topic_partitions=topics),
+                member_id=member_id,
+                member_epoch=member.epoch,
+                client_id=member.client_id,
+                client_host="/127.0.0.1",
+                subscribed_topic_names=member.topics,
+                assignment=Assignment(topic_partitions=topics),
             )
         )
-    return dict(group_state=group.state_name, group_epoch=group.epoch, assignor_name=u"simple", members=members)
+    return dict(group_state=group.state_name, group_epoch=group.epoch, assignor_name="simple", members=members)
 
 
 def handle_describe_offsets(broker, call, error):
@@ -93,7 +100,8 @@ def handle_describe_offsets(broker, call, error):
 
 def _start_offsets(cluster, wanted):
     # type: (ClusterState, Any) -> Dict[str, Any]
-    windows, topics = share_group(cluster, wanted.group_id).partitions, []
+    windows = share_group(cluster, wanted.group_id).partitions
+    topics = []
     named = [(topic.topic_name, each) for topic in wanted.topics or () for each in topic.partitions]
     for topic, tps in itertools.groupby(sorted(windows) if wanted.topics is None else named, lambda tp: tp[0]):
         partitions = [
@@ -110,7 +118,8 @@ def _start_offsets(cluster, wanted):
 
 def _alter_offsets(cluster, call):
     # type: (ClusterState, Call) -> Dict[str, Any]
-    group, topics = share_group(cluster, call.body.group_id, create=True, must_be_empty=True), []
+    group = share_group(cluster, call.body.group_id, create=True, must_be_empty=True)
+    topics = []
     for topic in call.body.topics:
         partitions = []
         for each in topic.partitions:

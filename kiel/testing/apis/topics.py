@@ -1,4 +1,5 @@
 """Topic administration: CreateTopics, DeleteTopics, CreatePartitions, DeleteRecords and DescribeLogDirs."""
+
 from kiel.protocol import create_partitions, create_topics, delete_records, delete_topics, describe_log_dirs
 from kiel.testing.apis.configs import topic_configs
 from kiel.testing.state.errors import ApiError, attempt, codes
@@ -34,7 +35,8 @@ def _create(cluster, topic, validate_only):
 
 def handle_delete_topics(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    names, results = broker.cluster.names_by_id(), []
+    names = broker.cluster.names_by_id()
+    results = []
     for topic in call.body.topics or [delete_topics.DeleteTopicState(name=name) for name in call.body.topic_names]:
         name = names.get(topic.topic_id) if topic.name is None else topic.name
         code = codes.UNKNOWN_TOPIC_ID if name is None else error.code_for(name)
@@ -55,7 +57,8 @@ def handle_create_partitions(broker, call, error):
 def _grow(cluster, topic, validate_only):
     # type: (ClusterState, Any, bool) -> None
     cluster.require(topic.name)
-    current, replication = len(cluster.topics[topic.name]), len(cluster.replicas(topic.name, 0))
+    current = len(cluster.topics[topic.name])
+    replication = len(cluster.replicas(topic.name, 0))
     if topic.count <= current:
         raise ApiError(codes.INVALID_PARTITIONS, "Topic %s already has %d partition(s)." % (topic.name, current))
     replicas = [each.broker_ids for each in topic.assignments or ()]
@@ -73,7 +76,8 @@ def handle_delete_records(broker, call, error):
         try:
             start = -1 if code else broker.cluster.delete_records(topic, partition, offset)
         except ApiError as refusal:
-            start, code = -1, refusal.code
+            start = -1
+            code = refusal.code
         return delete_records.DeleteRecordsPartitionResult(
             partition_index=partition, low_watermark=start, error_code=code
         )
@@ -87,7 +91,8 @@ def handle_delete_records(broker, call, error):
 
 def handle_describe_log_dirs(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    cluster, topics = broker.cluster, []
+    cluster = broker.cluster
+    topics = []
     wanted = cluster.topics if call.body.topics is None else {each.topic: each.partitions for each in call.body.topics}
     for name, partitions in sorted(wanted.items()):
         sizes = [
@@ -100,7 +105,10 @@ def handle_describe_log_dirs(broker, call, error):
         ]
         topics.append(describe_log_dirs.DescribeLogDirsTopic(name=name, partitions=sizes))
     result = describe_log_dirs.DescribeLogDirsResult(
-        error_code=error.code, log_dir=u"memory", topics=topics, total_bytes=cluster.max_bytes,
+        error_code=error.code,
+        log_dir="memory",
+        topics=topics,
+        total_bytes=cluster.max_bytes,
         usable_bytes=max(0, cluster.max_bytes - cluster.stored_bytes),
     )
     return describe_log_dirs.DescribeLogDirsResponse(error_code=error.code, results=[result])

@@ -1,4 +1,5 @@
 """The transaction coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and the admin APIs."""
+
 import itertools
 
 from kiel.protocol import add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id
@@ -27,12 +28,15 @@ def _for_version(code, call):
 
 def handle_init_producer_id(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    request, name, code = call.body, call.body.transactional_id, error.code
+    request = call.body
+    name = call.body.transactional_id
+    code = error.code
     if not code and name is None:
         return init_producer_id.InitProducerIdResponse(producer_id=broker.cluster.new_producer_id(), producer_epoch=0)
     code = code or broker.coordinator_error(TRANSACTION, name)
     if not code:
-        transaction, producer = broker.cluster.transactional(name), (request.producer_id, request.producer_epoch)
+        transaction = broker.cluster.transactional(name)
+        producer = (request.producer_id, request.producer_epoch)
         code = _for_version(transaction.initialize(producer, request.transaction_timeout_ms), call)
     if code:
         return init_producer_id.InitProducerIdResponse(error_code=code, producer_id=-1, producer_epoch=-1)
@@ -44,7 +48,9 @@ def handle_init_producer_id(broker, call, error):
 def handle_add_partitions_to_txn(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
     """Add all of the partitions or none."""
-    cluster, request, name = broker.cluster, call.body, call.body.v3_and_below_transactional_id
+    cluster = broker.cluster
+    request = call.body
+    name = call.body.v3_and_below_transactional_id
     transaction = cluster.transactional(name)
     producer = request.v3_and_below_producer_id, request.v3_and_below_producer_epoch
     tps = [(topic.name, partition) for topic in request.v3_and_below_topics for partition in topic.partitions]
@@ -73,7 +79,8 @@ def handle_add_partitions_to_txn(broker, call, error):
 
 def handle_add_offsets_to_txn(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    request, transaction = call.body, broker.cluster.transactional(call.body.transactional_id)
+    request = call.body
+    transaction = broker.cluster.transactional(call.body.transactional_id)
     code = error.code or broker.coordinator_error(TRANSACTION, request.transactional_id)
     code = code or _for_version(transaction.producer_error((request.producer_id, request.producer_epoch)), call)
     if not code:
@@ -83,7 +90,8 @@ def handle_add_offsets_to_txn(broker, call, error):
 
 def handle_end_txn(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    request, transaction = call.body, broker.cluster.transactional(call.body.transactional_id)
+    request = call.body
+    transaction = broker.cluster.transactional(call.body.transactional_id)
     producer = request.producer_id, request.producer_epoch
     code = error.code or broker.coordinator_error(TRANSACTION, request.transactional_id)
     code = code or _for_version(transaction.end(producer, request.committed, call.version >= BUMPS_EPOCH), call)
@@ -94,7 +102,8 @@ def handle_end_txn(broker, call, error):
 
 def handle_list_transactions(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
-    request, now = call.body, broker.cluster.timers.timestamp()
+    request = call.body
+    now = broker.cluster.timers.timestamp()
     listed = [
         ListedTransaction(transactional_id=key, producer_id=each.producer_id, transaction_state=STATE_NAMES[each.state])
         for key, each in broker.cluster.transactional_ids.items()

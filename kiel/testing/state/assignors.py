@@ -3,6 +3,7 @@
 An assignor takes [(topic id, partition count, sorted subscribers)] and the previous targets, and returns new targets.
 Targets are {member: set of (topic id, partition)}.
 """
+
 if False:  # Python 2.7 has no typing module.
     from typing import Dict, List, Set, Tuple  # noqa: F401
 
@@ -46,5 +47,5 @@ def assign_uniform(topics, previous):
             return targets
 
 
-DEFAULT_ASSIGNOR = u"uniform"
-ASSIGNORS = {DEFAULT_ASSIGNOR: assign_uniform, u"range": assign_range}
+DEFAULT_ASSIGNOR = "uniform"
+ASSIGNORS = {DEFAULT_ASSIGNOR: assign_uniform, "range": assign_range}

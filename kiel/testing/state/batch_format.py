@@ -1,4 +1,5 @@
 """Splits, decodes and rewrites record batches on the broker's side."""
+
 import struct
 
 from kiel.protocol import records
@@ -10,7 +11,8 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Iterator, List, Tuple  # noqa: F401
 
 # Indexes into HEADER
-_ATTRIBUTES, _MAX_TIMESTAMP = 5, 8
+_ATTRIBUTES = 5
+_MAX_TIMESTAMP = 8
 
 
 def split(data):
@@ -69,5 +71,5 @@ def _rewrite(data, attribute, max_timestamp):
     header = list(HEADER.unpack_from(data))
     header[_ATTRIBUTES] |= attribute
     header[_MAX_TIMESTAMP] = max_timestamp
-    data = HEADER.pack(*header) + data[HEADER.size:]
-    return data[:CRC_FROM - 4] + struct.pack(">I", checksum(data)) + data[CRC_FROM:]
+    data = HEADER.pack(*header) + data[HEADER.size :]
+    return data[: CRC_FROM - 4] + struct.pack(">I", checksum(data)) + data[CRC_FROM:]

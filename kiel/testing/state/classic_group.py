@@ -4,6 +4,7 @@ A change of membership moves the group to PREPARING. Once every member has joine
 generation begins in COMPLETING. The leader's SyncGroup makes it STABLE. JoinGroup and SyncGroup are answered through
 callbacks, which receive the fields of the response.
 """
+
 import collections
 import itertools
 
@@ -18,8 +19,11 @@ if False:  # Python 2.7 has no typing module.
 
     Respond = Callable[..., None]
 
-EMPTY, PREPARING, COMPLETING, STABLE = "empty", "preparing", "completing", "stable"
-STATE_NAMES = {EMPTY: u"Empty", PREPARING: u"PreparingRebalance", COMPLETING: u"CompletingRebalance", STABLE: u"Stable"}
+EMPTY = "empty"
+PREPARING = "preparing"
+COMPLETING = "completing"
+STABLE = "stable"
+STATE_NAMES = {EMPTY: "Empty", PREPARING: "PreparingRebalance", COMPLETING: "CompletingRebalance", STABLE: "Stable"}
 
 # JoinGroup versions
 REQUIRES_MEMBER_ID = 4  # KIP-394
@@ -31,7 +35,8 @@ class JoinedMember(object):
 
     def __init__(self, request, client_id):
         # type: (Any, str) -> None
-        self.instance_id, self.client_id = request.group_instance_id, client_id
+        self.instance_id = request.group_instance_id
+        self.client_id = client_id
         self.protocols = collections.OrderedDict((each.name, each.metadata) for each in request.protocols)
         self.session_timeout_ms = request.session_timeout_ms
         has_timeout = request.rebalance_timeout_ms >= 0
@@ -45,16 +50,20 @@ class JoinedMember(object):
 
 
 class ClassicGroup(CoordinatedGroup):
-    group_type = u"classic"
+    group_type = "classic"
 
     def __init__(self, timers, initial_delay_ms):
         # type: (Any, int) -> None
         super(ClassicGroup, self).__init__()
         self.members = collections.OrderedDict()  # type: Dict[str, JoinedMember]
-        self.state, self.generation = EMPTY, 0
-        self.leader = self.protocol = u""
+        self.state = EMPTY
+        self.generation = 0
+        self.leader = ""
+        self.protocol = ""
         self.assignments = {}  # type: Dict[str, bytes]
-        self._timers, self._initial_delay_ms, self._is_delayed = timers, initial_delay_ms, False
+        self._timers = timers
+        self._initial_delay_ms = initial_delay_ms
+        self._is_delayed = False
         self._issued_ids = set()  # type: Set[str]  # not yet used to join
         self._numbers = itertools.count(1)
 
@@ -76,7 +85,7 @@ class ClassicGroup(CoordinatedGroup):
 
     def _member_error(self, member_id, generation, instance_id):
         # type: (str, int, Optional[str]) -> int
-        if self.static_member(instance_id) not in (u"", member_id):
+        if self.static_member(instance_id) not in ("", member_id):
             return codes.FENCED_INSTANCE_ID
         if member_id not in self.members:
             return codes.UNKNOWN_MEMBER_ID
@@ -112,13 +121,14 @@ class ClassicGroup(CoordinatedGroup):
         code = self._join_error(request)
         if code:
             return respond(error_code=code)
-        member_id = request.member_id or u"member-%d" % next(self._numbers)
+        member_id = request.member_id or "member-%d" % next(self._numbers)
         if not request.member_id and request.group_instance_id is None and version >= REQUIRES_MEMBER_ID:
             self._issued_ids.add(member_id)
             return respond(error_code=codes.MEMBER_ID_REQUIRED, member_id=member_id)
         self._issued_ids.discard(member_id)
         self.protocol_type = request.protocol_type
-        member, replaced_id = JoinedMember(request, client_id), self.static_member(request.group_instance_id)
+        member = JoinedMember(request, client_id)
+        replaced_id = self.static_member(request.group_instance_id)
         if replaced_id and not request.member_id:
             fields = self._replace(replaced_id, member_id, member, version)
         else:
@@ -132,7 +142,8 @@ class ClassicGroup(CoordinatedGroup):
     def _register(self, member_id, member):
         # type: (str, JoinedMember) -> Optional[Dict[str, Any]]
         """Add or update a member. Return its JoinGroup response if no rebalance is needed."""
-        previous, self.members[member_id] = self.members.get(member_id), member
+        previous = self.members.get(member_id)
+        self.members[member_id] = member
         if previous is None:
             return None
         previous.fail(codes.REBALANCE_IN_PROGRESS)
@@ -143,7 +154,8 @@ class ClassicGroup(CoordinatedGroup):
         # type: (str, str, JoinedMember, int) -> Optional[Dict[str, Any]]
         """Fence a static member's predecessor (KIP-345). Return as ``_register()`` does."""
         self._evict(old_id, codes.FENCED_INSTANCE_ID)
-        self.members[new_id], self.assignments[new_id] = member, self.assignments.pop(old_id, b"")
+        self.members[new_id] = member
+        self.assignments[new_id] = self.assignments.pop(old_id, b"")
         old_leader = self.leader
         if old_leader == old_id:
             self.leader = new_id
@@ -163,7 +175,8 @@ class ClassicGroup(CoordinatedGroup):
         member.waiting["sync"] = respond
         if self.state == COMPLETING and request.member_id == self.leader:
             self._timers.cancel(self)
-            self.state, self.assignments = STABLE, {each.member_id: each.assignment for each in request.assignments}
+            self.state = STABLE
+            self.assignments = {each.member_id: each.assignment for each in request.assignments}
         if self.state == STABLE:
             for member_id in self._waiting_for("sync"):
                 assignment = self.assignments.get(member_id, b"")
@@ -229,7 +242,10 @@ class ClassicGroup(CoordinatedGroup):
         """Start a rebalance unless one is running, and complete it if every member has joined."""
         if not self.members:
             self._timers.cancel(self)
-            self.state, self.leader, self.protocol, self.assignments = EMPTY, u"", u"", {}
+            self.state = EMPTY
+            self.leader = ""
+            self.protocol = ""
+            self.assignments = {}
             return
         if self.state != PREPARING:
             self._is_delayed = self.state == EMPTY and self._initial_delay_ms > 0
@@ -257,7 +273,9 @@ class ClassicGroup(CoordinatedGroup):
         if not joined:
             return self._timers.start(self, self._rebalance_timeout_ms(), self._complete_join)
         self.generation += 1
-        self.state, self.protocol, self.assignments = COMPLETING, self._select_protocol(), {}
+        self.state = COMPLETING
+        self.protocol = self._select_protocol()
+        self.assignments = {}
         if self.leader not in joined:
             self.leader = joined[0]
         self._timers.start(self, self._rebalance_timeout_ms(), lambda: self.remove(self.leader))
@@ -281,6 +299,10 @@ class ClassicGroup(CoordinatedGroup):
             for key, member in (self.members.items() if member_id == self.leader else ())
         ]
         return dict(
-            generation_id=self.generation, protocol_type=self.protocol_type, protocol_name=self.protocol,
-            leader=self.leader, member_id=member_id, members=members,
+            generation_id=self.generation,
+            protocol_type=self.protocol_type,
+            protocol_name=self.protocol,
+            leader=self.leader,
+            member_id=member_id,
+            members=members,
         )

@@ -1,4 +1,5 @@
 """The state that all brokers of a fake cluster share."""
+
 import re
 import uuid
 import zlib
@@ -22,7 +23,7 @@ log = escaping.logger(__name__)
 
 DEFAULT_PARTITIONS = 4
 DEFAULT_REPLICATION = 3
-DEFAULT_MAX_BYTES = 2 ** 30
+DEFAULT_MAX_BYTES = 2**30
 MAX_PARTITIONS = 10000
 
 _TOPIC_NAME = re.compile(r"(?!\.\.?\Z)[a-zA-Z0-9._-]{1,249}\Z")
@@ -33,8 +34,12 @@ class BrokerNode(object):
 
     def __init__(self, cluster, node_id, versions, host="127.0.0.1"):
         # type: (ClusterState, int, Dict[str, Tuple[int, int]], str) -> None
-        self.cluster, self.node_id, self.versions = cluster, node_id, dict(versions)
-        self.host, self.port, self.is_up = host, 0, False
+        self.cluster = cluster
+        self.node_id = node_id
+        self.versions = dict(versions)
+        self.host = host
+        self.port = 0
+        self.is_up = False
         self.rack = None  # type: Optional[str]
         self.advertised = None  # type: Optional[Tuple[str, int]]
         self.fetch_sessions = FetchSessionCache()
@@ -64,13 +69,18 @@ class ClusterState(object):
     `timers` supplies the time; see ``server.BrokerTimers``. Invalid operations raise ApiError.
     """
 
-    log_class, group_class, transactional_class = PartitionLog, ClassicGroup, TransactionalId
+    log_class = PartitionLog
+    group_class = ClassicGroup
+    transactional_class = TransactionalId
 
     def __init__(self, timers, rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES):
         # type: (Any, int, int) -> None
-        self.timers, self.rebalance_delay_ms = timers, rebalance_delay_ms
-        self.max_bytes, self.stored_bytes, self._was_full = max_bytes, 0, False
-        self.cluster_id = u"kiel-" + uuid.uuid4().hex[:17]
+        self.timers = timers
+        self.rebalance_delay_ms = rebalance_delay_ms
+        self.max_bytes = max_bytes
+        self.stored_bytes = 0
+        self._was_full = False
+        self.cluster_id = "kiel-" + uuid.uuid4().hex[:17]
         self.brokers = []  # type: List[Any]
         self.features = {}  # type: Dict[str, int]
         self.auto_create = DEFAULT_PARTITIONS  # 0 disables auto-creation
@@ -117,8 +127,10 @@ class ClusterState(object):
         # type: (str, Any) -> None
         """Store `new` if the group is unknown, or is an empty consumer group of the other protocol. Keep offsets."""
         old = self.groups.setdefault(name, new)
-        if not old.members and {old.group_type, new.group_type} == {u"classic", u"consumer"}:
-            new.offsets, new.epochs, new.pending_offsets = old.offsets, old.epochs, old.pending_offsets
+        if not old.members and {old.group_type, new.group_type} == {"classic", "consumer"}:
+            new.offsets = old.offsets
+            new.epochs = old.epochs
+            new.pending_offsets = old.pending_offsets
             self.groups[name] = new
 
     def group_config(self, group, name):
@@ -216,7 +228,8 @@ class ClusterState(object):
         if not validate_only:
             leaders = self.topics.setdefault(topic, {})
             for partition, ids in enumerate(replicas, len(leaders)):
-                leaders[partition], self._replicas[topic, partition] = ids[0], ids
+                leaders[partition] = ids[0]
+                self._replicas[topic, partition] = ids
 
     def set_leader(self, topic, partition, leader):
         # type: (str, int, Optional[int]) -> None
@@ -226,7 +239,7 @@ class ClusterState(object):
             self._replicas[topic, partition] = [leader] + replicas[1:]
         self.topics[topic][partition] = leader
         for group in self.groups.values():
-            if group.group_type == u"share" and (topic, partition) in group.partitions:
+            if group.group_type == "share" and (topic, partition) in group.partitions:
                 group.partitions[topic, partition].release()
         self.epochs[topic, partition] = self.epochs.get((topic, partition), 0) + 1
         self.log(topic, partition).begin_epoch(self.epochs[topic, partition])
@@ -258,7 +271,8 @@ class ClusterState(object):
         # type: (str, int) -> PartitionLog
         found = self.logs.get((topic, partition))
         if found is None:
-            found = self.logs[topic, partition] = self.log_class()
+            found = self.log_class()
+            self.logs[topic, partition] = found
         return found
 
     def check_capacity(self, size):
@@ -289,7 +303,8 @@ class ClusterState(object):
         if configs.items(self.config(topic, "cleanup.policy")) == ["compact"]:
             raise ApiError(codes.POLICY_VIOLATION, "Cannot delete records of compacted topic %s." % topic)
         partition_log = self.log(topic, partition)
-        size, end = partition_log.size, partition_log.end
+        size = partition_log.size
+        end = partition_log.end
         if not -1 <= offset <= end:
             raise ApiError(codes.OFFSET_OUT_OF_RANGE, "%s[%d] ends at offset %d." % (topic, partition, end))
         partition_log.truncate(max(partition_log.start, end if offset == -1 else offset))

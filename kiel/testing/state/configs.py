@@ -1,4 +1,5 @@
 """Kafka 4.4's topic and group configs: names, defaults and valid values."""
+
 import re
 
 from kiel.testing.state.errors import ApiError, codes
@@ -6,7 +7,7 @@ from kiel.testing.state.errors import ApiError, codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, List, Mapping, Optional  # noqa: F401
 
-_UNLIMITED = 2 ** 63 - 1
+_UNLIMITED = 2**63 - 1
 
 # name: (default, minimum)
 _INTEGERS = {
@@ -81,7 +82,8 @@ def _defaults(*tables):
     return {name: str(default) for table in tables for name, (default, _) in table.items()}
 
 
-DEFAULTS, GROUP_DEFAULTS = _defaults(_INTEGERS, _STRINGS), _defaults(_GROUP_INTEGERS, _GROUP_STRINGS)
+DEFAULTS = _defaults(_INTEGERS, _STRINGS)
+GROUP_DEFAULTS = _defaults(_GROUP_INTEGERS, _GROUP_STRINGS)
 _RULES = {"topic": (_INTEGERS, _STRINGS), "group": (_GROUP_INTEGERS, _GROUP_STRINGS)}
 
 

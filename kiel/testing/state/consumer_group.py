@@ -3,6 +3,7 @@
 A change of members, subscriptions or topics raises the group epoch and computes a target for each member. A member
 reaches that epoch once it has revoked what its target lacks. It receives a partition when no other member holds it.
 """
+
 import collections
 import re
 
@@ -15,7 +16,9 @@ if False:  # Python 2.7 has no typing module.
 
     IdPartition = Tuple[bytes, int]
 
-JOIN, LEAVE, STATIC_LEAVE = 0, -1, -2
+JOIN = 0
+LEAVE = -1
+STATIC_LEAVE = -2
 
 SESSION_TIMEOUT_MS = 45000
 # Kafka's default is 5,000 ms, which would slow every test with two members.
@@ -27,20 +30,29 @@ class HeartbeatingMember(object):
 
     def __init__(self, instance_id):
         # type: (Optional[str]) -> None
-        self.instance_id, self.client_id = instance_id, u""
-        self.epoch = self.previous_epoch = JOIN
+        self.instance_id = instance_id
+        self.client_id = ""
+        self.epoch = JOIN
+        self.previous_epoch = JOIN
         self.rebalance_timeout_ms = -1
-        self.rack_id = self.server_assignor = self.subscribed_topic_regex = None  # type: Optional[str]
+        self.rack_id = None  # type: Optional[str]
+        self.server_assignor = None  # type: Optional[str]
+        self.subscribed_topic_regex = None  # type: Optional[str]
         self.subscribed_topic_names = []  # type: List[str]
         self.target = set()  # type: Set[IdPartition]
-        self.assigned, self.revoking = {}, {}  # type: Dict[IdPartition, int], Dict[IdPartition, int]
+        self.assigned = {}  # type: Dict[IdPartition, int]
+        self.revoking = {}  # type: Dict[IdPartition, int]
 
     def update(self, request, client_id):
         # type: (Any, str) -> None
         self.client_id = client_id
         for name in (
-            "rack_id", "server_assignor", "subscribed_topic_names", "subscribed_topic_regex", "rebalance_timeout_ms",
-        ):  # fmt: skip
+            "rack_id",
+            "server_assignor",
+            "subscribed_topic_names",
+            "subscribed_topic_regex",
+            "rebalance_timeout_ms",
+        ):
             if getattr(request, name) not in (None, -1):
                 setattr(self, name, getattr(request, name))
 
@@ -57,23 +69,27 @@ def anchored(regex):
 
 
 class ConsumerProtocolGroup(CoordinatedGroup):
-    group_type = protocol_type = u"consumer"
+    group_type = "consumer"
+    protocol_type = "consumer"
 
     def __init__(self, cluster, name):
         # type: (Any, str) -> None
         super(ConsumerProtocolGroup, self).__init__()
         self.members = collections.OrderedDict()  # type: Dict[str, HeartbeatingMember]
-        self.epoch, self.assignor = 1, DEFAULT_ASSIGNOR
-        self._cluster, self._name, self._timers = cluster, name, cluster.timers
+        self.epoch = 1
+        self.assignor = DEFAULT_ASSIGNOR
+        self._cluster = cluster
+        self._name = name
+        self._timers = cluster.timers
         self._assignor_input = None  # type: Any
 
     @property
     def state_name(self):
         # type: () -> str
         if not self.members:
-            return u"Empty"
+            return "Empty"
         settled = (each.epoch == self.epoch and set(each.assigned) == each.target for each in self.members.values())
-        return u"Stable" if all(settled) else u"Reconciling"
+        return "Stable" if all(settled) else "Reconciling"
 
     def is_subscribed(self, topic):
         # type: (str) -> bool
@@ -104,13 +120,15 @@ class ConsumerProtocolGroup(CoordinatedGroup):
     def heartbeat(self, request, client_id):
         # type: (Any, str) -> Dict[str, Any]
         """Return the response's fields, with the assignment as a set or None. Raise ApiError."""
-        member_id, epoch = request.member_id, request.member_epoch
+        member_id = request.member_id
+        epoch = request.member_epoch
         member = self._join(request) if epoch == JOIN else self._member(request)
         if epoch < JOIN:
             if epoch == LEAVE:
                 self.remove(member_id)
             else:
-                member.epoch, member.revoking = STATIC_LEAVE, {}
+                member.epoch = STATIC_LEAVE
+                member.revoking = {}
                 self._timers.cancel((member, "rebalance"))
             return dict(member_id=member_id, member_epoch=epoch)
         owned = request.topic_partitions
@@ -143,7 +161,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
 
     def _member(self, request):
         # type: (Any) -> HeartbeatingMember
-        if self.static_member(request.instance_id) not in (u"", request.member_id):
+        if self.static_member(request.instance_id) not in ("", request.member_id):
             raise ApiError(codes.FENCED_INSTANCE_ID)
         if request.member_id not in self.members:
             raise ApiError(codes.UNKNOWN_MEMBER_ID)
@@ -166,7 +184,8 @@ class ConsumerProtocolGroup(CoordinatedGroup):
     def _assign(self):
         # type: () -> None
         """Compute new targets if the assignor's input has changed."""
-        cluster, members = self._cluster, list(self.members.values())
+        cluster = self._cluster
+        members = list(self.members.values())
         votes = [member.server_assignor for member in members if member.server_assignor] or [DEFAULT_ASSIGNOR]
         self.assignor = max(sorted(votes), key=votes.count)
         keys = {member: member.instance_id or member_id for member_id, member in self.members.items()}
@@ -194,7 +213,8 @@ class ConsumerProtocolGroup(CoordinatedGroup):
         member.revoking = {}
         self._timers.cancel((member, "rebalance"))
         if member.epoch != self.epoch:
-            member.previous_epoch, member.epoch = member.epoch, self.epoch
+            member.previous_epoch = member.epoch
+            member.epoch = self.epoch
         free = member.target
         for other in self.members.values():
             free = free.difference(other.assigned, other.revoking)

@@ -1,4 +1,5 @@
 """The error codes that the fake broker returns, and the errors that tests inject."""
+
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
@@ -25,7 +26,8 @@ class ApiError(Exception):
     def __init__(self, code, message=None):
         # type: (int, Optional[str]) -> None
         super(ApiError, self).__init__(message or errors.lookup(code).text)
-        self.code, self.message = code, message
+        self.code = code
+        self.message = message
 
 
 def attempt(code, operation, *args):
@@ -44,7 +46,8 @@ class InjectedError(object):
 
     def __init__(self, code, about=None):
         # type: (int, Optional[Container[Any]]) -> None
-        self.code, self.about = code, about
+        self.code = code
+        self.about = about
 
     @property
     def request_code(self):

@@ -1,4 +1,5 @@
 """A broker's incremental fetch sessions (KIP-227)."""
+
 import collections
 import itertools
 
@@ -19,7 +20,9 @@ class CachedFetch(object):
 
     def __init__(self, session_id, uses_topic_ids):
         # type: (int, bool) -> None
-        self.id, self.epoch, self.uses_topic_ids = session_id, 0, uses_topic_ids
+        self.id = session_id
+        self.epoch = 0
+        self.uses_topic_ids = uses_topic_ids
         self.partitions = collections.OrderedDict()  # type: Dict[Key, Any]
         # The high watermark, last stable offset and log start offset that the client last received
         self.reported = {}  # type: Dict[Key, Tuple[int, int, int]]

@@ -2,6 +2,7 @@
 
 A group protocol is a subclass with its own membership state machine, plus a module in ``apis`` for its requests.
 """
+
 from kiel.testing.state.errors import codes
 
 if False:  # Python 2.7 has no typing module.
@@ -13,8 +14,8 @@ if False:  # Python 2.7 has no typing module.
 
 class CoordinatedGroup(object):
     # As in ListGroups
-    group_type = u""
-    protocol_type = u""
+    group_type = ""
+    protocol_type = ""
 
     def __init__(self):
         # type: () -> None
@@ -43,7 +44,7 @@ class CoordinatedGroup(object):
         # type: (Optional[str]) -> str
         """Return the member id that holds a group instance id, or an empty string."""
         holders = (key for key, member in self.members.items() if member.instance_id == instance_id)
-        return u"" if instance_id is None else next(holders, u"")
+        return "" if instance_id is None else next(holders, "")
 
     def is_subscribed(self, topic):
         # type: (str) -> bool
@@ -78,7 +79,8 @@ class CoordinatedGroup(object):
     def _store(self, offsets):
         # type: (Offsets) -> None
         for tp, (offset, metadata, epoch) in offsets.items():
-            self.offsets[tp], self.epochs[tp] = (offset, metadata), epoch
+            self.offsets[tp] = (offset, metadata)
+            self.epochs[tp] = epoch
 
     def is_pending(self, tp):
         # type: (TP) -> bool

@@ -1,4 +1,5 @@
 """A partition's log: encoded batches, leader epochs, producer sequences and the transaction index."""
+
 import bisect
 import collections
 import struct
@@ -14,7 +15,7 @@ if False:  # Python 2.7 has no typing module.
 
 # Kafka recognizes a retry of any of a producer's last five batches.
 RETAINED_BATCHES = 5
-SEQUENCE_MODULUS = 2 ** 31
+SEQUENCE_MODULUS = 2**31
 # The Python objects around a stored batch count towards the memory limit.
 BATCH_OVERHEAD_BYTES = 200
 
@@ -26,7 +27,8 @@ class ProducerEntry(object):
 
     def __init__(self, epoch):
         # type: (int) -> None
-        self.epoch, self.next_sequence = epoch, 0
+        self.epoch = epoch
+        self.next_sequence = 0
         self.recent = collections.deque(maxlen=RETAINED_BATCHES)  # type: Deque[Tuple[int, int, int]]
 
 
@@ -36,7 +38,9 @@ class PartitionLog(object):
     def __init__(self):
         # type: () -> None
         self.batches = []  # type: List[StoredBatch]
-        self.start = self.end = self.size = 0
+        self.start = 0
+        self.end = 0
+        self.size = 0
         self.epochs = [(0, 0)]  # (leader epoch, its first offset)
         self.producers = {}  # type: Dict[int, ProducerEntry]
         self._open = {}  # type: Dict[int, int]  # {producer id: first offset of its open transaction}
@@ -61,7 +65,8 @@ class PartitionLog(object):
 
     def _append_entry(self, data):
         # type: (bytes) -> int
-        (batch,), base = batch_format.parse(data), self.end
+        (batch,) = batch_format.parse(data)
+        base = self.end
         if batch.magic < 2:
             self._append_message(batch, data)
             return base
@@ -77,7 +82,7 @@ class PartitionLog(object):
             if batch.is_transactional:
                 self._open.setdefault(batch.producer_id, base)
         header = struct.pack(">q4si", base, data[8:12], self.epochs[-1][0])
-        self.put(header + data[len(header):], base, base + batch.last_offset - batch.base_offset)
+        self.put(header + data[len(header) :], base, base + batch.last_offset - batch.base_offset)
         return base
 
     def _append_message(self, message, data):
@@ -95,7 +100,8 @@ class PartitionLog(object):
     def _check_sequence(self, batch):
         # type: (Any) -> Optional[int]
         """Return the original offset of a duplicate, or None for the next batch. Raise ApiError for any other."""
-        producer, expected = self.producers.get(batch.producer_id), 0
+        producer = self.producers.get(batch.producer_id)
+        expected = 0
         if producer is None:
             # Its earlier batches may have been deleted, so Kafka accepts any sequence (KIP-360).
             return None
@@ -114,7 +120,8 @@ class PartitionLog(object):
         # type: (Any) -> ProducerEntry
         producer = self.producers.get(batch.producer_id)
         if producer is None or producer.epoch < batch.producer_epoch:
-            producer = self.producers[batch.producer_id] = ProducerEntry(batch.producer_epoch)
+            producer = ProducerEntry(batch.producer_epoch)
+            self.producers[batch.producer_id] = producer
         return producer
 
     def _end_transaction(self, marker):
@@ -146,8 +153,9 @@ class PartitionLog(object):
         index = self._index(start)
         self.size -= sum(len(batch.data) + BATCH_OVERHEAD_BYTES for batch in self.batches[:index])
         del self.batches[:index]
-        del self._aborted[:bisect.bisect_left(self._aborted, (start,))]
-        self.start, self.end = start, max(self.end, start)
+        del self._aborted[: bisect.bisect_left(self._aborted, (start,))]
+        self.start = start
+        self.end = max(self.end, start)
 
     # Leader epochs
 
@@ -196,7 +204,8 @@ class PartitionLog(object):
             if not pieces and len(batch.data) > max_bytes and not cuts_first:
                 return (batch.data, batch.last_offset + 1) if at_least_one else (b"", offset)
             pieces.append(batch.data[:max_bytes])
-            max_bytes, offset = max_bytes - len(batch.data), batch.last_offset + 1
+            max_bytes = max_bytes - len(batch.data)
+            offset = batch.last_offset + 1
             if max_bytes <= 0:
                 break
         return b"".join(pieces), offset
@@ -204,7 +213,7 @@ class PartitionLog(object):
     def aborted_between(self, start, end):
         # type: (int, int) -> List[Tuple[int, int]]
         """Return the (producer id, first offset) of each aborted transaction that overlaps these offsets."""
-        later = self._aborted[bisect.bisect_left(self._aborted, (start,)):]
+        later = self._aborted[bisect.bisect_left(self._aborted, (start,)) :]
         return [(producer_id, first) for _, producer_id, first in later if first < end]
 
     def max_timestamp(self):
@@ -224,7 +233,8 @@ class PartitionLog(object):
     def records(self, topic, partition, start, read_committed):
         # type: (str, int, int, bool) -> Iterator[Any]
         """Yield each Record that a consumer would receive from offset `start`."""
-        start, end = max(start, self.start), self.visible_end(read_committed)
+        start = max(start, self.start)
+        end = self.visible_end(read_committed)
         upcoming = self.aborted_between(start, end) if read_committed else []
         upcoming.sort(key=lambda transaction: -transaction[1])
         aborted = set()

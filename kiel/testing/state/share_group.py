@@ -1,4 +1,5 @@
 """A share group (KIP-932): its members, and the delivery state of each record."""
+
 from six.moves import range
 
 from kiel.testing.state.errors import ApiError, codes
@@ -7,13 +8,16 @@ from kiel.testing.state.group import CoordinatedGroup
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
-RELEASE, RENEW = 2, 4
+RELEASE = 2
+RENEW = 4
 
 
 class ShareGroupMember(object):
     def __init__(self, client_id):
         # type: (str) -> None
-        self.client_id, self.epoch, self.previous_epoch = client_id, 0, 0
+        self.client_id = client_id
+        self.epoch = 0
+        self.previous_epoch = 0
         self.topics = []  # type: List[str]
         self.assignment = None  # type: Any  # {topic id: partitions}
 
@@ -21,12 +25,15 @@ class ShareGroupMember(object):
 class ShareGroup(CoordinatedGroup):
     """Every member is assigned all partitions of its topics."""
 
-    group_type = protocol_type = u"share"
+    group_type = "share"
+    protocol_type = "share"
 
     def __init__(self, cluster, name):
         # type: (Any, str) -> None
         super(ShareGroup, self).__init__()
-        self.cluster, self._name, self.epoch = cluster, name, 0
+        self.cluster = cluster
+        self._name = name
+        self.epoch = 0
         self.partitions = {}  # type: Dict[Tuple[str, int], DeliveryWindow]
 
     def config(self, name):
@@ -36,7 +43,7 @@ class ShareGroup(CoordinatedGroup):
     @property
     def state_name(self):
         # type: () -> str
-        return u"Stable" if self.members else u"Empty"
+        return "Stable" if self.members else "Empty"
 
     def commit_error(self, member_id, generation, instance_id, transactional):
         # type: (str, int, Optional[str], bool) -> int
@@ -58,7 +65,8 @@ class ShareGroup(CoordinatedGroup):
     def heartbeat(self, request, client_id):
         # type: (Any, str) -> Tuple[int, Any]
         """Return the member epoch, and the assignment or None if the member knows it."""
-        member_id, cluster = request.member_id, self.cluster
+        member_id = request.member_id
+        cluster = self.cluster
         if request.member_epoch == 0:
             self.members.setdefault(member_id, ShareGroupMember(client_id))
         member = self.members.get(member_id)
@@ -75,7 +83,9 @@ class ShareGroup(CoordinatedGroup):
         assignment = {cluster.topic_id(topic): sorted(cluster.topics[topic]) for topic in existing}
         if assignment != member.assignment:
             self.epoch += 1
-            member.previous_epoch, member.epoch, member.assignment = member.epoch, self.epoch, assignment
+            member.previous_epoch = member.epoch
+            member.epoch = self.epoch
+            member.assignment = assignment
         elif request.subscribed_topic_names is None:
             return member.epoch, None
         return member.epoch, assignment
@@ -103,7 +113,8 @@ class ShareGroup(CoordinatedGroup):
 class RecordLock(object):
     def __init__(self, member_id, offsets):
         # type: (str, Iterable[int]) -> None
-        self.member_id, self.offsets = member_id, set(offsets)
+        self.member_id = member_id
+        self.offsets = set(offsets)
 
 
 class DeliveryWindow(object):
@@ -111,7 +122,10 @@ class DeliveryWindow(object):
 
     def __init__(self, group, tp, start):
         # type: (ShareGroup, Tuple[str, int], int) -> None
-        self._group, self._tp, self._log, self.start = group, tp, group.cluster.log(*tp), start
+        self._group = group
+        self._tp = tp
+        self._log = group.cluster.log(*tp)
+        self.start = start
         self._deliveries = {}  # type: Dict[int, int]
         self._locks = {}  # type: Dict[int, RecordLock]
         self._finished = set()  # type: Set[int]
@@ -135,13 +149,14 @@ class DeliveryWindow(object):
         data, end = self._read(free[0], free[:count][-1] + 1, max_bytes)
         offsets = [each for each in free[:count] if each < end]
         if read_committed and self._log.aborted_between(free[0], end):
-            visible = {record.offset for record in self._log.records(u"", 0, free[0], True)}
+            visible = {record.offset for record in self._log.records("", 0, free[0], True)}
             self._finished.update(set(offsets) - visible)
             offsets = sorted(visible.intersection(offsets))
             self._advance()
         ranges = []  # type: List[List[int]]
         for offset in offsets:
-            deliveries = self._deliveries[offset] = self._deliveries.get(offset, 0) + 1
+            deliveries = self._deliveries.get(offset, 0) + 1
+            self._deliveries[offset] = deliveries
             if ranges and ranges[-1][1:] == [offset - 1, deliveries]:
                 ranges[-1][1] = offset
             else:
@@ -162,9 +177,11 @@ class DeliveryWindow(object):
     def acknowledge(self, member_id, batches):
         # type: (str, List[Any]) -> None
         """Apply all acknowledgements, or raise ApiError and apply none."""
-        kinds, last = {}, -1  # type: Dict[int, int], int
+        kinds = {}  # type: Dict[int, int]
+        last = -1  # type: int
         for batch in batches:
-            types, size = batch.acknowledge_types, batch.last_offset - batch.first_offset + 1
+            types = batch.acknowledge_types
+            size = batch.last_offset - batch.first_offset + 1
             is_ordered = last < batch.first_offset <= batch.last_offset < self._log.end
             if not (is_ordered and len(types) in (1, size) and all(0 <= each <= RENEW for each in types)):
                 raise ApiError(codes.INVALID_REQUEST, "An acknowledgement batch is invalid or out of order.")
@@ -187,7 +204,8 @@ class DeliveryWindow(object):
     def _lock(self, member_id, offsets):
         # type: (str, List[int]) -> None
         if offsets:
-            lock, duration = RecordLock(member_id, offsets), int(self._group.config("share.record.lock.duration.ms"))
+            lock = RecordLock(member_id, offsets)
+            duration = int(self._group.config("share.record.lock.duration.ms"))
             self._locks.update(dict.fromkeys(offsets, lock))
             self._group.cluster.timers.start(lock, duration, lambda: self._unlock(dict.fromkeys(lock.offsets, RELEASE)))
 
@@ -210,4 +228,4 @@ class DeliveryWindow(object):
             self._finished.discard(self.start)
             self._deliveries.pop(self.start, None)
             self.start += 1
-        self._group.offsets[self._tp] = self.start, u""
+        self._group.offsets[self._tp] = self.start, ""

@@ -1,4 +1,5 @@
 """The transaction coordinator's state for one transactional id (KIP-98, KIP-360, KIP-890)."""
+
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import codes
 
@@ -7,13 +8,16 @@ if False:  # Python 2.7 has no typing module.
 
     Producer = Tuple[int, int]  # id and epoch
 
-EMPTY, ONGOING, COMMITTED, ABORTED = "empty", "ongoing", "committed", "aborted"
-STATE_NAMES = {EMPTY: u"Empty", ONGOING: u"Ongoing", COMMITTED: u"CompleteCommit", ABORTED: u"CompleteAbort"}
+EMPTY = "empty"
+ONGOING = "ongoing"
+COMMITTED = "committed"
+ABORTED = "aborted"
+STATE_NAMES = {EMPTY: "Empty", ONGOING: "Ongoing", COMMITTED: "CompleteCommit", ABORTED: "CompleteAbort"}
 
 # Kafka's transaction.max.timeout.ms
 MAX_TIMEOUT_MS = 900000
 # The last 16-bit epoch is reserved for markers.
-MAX_EPOCH = 2 ** 15 - 2
+MAX_EPOCH = 2**15 - 2
 NO_PRODUCER = (-1, -1)
 
 
@@ -23,8 +27,11 @@ class TransactionalId(object):
     def __init__(self, cluster):
         # type: (Any) -> None
         self.cluster = cluster
-        self.producer_id, self.epoch = cluster.new_producer_id(), -1
-        self.state, self.timeout_ms, self.start_time_ms = EMPTY, 0, -1
+        self.producer_id = cluster.new_producer_id()
+        self.epoch = -1
+        self.state = EMPTY
+        self.timeout_ms = 0
+        self.start_time_ms = -1
         self.partitions = set()  # type: Set[Tuple[str, int]]
         self.groups = set()  # type: Set[str]
         # The producer before the last epoch bump, which may retry or recover, unless it was fenced
@@ -60,7 +67,8 @@ class TransactionalId(object):
         # type: (Iterable[Tuple[str, int]], Iterable[str]) -> None
         """Add partitions or consumer groups to the transaction, and begin it if necessary."""
         if self.state != ONGOING:
-            self.state, self.start_time_ms = ONGOING, self.cluster.timers.timestamp()
+            self.state = ONGOING
+            self.start_time_ms = self.cluster.timers.timestamp()
             self.cluster.timers.start(self, self.timeout_ms, lambda: self.complete(ABORTED, bumps_epoch=True))
         self.partitions.update(partitions)
         self.groups.update(groups)
@@ -83,7 +91,8 @@ class TransactionalId(object):
     def complete(self, outcome, bumps_epoch):
         # type: (str, bool) -> None
         """Write the markers, and apply or discard the transaction's offsets."""
-        cluster, committed = self.cluster, outcome == COMMITTED
+        cluster = self.cluster
+        committed = outcome == COMMITTED
         cluster.timers.cancel(self)
         marker = batch_format.marker(self.producer_id, self.epoch + bumps_epoch, committed, cluster.timers.timestamp())
         for topic, partition in self.partitions:
@@ -91,7 +100,9 @@ class TransactionalId(object):
                 cluster.write(topic, partition, marker)
         for name in self.groups:
             cluster.group(name, create=False).end_transaction(self.producer_id, committed)
-        self.state, self.partitions, self.groups = outcome, set(), set()
+        self.state = outcome
+        self.partitions = set()
+        self.groups = set()
         if bumps_epoch:
             self._bump_epoch()
 
@@ -101,4 +112,5 @@ class TransactionalId(object):
         if self.epoch < MAX_EPOCH:
             self.epoch += 1
         else:
-            self.producer_id, self.epoch = self.cluster.new_producer_id(), 0
+            self.producer_id = self.cluster.new_producer_id()
+            self.epoch = 0

@@ -1,4 +1,5 @@
 """Loads a topic's latest records, across all partitions, when a TopicStream connects."""
+
 from __future__ import annotations
 
 import heapq
@@ -17,7 +18,8 @@ log = escaping.logger(__name__)
 
 # The first pass reads FIRST records per partition, or `latest` if greater. Their sizes and timestamps determine which
 # partitions need more. Each later pass reads between 1/GROWTH and GROWTH times the number already read.
-FIRST, GROWTH = 100, 4
+FIRST = 100
+GROWTH = 4
 
 # Records per consume call, to avoid blocking the event loop.
 AT_A_TIME = 500
@@ -40,7 +42,10 @@ class Backfill:
     def __init__(
         self, consumer: SingleConsumer, topic: str, most: int, most_bytes: int, measure: Callable[[Any], SizedRecord]
     ) -> None:
-        self._consumer, self._topic, self._most, self._most_bytes = consumer, topic, most, most_bytes
+        self._consumer = consumer
+        self._topic = topic
+        self._most = most
+        self._most_bytes = most_bytes
         self._measure = measure
         # {partition: records read} and {partition: the offset at which they start}
         self._found: Dict[int, List[SizedRecord]] = {}
@@ -53,7 +58,8 @@ class Backfill:
 
     async def read(self, latest: int) -> None:
         """Read the backfill, starting with `latest` records per partition. The consumer resumes after it."""
-        consumer, max_wait_time = self._consumer, self._consumer.max_wait_time
+        consumer = self._consumer
+        max_wait_time = self._consumer.max_wait_time
         consumer.max_wait_time = min(max_wait_time, MAX_WAIT_MS)
         try:
             await self._read(latest)
@@ -61,15 +67,18 @@ class Backfill:
             consumer.max_wait_time = max_wait_time
 
     async def _read(self, latest: int) -> None:
-        consumer, topic = self._consumer, self._topic
+        consumer = self._consumer
+        topic = self._topic
         # Cancellation cannot stop these lookups; they end when the consumer closes.
         await futures.shielded(futures.keep_quiet(consumer.determine_offsets(topic, consumer.END)))
         ends = consumer.offsets[topic]
         beginnings = {(topic, each): consumer.BEGINNING for each in ends}
         firsts = await futures.shielded(futures.keep_quiet(consumer._find_offsets(beginnings, in_part=True)))
         first = {each: firsts[topic, each].offset if (topic, each) in firsts else end for each, end in ends.items()}
-        self._starts, self._found = dict(ends), {each: [] for each in ends}
-        began, count = clock.now(), min(max(latest, FIRST), self._most)
+        self._starts = dict(ends)
+        self._found = {each: [] for each in ends}
+        began = clock.now()
+        count = min(max(latest, FIRST), self._most)
         begin = {each: max(first[each], end - count) for each, end in ends.items()}
         await self._read_older(begin, began + consumer.api_timeout_ms / 1000.0)
         while True:
@@ -113,7 +122,8 @@ class Backfill:
         older: Dict[int, int] = {}
         newest = dict.fromkeys(self._found, 0)
         yield older, newest
-        size, newest_first = 0, [reversed(self._older.get(each, []) + found) for each, found in self._found.items()]
+        size = 0
+        newest_first = [reversed(self._older.get(each, []) + found) for each, found in self._found.items()]
         for count, each in enumerate(heapq.merge(*newest_first, key=_time_of, reverse=True), 1):
             partition = each[0].partition
             newest[partition] += 1
@@ -127,10 +137,13 @@ class Backfill:
 
     def _keep(self, partition: int, count: int) -> None:
         """Keep only the partition's newest `count` records."""
-        records, starts = self._found[partition], self._starts
+        records = self._found[partition]
+        starts = self._starts
         if partition in self._older:
             # The records of earlier passes mark where this pass ends, so they stay until then.
-            records, starts, count = self._older[partition], self._older_starts, max(0, count - len(records))
+            starts = self._older_starts
+            count = max(0, count - len(records))
+            records = self._older[partition]
         if count < len(records):
             self._trimmed.add(partition)
             starts[partition] = records[len(records) - count - 1][0].offset + 1
@@ -138,10 +151,14 @@ class Backfill:
 
     async def _read_older(self, starts: Dict[int, int], deadline: float) -> None:
         """Read from `starts` up to the records already loaded, then restore each partition's position."""
-        consumer, topic = self._consumer, self._topic
+        consumer = self._consumer
+        topic = self._topic
         resume_at = {**self._starts, **consumer.offsets[topic]}
-        self._older, self._older_starts = {each: [] for each in starts}, starts
-        older, added = self._older, 0.0  # the fraction of the limits that was read since the last trim
+        self._older = {each: [] for each in starts}
+        self._older_starts = starts
+        # the fraction of the limits that was read since the last trim
+        older = self._older
+        added = 0.0
         for partition, start in starts.items():
             consumer.seek(topic, partition, start)
         try:

@@ -1,4 +1,5 @@
 """Buffers a topic's latest rendered records, and works out where a reconnecting browser resumes. No I/O or clocks."""
+
 from __future__ import annotations
 
 import collections
@@ -50,8 +51,11 @@ class StreamBuffer:
     """
 
     def __init__(self, max_records: int, max_bytes: int) -> None:
-        self.max_records, self.max_bytes = max_records, max_bytes
-        self.first = self.end = self.size = 0
+        self.max_records = max_records
+        self.max_bytes = max_bytes
+        self.first = 0
+        self.end = 0
+        self.size = 0
         self.offsets: Dict[int, int] = {}
         self.position: event_ids.Blocks = ()
         self._entries: Deque[Entry] = collections.deque()
@@ -74,7 +78,8 @@ class StreamBuffer:
 
     def add(self, record: Any, text: Optional[str], size: int = 0, keys: RoutingKeys = ()) -> Optional[Entry]:
         """Append a record of `size` bytes and return its entry. If `text` is None, only advance the offset."""
-        partition, offset = record.partition, record.offset
+        partition = record.partition
+        offset = record.offset
         if offset < self.offsets.get(partition, 0):
             self._reset()
         self._complete_from.setdefault(partition, offset)
@@ -105,7 +110,9 @@ class StreamBuffer:
 
     def _reset(self) -> None:
         """Clear the buffer: the topic was recreated, so the old offsets are meaningless."""
-        self.first, self.size, self.position = self.end, 0, ()
+        self.first = self.end
+        self.size = 0
+        self.position = ()
         for each in self._entries, self._by_key, self.offsets, self._complete_from:
             each.clear()
 

@@ -6,6 +6,7 @@ partition 0 on: "15.20..7". Every version of kiel reads it, so it is used whenev
 The compact form has one "~base.bits" per block of partitions. `bits` is URL-safe base64 of equally wide integers: 0 for
 an unknown offset, otherwise 1 plus the offset's distance from `base`.
 """
+
 from __future__ import annotations
 
 import base64
@@ -82,6 +83,7 @@ def _pack(block: str) -> str:
 def _unpack(packed: str) -> str:
     base, text = packed.split(".")
     raw = base64.urlsafe_b64decode(text)
-    bits, width = int.from_bytes(raw, "little"), len(raw) * 8 // BLOCK
+    bits = int.from_bytes(raw, "little")
+    width = len(raw) * 8 // BLOCK
     values = [(bits >> (index * width)) & ((1 << width) - 1) for index in range(BLOCK)]
     return ".".join(str(int(base) + value - 1) if value else "" for value in values)

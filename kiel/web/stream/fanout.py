@@ -1,4 +1,5 @@
 """Routes a stream's entries to its subscribers, and isolates each subscriber's failures from the others."""
+
 from __future__ import annotations
 
 import asyncio
@@ -25,12 +26,14 @@ class Fanout:
     """
 
     def __init__(self, topic: str, slow: str) -> None:
-        self._topic, self.slow = topic, slow
+        self._topic = topic
+        self.slow = slow
         self._all: Subscribers = {}
         self._unrouted: Subscribers = {}
         self._by_key: Dict[Hashable, Subscribers] = {}
         self._pending: Subscribers = {}
-        self._wakeup, self._pass_ended = asyncio.Event(), asyncio.Event()
+        self._wakeup = asyncio.Event()
+        self._pass_ended = asyncio.Event()
         self._logged: Set[str] = set()
 
     def __len__(self) -> int:

@@ -1,4 +1,5 @@
 """Serves a topic to one browser, as server-sent events or over a WebSocket."""
+
 from __future__ import annotations
 
 import asyncio
@@ -46,7 +47,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._mark: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
         self._last = ""  # the last event id sent over the WebSocket
         self._stream_keys: Optional[RoutingKeys] = None
-        self._is_upgraded = self._is_disconnected = False
+        self._is_upgraded = False
+        self._is_disconnected = False
         self._close_frame: Tuple[Optional[int], Optional[str]] = (None, None)
 
     # -- to be overridden
@@ -76,7 +78,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     def check_origin(self, origin: str) -> bool:
         """Return whether pages of this origin may read the stream. The default allows the application's own."""
         # Tornado's default stopped doing that in 6.6, and its replacement is not applied to server-sent events.
-        site, host = self.request.headers.get("Sec-Fetch-Site"), self.request.headers.get("Host", "")
+        site = self.request.headers.get("Sec-Fetch-Site")
+        host = self.request.headers.get("Host", "")
         is_own = origin.lower().split("://")[1:] == [host.lower()] if site is None else site == "same-origin"
         return is_own or super().check_origin(origin)
 
@@ -153,7 +156,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     async def _resolve_routing_keys(self) -> Optional[RoutingKeys]:
         """Return the keys, or None for all records. A mistake must not expose other users' records."""
-        keys, names = await resolve("routing_keys", self.routing_keys()), (type(self).__name__, self._stream.topic)
+        keys = await resolve("routing_keys", self.routing_keys())
+        names = (type(self).__name__, self._stream.topic)
         if keys is self.ALL_RECORDS or (keys is None and not self._stream.is_routed):
             return None
         if not self._stream.is_routed:
@@ -272,7 +276,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         return self.flush()
 
 
-_ACCEPT_ALL, _NO_OPTIONS = TopicStreamHandler.accepts, web.RequestHandler.options
+_ACCEPT_ALL = TopicStreamHandler.accepts
+_NO_OPTIONS = web.RequestHandler.options
 
 
 def _named_event(name: str, mark: str, data: str = "{}") -> bytes:

@@ -4,6 +4,7 @@ New entries wait in an inbox until the filter has seen them; accepted ones then 
 dropped only from the send queue, and only while the socket is full. If this process is the bottleneck instead, the
 subscriber is "starved", and the stream stops consuming until it has caught up.
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -18,7 +19,8 @@ from kiel.web.stream import event_ids
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 
 # Policies for a browser that falls behind
-SKIP, DISCONNECT = "skip", "disconnect"
+SKIP = "skip"
+DISCONNECT = "disconnect"
 
 # The size limit of one write. The next write waits for it to complete.
 WRITE_BYTES = 64 * 1024
@@ -66,7 +68,10 @@ class Subscriber:
     def __init__(
         self, source: RecordSource, buffer: StreamBuffer, handler: BrowserConnection, keys: Optional[RoutingKeys]
     ) -> None:
-        self._source, self._buffer, self._handler, self.keys = source, buffer, handler, keys
+        self._source = source
+        self._buffer = buffer
+        self._handler = handler
+        self.keys = keys
         self.inbox: Deque[Entry] = collections.deque()
         self._queue: Deque[Entry] = collections.deque()
         self._queued_bytes = 0
@@ -74,8 +79,10 @@ class Subscriber:
         self._replay: Optional[Iterator[None]] = None
         self._missed: Optional[int] = 0  # None: an unknown number
         self._after_missed: event_ids.Blocks = ()
-        self._is_writing = self._is_closed = False
-        self._sent_at, self._passes_since_write = float("-inf"), 0
+        self._is_writing = False
+        self._is_closed = False
+        self._sent_at = float("-inf")
+        self._passes_since_write = 0
 
     # -- starting
 
@@ -99,7 +106,8 @@ class Subscriber:
         if missed:
             # Evicted records can no longer be filtered; they may all belong to other users.
             is_filtered = self.keys is not None or self._handler._has_record_filter()
-            self._missed, self._after_missed = None if is_filtered else missed, buffer.after_missed(seen)
+            self._missed = None if is_filtered else missed
+            self._after_missed = buffer.after_missed(seen)
         self._replay = self._queue_unseen(buffer.entries(self.keys), buffer.seen_here(seen))
 
     def _queue_unseen(self, entries: List[Entry], seen: Dict[int, int]) -> Iterator[None]:
@@ -171,7 +179,8 @@ class Subscriber:
         return (bool(self.inbox) and self.inbox[0].number < self._buffer.first) or self._is_over_limit()
 
     def _is_over_limit(self) -> bool:
-        queue, buffer = self._queue, self._buffer
+        queue = self._queue
+        buffer = self._buffer
         if not queue or queue[0].number >= buffer.first:
             return False
         return len(queue) > buffer.max_records or self._queued_bytes > min(PRIVATE_BYTES, buffer.max_bytes)
@@ -183,7 +192,8 @@ class Subscriber:
                 return
             entry = self._queue.popleft()
             self._queued_bytes -= entry.size
-            self._missed, self._after_missed = (self._missed or 0) + 1, entry.position
+            self._missed = (self._missed or 0) + 1
+            self._after_missed = entry.position
 
     # -- sending
 
@@ -198,8 +208,12 @@ class Subscriber:
     def _send(self) -> None:
         position = self._buffer.position if self._is_idle() else self._after_missed
         entries = self._dequeue()
-        missed, self._missed, self._after_missed = self._missed, 0, ()
-        self._is_writing, self._sent_at, self._passes_since_write = True, clock.now(), 0
+        missed = self._missed
+        self._missed = 0
+        self._after_missed = ()
+        self._is_writing = True
+        self._sent_at = clock.now()
+        self._passes_since_write = 0
         try:
             self._handler.send(entries, missed, event_ids.encode(position)).add_done_callback(self._sent)
         except websocket.WebSocketClosedError:
@@ -208,12 +222,15 @@ class Subscriber:
 
     def _dequeue(self) -> List[Entry]:
         """Remove and return the entries for one write."""
-        queue, id_bytes = self._queue, sum(map(len, self._buffer.position))
+        queue = self._queue
+        id_bytes = sum(map(len, self._buffer.position))
         if self._queued_bytes + id_bytes * len(queue) <= WRITE_BYTES:
-            entries, self._queued_bytes = list(queue), 0
+            entries = list(queue)
+            self._queued_bytes = 0
             queue.clear()
             return entries
-        entries, space = [], WRITE_BYTES
+        entries = []
+        space = WRITE_BYTES
         while queue and space > 0:
             entry = queue.popleft()
             entries.append(entry)
@@ -243,6 +260,7 @@ class Subscriber:
 
     def close(self) -> None:
         """Release all entries and send nothing more."""
-        self._is_closed, self._replay = True, None
+        self._is_closed = True
+        self._replay = None
         self.inbox.clear()
         self._queue.clear()

@@ -1,4 +1,5 @@
 """Consumes a topic once and fans its records out to all subscribers."""
+
 from __future__ import annotations
 
 import asyncio
@@ -49,17 +50,26 @@ class TopicStream:
 
     @settings.hints_required
     def __init__(
-        self, brokers: Any, topic: str, render: Optional[Callable[[Any], Optional[str]]] = None, latest: int = 100,
-        kept: int = 10000, kept_bytes: int = 8 * 1024 * 1024, slow: str = SKIP,
-        route: Optional[Callable[[Any], Any]] = None, **options: Any,
-    ) -> None:  # fmt: skip
+        self,
+        brokers: Any,
+        topic: str,
+        render: Optional[Callable[[Any], Optional[str]]] = None,
+        latest: int = 100,
+        kept: int = 10000,
+        kept_bytes: int = 8 * 1024 * 1024,
+        slow: str = SKIP,
+        route: Optional[Callable[[Any], Any]] = None,
+        **options: Any,
+    ) -> None:
         others = settings.names(SingleConsumer)
         if not others.issuperset(options):
             settings.refuse_unknown(type(self), set(options) - others, others)
         settings.check_topic(topic)
         self.topic = topic
-        self._latest, self.slow = settings.whole("latest", latest), settings.one_of("slow", slow, (SKIP, DISCONNECT))
-        self._kept, self._kept_bytes = settings.whole("kept", kept, 1), settings.whole("kept_bytes", kept_bytes, 1)
+        self._latest = settings.whole("latest", latest)
+        self.slow = settings.one_of("slow", slow, (SKIP, DISCONNECT))
+        self._kept = settings.whole("kept", kept, 1)
+        self._kept_bytes = settings.whole("kept_bytes", kept_bytes, 1)
         self.window = StreamBuffer(self._kept, self._kept_bytes)
         deserialize = settings.function("deserializer", options.pop("deserializer", None)) or from_json
         options = {"auto_offset_reset": "earliest", **options, "deserializer": _sizing(deserialize)}
@@ -71,14 +81,16 @@ class TopicStream:
         self._consumer = self._new_consumer()
         # Called with the replacement for a `client` that failed to connect
         self.on_new_client: List[Callable[[SingleConsumer], None]] = []
-        self._route, self._fanout = settings.function("route", route), Fanout(topic, self.slow)
+        self._route = settings.function("route", route)
+        self._fanout = Fanout(topic, self.slow)
         self._jobs: List[asyncio.Future[None]] = []
         self._has_warned_of_ids = False
         self._rounds = 0  # incremented once all records consumed so far are in the buffer
         self._waiting = 0  # browsers in `catch_up`
         self._ends: Any = None
         self._ends_asked_at = float("-inf")
-        self._was_asked_to_connect, self._connecting = False, asyncio.Lock()
+        self._was_asked_to_connect = False
+        self._connecting = asyncio.Lock()
         self.problem: Optional[str] = None  # why the stream is stalled
         self.failure: Optional[str] = None  # why it has stopped permanently
 
@@ -103,7 +115,8 @@ class TopicStream:
         try:
             await self._begin()
         except BaseException as error:
-            failed, was_closed = self._consumer, self._consumer.closing
+            failed = self._consumer
+            was_closed = self._consumer.closing
             if not was_closed:
                 self._consumer = self._new_consumer()
                 for each in self.on_new_client:
@@ -176,7 +189,8 @@ class TopicStream:
             if clock.now() >= slice_end:
                 await self._fanout.publish(entries)
                 await asyncio.sleep(0)
-                entries, slice_end = [], clock.now() + SLICE_SECONDS
+                entries = []
+                slice_end = clock.now() + SLICE_SECONDS
         await self._fanout.publish(entries)
         self._check_id_length()
 
@@ -211,8 +225,10 @@ class TopicStream:
             log.warning(
                 "event ids for topic %s have %d bytes (%d partitions), so proxies may reject reconnecting browsers; "
                 "raise their header limit (nginx: large_client_header_buffers) or stream a topic with fewer partitions",
-                self.topic, length, len(self.window.offsets),
-            )  # fmt: skip
+                self.topic,
+                length,
+                len(self.window.offsets),
+            )
 
     # -- browsers
 
@@ -226,7 +242,8 @@ class TopicStream:
         async with self._connecting:
             # Wait for the backfill.
             pass
-        seen, began = event_ids.read_mark(mark) or {}, clock.now()
+        seen = event_ids.read_mark(mark) or {}
+        began = clock.now()
         while self.window.ahead(seen) and not (self._consumer.closing or self.failure):
             if clock.now() >= began + BEHIND_SECONDS:
                 return await self._wait_on(seen, began)
@@ -250,15 +267,19 @@ class TopicStream:
 
     async def _wait_on(self, seen: Dict[int, int], began: float) -> Optional[str]:
         """Continue `catch_up` after BEHIND_SECONDS, comparing the mark with the end offsets."""
-        consumer, topic, ahead = self._consumer, self.topic, self.window.ahead(seen)
-        looking, deadline = self._end_offsets(began), began + MOST_BEHIND_SECONDS
+        consumer = self._consumer
+        topic = self.topic
+        ahead = self.window.ahead(seen)
+        looking = self._end_offsets(began)
+        deadline = began + MOST_BEHIND_SECONDS
         while ahead and not consumer.closing:
             error = looking.exception() if looking.done() else None
             if error is not None or clock.now() >= deadline:
                 text = "a browser is ahead of this process on topic %s and must reconnect: %s"
                 log.warning(text, topic, error or "timed out catching up")
                 return None
-            rounds, positions = self._rounds, consumer.offsets.get(topic, {})
+            rounds = self._rounds
+            positions = consumer.offsets.get(topic, {})
             await self._until_next_poll(POLL_SECONDS)
             if self._rounds > rounds:
                 # Transaction markers may follow the last buffered record; they never enter the buffer.
@@ -278,7 +299,8 @@ class TopicStream:
             # A keep-alive connection can bring a request after close(), or connect() failed. The browser may retry.
             handler.end()
             return None
-        subscriber, seen = Subscriber(self._fanout, self.window, handler, keys), event_ids.read_mark(mark)
+        subscriber = Subscriber(self._fanout, self.window, handler, keys)
+        seen = event_ids.read_mark(mark)
         if seen is None:
             subscriber.begin_with(self._latest)
         else:

@@ -1,13 +1,15 @@
 # coding: utf-8
 """Converting, copying and sizing the contents of decoded records, in the active implementation."""
+
 import json
 
 import pytest
+import six
 
 from kiel.protocol import primitives, records
 from tests.protocol.records import craft
 
-HEADERS = [(u"trace", b"abc"), (u"größe", None), (u"long", b"x" * 20000)]
+HEADERS = [("trace", b"abc"), (six.u("gr\xf6\xdfe"), None), ("long", b"x" * 20000)]
 
 
 def decoded(data, deserializer=bytes):
@@ -28,7 +30,7 @@ def convert(function, values, is_obstacle=lambda value: False):
 
 def test_header_name_that_is_not_utf8_gets_replacement_characters():
     (record,) = decoded(craft.batch(craft.record(headers=b"\x02\x04a\xff\x02v")))
-    assert record.headers == [(u"a\ufffd", b"v")]
+    assert record.headers == [(six.u("a\ufffd"), b"v")]
 
 
 @pytest.mark.parametrize("is_read", [False, True])
@@ -51,9 +53,14 @@ def test_copy_has_its_own_headers(is_read):
 
 def test_consecutive_records_keep_their_own_headers():
     sent = [
-        [("a", b"1"), ("b", b"")], [("a", b"1"), ("b", None)], [("a", b"2"), ("b", None), ("c", b"3")], [],
-        [("ab", b"2")], [(u"\xe9", b"2"), ("b", b"")], [(u"\xe9", b"2"), ("b", b"")],
-    ]  # fmt: skip
+        [("a", b"1"), ("b", b"")],
+        [("a", b"1"), ("b", None)],
+        [("a", b"2"), ("b", None), ("c", b"3")],
+        [],
+        [("ab", b"2")],
+        [(six.u("\xe9"), b"2"), ("b", b"")],
+        [(six.u("\xe9"), b"2"), ("b", b"")],
+    ]
     builder = records.BatchBuilder()
     for headers in sent:
         builder.append(5, None, b"{}", headers)

@@ -1,6 +1,8 @@
 """Invariant: the compiled and the Python implementation convert, size and encode any headers alike, or fail alike."""
+
 import collections
 
+import six
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -8,7 +10,7 @@ from kiel.protocol import records
 from kiel.protocol.records import conversion, pure
 
 
-class Text(type(u"")):
+class Text(six.text_type):
     pass
 
 
@@ -16,15 +18,19 @@ class Data(bytes):
     pass
 
 
-UNUSUAL = [u"\ud800", b"\xff", Text(u"\xe9"), Data(b"data"), None, 7, (1, 2)]
+UNUSUAL = [six.u("\ud800"), b"\xff", Text(six.u("\xe9")), Data(b"data"), None, 7, (1, 2)]
 NAMES = st.text(max_size=70) | st.sampled_from(UNUSUAL + [b"name"])
 VALUES = st.binary(max_size=70) | st.text(max_size=3) | st.sampled_from(UNUSUAL + [bytearray(b"array")])
 PAIRS = st.lists(st.tuples(NAMES, VALUES), max_size=3)
 HEADERS = st.one_of(
     st.lists(st.tuples(st.text(max_size=70), st.binary(max_size=70) | st.none()), max_size=70),
-    PAIRS, PAIRS.map(tuple), PAIRS.map(dict), PAIRS.map(collections.OrderedDict),
-    st.lists(st.lists(NAMES, max_size=3) | st.tuples(NAMES) | NAMES, max_size=2), NAMES,
-)  # fmt: skip
+    PAIRS,
+    PAIRS.map(tuple),
+    PAIRS.map(dict),
+    PAIRS.map(collections.OrderedDict),
+    st.lists(st.lists(NAMES, max_size=3) | st.tuples(NAMES) | NAMES, max_size=2),
+    NAMES,
+)
 
 
 def outcome(function, *arguments):
@@ -53,7 +59,7 @@ def test_implementations_agree(key, value, headers):
 
 
 def test_converted_headers_are_a_copy():
-    headers = [(u"text", u"\xe9"), (u"bytes", b"\xff"), (u"null", None)]
+    headers = [("text", six.u("\xe9")), ("bytes", b"\xff"), ("null", None)]
     converted = records.to_headers(headers)
-    assert headers.pop(0) == (u"text", u"\xe9")
-    assert converted == [(u"text", b"\xc3\xa9"), (u"bytes", b"\xff"), (u"null", None)]
+    assert headers.pop(0) == ("text", six.u("\xe9"))
+    assert converted == [("text", b"\xc3\xa9"), ("bytes", b"\xff"), ("null", None)]

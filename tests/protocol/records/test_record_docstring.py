@@ -1,4 +1,5 @@
 """The API reference shows Record's fields with either implementation."""
+
 import inspect
 
 from kiel import Record

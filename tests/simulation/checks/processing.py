@@ -33,10 +33,12 @@ def keys_keep_their_order(history):
     ends += [(each.record_id, each.time) for each in history.routings if each.kind == "dead_lettered"]
     for job_id, time in ends:
         finished[job_id] = min(time, finished[job_id])
-    previous, last = {}, {}
+    previous = {}
+    last = {}
     for job in history.jobs.values():
         if job.key is not None:
-            previous[job.id], last[job.key] = last.get(job.key), job.id
+            previous[job.id] = last.get(job.key)
+            last[job.key] = job.id
     for call in history.calls:
         for index, job_id in enumerate(call.record_ids):
             older = previous.get(job_id)
@@ -65,10 +67,11 @@ def outage_exhausts_no_record(history):
         threshold = calls[0].options["circuit_breaker_threshold"]
         for routing in history.routings if len(firsts) >= threshold else ():
             own = [
-                call for call in history.calls
+                call
+                for call in history.calls
                 if (call.process, call.record_ids) == (routing.process, [routing.record_id])
                 and call.began_at < routing.time
-            ]  # fmt: skip
+            ]
             is_in_outage = own and own[-1] in calls and routing.time < outage.end
             if is_in_outage and firsts[threshold - 1].began_at < own[-1].ended_at < routing.time:
                 yield Violation("outage exhausted a record", f"r{routing.record_id} was {routing.kind}")
@@ -109,7 +112,8 @@ def busy_key_recovers(history):
 def rate_limit_holds(history):
     """Between two calls, only as many records start as the rate allows."""
     for process, calls in _calls_by_process(history).items():
-        rate, earliest = calls[0].options["max_records_per_second"], -math.inf
+        rate = calls[0].options["max_records_per_second"]
+        earliest = -math.inf
         for call in calls if rate is not None else ():
             if call.began_at < earliest - BURST_SECONDS:
                 yield Violation("rate limit exceeded", f"{process} at {call.began_at:.3f}")

@@ -9,7 +9,10 @@ import re
 from tests.simulation.history import FAULT, Violation
 
 # What a job's handler does: return soon, outlast the lock, always raise, or end its process
-HEALTHY, SLOW, POISON, CRASHING = "healthy", "slow", "poison", "crashing"
+HEALTHY = "healthy"
+SLOW = "slow"
+POISON = "poison"
+CRASHING = "crashing"
 
 Setup = collections.namedtuple("Setup", "limit has_dead_letters renews")
 Job = collections.namedtuple("Job", "id kind topic partition offset")
@@ -105,7 +108,8 @@ def jobs_are_accounted_for(history, setup):
         if not any(each.job == job and _is_last(setup, each) for each in _subjects(history, ACQUIRED)):
             yield Violation("job lost before its last delivery", f"{job} is neither finished nor dead-lettered")
         for received in _all(history, RECEIVED):
-            delivery, process = received.subject, received.subject.process
+            delivery = received.subject
+            process = received.subject.process
             if delivery.job != job or not _is_last(setup, delivery) or process in _subjects(history, CRASHED):
                 continue
             if not _knew_limit(history, setup, process, received.start):
@@ -165,9 +169,11 @@ def failing_jobs_do_not_delay_others(history, setup):
         return
     calls = _all(history, HANDLING)
     for enqueued in _all(history, ENQUEUED):
-        idle, busy_until = 0.0, enqueued.start
+        idle = 0.0
+        busy_until = enqueued.start
         for call in calls:
-            idle, busy_until = idle + max(0, call.start - busy_until), max(busy_until, call.end)
+            idle = idle + max(0, call.start - busy_until)
+            busy_until = max(busy_until, call.end)
             if call.subject.job == enqueued.subject:
                 break
         if idle > MAX_IDLE_SECONDS:
@@ -176,7 +182,8 @@ def failing_jobs_do_not_delay_others(history, setup):
 
 @_for_share_groups
 def fetches_are_paced(history, setup):
-    most, fetches = MAX_EMPTY_FETCHES_PER_SECOND, _times(history, EMPTY_FETCH)
+    most = MAX_EMPTY_FETCHES_PER_SECOND
+    fetches = _times(history, EMPTY_FETCH)
     for (process, broker_id), times in fetches.items():
         if any(later - earlier < 1 for earlier, later in zip(times, times[most:])):
             yield Violation("request storm", f"{process} sent broker {broker_id} over {most} empty fetches in a second")

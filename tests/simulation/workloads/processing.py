@@ -24,7 +24,12 @@ from tests.simulation.process import supervise
 from tests.simulation.workloads.groups import GROUP, INPUT, connect_consumer
 
 # Kinds of job. FLAKY fails until it reaches a retry topic, and THROTTLED until it has asked for a long backoff.
-HEALTHY, SLOW, FLAKY, THROTTLED, POISON, CRASHING = "healthy", "slow", "flaky", "throttled", "poison", "crashing"
+HEALTHY = "healthy"
+SLOW = "slow"
+FLAKY = "flaky"
+THROTTLED = "throttled"
+POISON = "poison"
+CRASHING = "crashing"
 
 # Each crash costs a session timeout.
 CATCH_UP_SECONDS = 110
@@ -45,7 +50,8 @@ class Service:
     def __init__(self, world):
         self._world = world
         self._history = world.history
-        random = self._random = world.random("service")
+        random = world.random("service")
+        self._random = random
         self._kinds = [HEALTHY] * 20 + random.choice([[], [SLOW] * 4, [SLOW, FLAKY, POISON], [FLAKY, THROTTLED]])
         self._keys = [b"%d" % each for each in range(random.choice([2, 8, 60]))] + random.choice([[], [None]])
         self._orderings = random.choice([["key"], ["key"], ["key", "partition"], ["key", "unordered"]])
@@ -58,7 +64,8 @@ class Service:
         self._finished = asyncio.Event()
 
     async def run(self):
-        world, random = self._world, self._random
+        world = self._world
+        random = self._random
         troubles = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall]
         chosen = random.sample(troubles, random.randint(1, len(troubles)))
         delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 0, 1, 2]))]
@@ -72,7 +79,8 @@ class Service:
     # Troubles
 
     async def _repeat(self, trouble):
-        world, random = self._world, self._world.random(trouble.__name__)
+        world = self._world
+        random = self._world.random(trouble.__name__)
         while True:
             await world.sleep(random.expovariate(3 / world.heals_at))
             if world.has_healed:
@@ -114,7 +122,8 @@ class Service:
         self._history.log("feed", f"{kind} {record} with key {key} at {INPUT}[{partition}] offset {offset}")
 
     async def _feed(self):
-        world, random = self._world, self._random
+        world = self._world
+        random = self._random
         if self._crashes:
             self._append(random.choice(self._keys), CRASHING)
         while not world.has_healed:
@@ -148,7 +157,8 @@ class Service:
 
     async def _catch_up(self, seconds):
         """New records keep arriving, because only a success ends the suspicion of an outage."""
-        history, deadline = self._history, self._world.now() + seconds
+        history = self._history
+        deadline = self._world.now() + seconds
         awaited = set(history.jobs)
         for number in itertools.count():
             handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
@@ -253,7 +263,8 @@ class Service:
 
     def _end(self, process, call, outcome):
         if not process.has_crashed:
-            call.outcome, call.ended_at = outcome, self._world.now()
+            call.outcome = outcome
+            call.ended_at = self._world.now()
             process.log(f"attempt {call.attempt} at {call.record_ids} from {call.began_at:.3f} {outcome}")
 
     async def _work(self, process, jobs, options):

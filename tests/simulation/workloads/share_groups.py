@@ -44,7 +44,9 @@ class ObservedConsumer(kiel.ShareConsumer):
 
     def __init__(self, queue, process, *arguments, **settings):
         super().__init__(*arguments, **settings)
-        self._queue, self._name, self._mark = queue, process.name, queue.world.history.mark
+        self._queue = queue
+        self._name = process.name
+        self._mark = queue.world.history.mark
 
     def send(self, requests, *arguments):
         for request in requests.values():
@@ -56,13 +58,15 @@ class ObservedConsumer(kiel.ShareConsumer):
         return super().handle_describe_configs_response(response)
 
     def handle_share_fetch_response(self, response):
-        deliveries, request = self._queue.deliveries(self._name, response), response.request
+        deliveries = self._queue.deliveries(self._name, response)
+        request = response.request
         for each in deliveries:
             self._mark(facts.RECEIVED, each)
         # A request without a byte budget only reopens the session.
         if not deliveries and request.max_bytes > 1:
             empty = self._queue.world.history.begin(facts.EMPTY_FETCH, (self._name, response.broker_id))
-            empty.start = empty.end = self._queue.sent_at[self._name, id(request)]
+            empty.start = self._queue.sent_at[self._name, id(request)]
+            empty.end = empty.start
             if response.throttle_time_ms and not response.error_code:
                 self._mark(facts.THROTTLED, empty.subject)
         return super().handle_share_fetch_response(response)
@@ -82,11 +86,15 @@ class JobQueue:
     """Chooses the group's configs, the workers' options and the jobs, and runs them."""
 
     def __init__(self, world):
-        self.world, self._history, self._state = world, world.history, world.cluster.state
-        self._random = random = world.random("share group")
+        self.world = world
+        self._history = world.history
+        self._state = world.cluster.state
+        random = world.random("share group")
+        self._random = random
         pick = random.choice
-        self._setup = Setup(limit=pick([2, 3, 3, 5, 5]), has_dead_letters=pick([True] * 3 + [False]),
-                            renews=random.random() < 0.9)  # fmt: skip
+        self._setup = Setup(
+            limit=pick([2, 3, 3, 5, 5]), has_dead_letters=pick([True] * 3 + [False]), renews=random.random() < 0.9
+        )
         self._has_outages = random.random() < 0.35
         self._fails_deserializer = random.random() < 0.3
         self._options = dict(
@@ -102,11 +110,17 @@ class JobQueue:
             # The last jobs may all be poison, which looks like an outage.
             circuit_breaker_max_open_ms=15000,
         )
-        self._jobs, self._consumers, self._positions, self.sent_at = [], [], {}, {}
-        self._is_outage = self._is_finished = False
+        self._jobs = []
+        self._consumers = []
+        self._positions = {}
+        self.sent_at = {}
+        self._is_outage = False
+        self._is_finished = False
 
     async def run(self):
-        world, random, setup = self.world, self._random, self._setup
+        world = self.world
+        random = self._random
+        setup = self._setup
         self._history.mark(facts.SETUP, setup)
         self._history.log("workload", f"{setup} {self._options}")
         self._state.features["share.version"] = 1
@@ -132,14 +146,18 @@ class JobQueue:
     # Jobs
 
     async def _feed_and_finish(self):
-        world, random = self.world, self.world.random("jobs")
-        pills, has_bad_import = random.choice([0, 0, 1, 1, 1, 3]), random.random() < 0.25
+        world = self.world
+        random = self.world.random("jobs")
+        pills = random.choice([0, 0, 1, 1, 1, 3])
+        has_bad_import = random.random() < 0.25
         while not world.has_healed:
             kinds = random.choices([HEALTHY, SLOW, POISON], [20, 1, 2], k=random.choice([1, 2, 5, 10]))
             if pills and random.random() < 0.5:
-                kinds[random.randrange(len(kinds))], pills = CRASHING, pills - 1
+                kinds[random.randrange(len(kinds))] = CRASHING
+                pills = pills - 1
             if has_bad_import and random.random() < 0.5:
-                kinds, has_bad_import = [POISON] * 30 + kinds, False
+                kinds = [POISON] * 30 + kinds
+                has_bad_import = False
             self._enqueue(random, kinds)
             await world.sleep(random.expovariate(FEEDS / world.heals_at) * random.choice([0, 1, 1]))
         await world.recovery()
@@ -294,16 +312,19 @@ class JobQueue:
         def on_response(channel, call, response):
             if _is_fetch(call) and random.random() < 0.3:
                 seconds = random.uniform(0.01, 1)
-                response.throttle_time_ms, channel.muted_until = int(seconds * 1000), self.world.now() + seconds
+                response.throttle_time_ms = int(seconds * 1000)
+                channel.muted_until = self.world.now() + seconds
                 for each in (each for topic in response.responses for each in topic.partitions):
-                    each.records, each.acquired_records = b"", []
+                    each.records = b""
+                    each.acquired_records = []
 
         with registered(self.world.cluster.on_response, on_response), self._history.during(FAULT, "throttled_fetches"):
             await last(self.world, random, "fetches are throttled")
 
     async def _interrupt_deliveries(self):
         """Stop or disconnect workers just as they acquire jobs, which brings those to their last delivery."""
-        world, random = self.world, self.world.random("interruptions")
+        world = self.world
+        random = self.world.random("interruptions")
         kind = random.choice(["close", "close", "cancellation", "reset"])
 
         def interrupt(connection):

@@ -1,4 +1,5 @@
 """One asynchronous interface to kiel, confluent-kafka and aiokafka. Each driver has one producer and one consumer."""
+
 import asyncio
 import contextlib
 
@@ -18,7 +19,8 @@ class KielDriver(contextlib.AsyncExitStack):
 
     def __init__(self, cluster, topic):
         super().__init__()
-        self.brokers, self.topic = cluster.brokers, topic
+        self.brokers = cluster.brokers
+        self.topic = topic
 
     async def start_producer(self, transactional_id=None):
         producer = kiel.Producer(self.brokers, serializer=bytes, compression="gzip", transactional_id=transactional_id)
@@ -39,8 +41,15 @@ class KielDriver(contextlib.AsyncExitStack):
 
     async def subscribe(self, group):
         consumer = kiel.ManagedConsumer(
-            self.brokers, group, [self.topic], deserializer=bytes, autocommit=False, auto_offset_reset="earliest",
-            isolation_level="read_committed", heartbeat_interval_ms=100, max_wait_time=50,
+            self.brokers,
+            group,
+            [self.topic],
+            deserializer=bytes,
+            autocommit=False,
+            auto_offset_reset="earliest",
+            isolation_level="read_committed",
+            heartbeat_interval_ms=100,
+            max_wait_time=50,
             group_protocol=self.group_protocol,
         )
         self.consumer = await self.enter_async_context(consumer)
@@ -80,7 +89,8 @@ class ConfluentDriver(contextlib.AsyncExitStack):
 
     def __init__(self, cluster, topic):
         super().__init__()
-        self.topic, self.config = topic, {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
+        self.topic = topic
+        self.config = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
 
     async def start_producer(self, transactional_id=None):
         options = {"enable.idempotence": True, "compression.type": "gzip", "transactional.id": transactional_id}
@@ -113,8 +123,11 @@ class ConfluentDriver(contextlib.AsyncExitStack):
 
     async def subscribe(self, group):
         options = {
-            "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest",
-            "fetch.wait.max.ms": 50, **self.group_options,
+            "group.id": group,
+            "enable.auto.commit": False,
+            "auto.offset.reset": "earliest",
+            "fetch.wait.max.ms": 50,
+            **self.group_options,
         }
         self.consumer = confluent_kafka.Consumer({**self.config, **options})
         self.callback(self.consumer.close)
@@ -167,7 +180,8 @@ class AiokafkaDriver(contextlib.AsyncExitStack):
 
     def __init__(self, cluster, topic):
         super().__init__()
-        self.topic, self.config = topic, {"bootstrap_servers": cluster.bootstrap}
+        self.topic = topic
+        self.config = {"bootstrap_servers": cluster.bootstrap}
         self.tp = aiokafka.TopicPartition(topic, 0)
 
     async def start_producer(self, transactional_id=None):
@@ -188,10 +202,17 @@ class AiokafkaDriver(contextlib.AsyncExitStack):
 
     async def subscribe(self, group):
         consumer = aiokafka.AIOKafkaConsumer(
-            self.topic, group_id=group, enable_auto_commit=False, auto_offset_reset="earliest",
-            isolation_level="read_committed", heartbeat_interval_ms=100, fetch_max_wait_ms=50, **self.config,
+            self.topic,
+            group_id=group,
+            enable_auto_commit=False,
+            auto_offset_reset="earliest",
+            isolation_level="read_committed",
+            heartbeat_interval_ms=100,
+            fetch_max_wait_ms=50,
+            **self.config,
         )
-        self.group, self.consumer = group, await self.enter_async_context(consumer)
+        self.consumer = await self.enter_async_context(consumer)
+        self.group = group
 
     async def poll(self):
         batches = (await self.consumer.getmany(timeout_ms=50)).values()

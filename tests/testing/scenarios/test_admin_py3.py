@@ -49,9 +49,9 @@ def test_configs_apply_to_records(cluster, topic, logbook):
     with pytest.raises(kiel.BrokerError, match="INVALID_RECORD"):
         cluster.produce(table, 2)
     with pytest.raises(kiel.BrokerError, match="INVALID_TIMESTAMP"):
-        cluster.produce(topic, 2, timestamp=2 ** 50)
+        cluster.produce(topic, 2, timestamp=2**50)
     with pytest.raises(kiel.BrokerError, match="MESSAGE_TOO_LARGE"):
-        cluster.produce(topic, "x" * 2 ** 20)
+        cluster.produce(topic, "x" * 2**20)
     with pytest.raises(kiel.ConfigurationError):
         cluster.delete_records(table, 0, 1)
     logbook.allow("INVALID_")

@@ -1,4 +1,5 @@
 """The embedded cluster shares kiel's codec, so independent clients must see Kafka's behaviour too."""
+
 import asyncio
 import os
 

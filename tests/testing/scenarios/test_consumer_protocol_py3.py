@@ -1,4 +1,5 @@
 """ManagedConsumer with the consumer protocol (KIP-848), mostly in situations that other clients have mishandled."""
+
 import asyncio
 import contextlib
 import re
@@ -33,7 +34,9 @@ class GroupScene(contextlib.AsyncExitStack):
 
     def __init__(self, cluster, topic, group):
         super().__init__()
-        self.cluster, self.topic, self.group = cluster, topic, group
+        self.cluster = cluster
+        self.topic = topic
+        self.group = group
 
     async def __aenter__(self):
         self.proxy = await self.enter_async_context(InterceptingProxy(self.cluster.brokers[0], WATCHED))
@@ -42,9 +45,13 @@ class GroupScene(contextlib.AsyncExitStack):
 
     async def consumer(self, **options):
         defaults = dict(
-            topics=[self.topic], group_protocol="consumer", auto_offset_reset="earliest", max_wait_time=50,
-            heartbeat_interval_ms=100, rebalance_backoff_ms=100,
-        )  # fmt: skip
+            topics=[self.topic],
+            group_protocol="consumer",
+            auto_offset_reset="earliest",
+            max_wait_time=50,
+            heartbeat_interval_ms=100,
+            rebalance_backoff_ms=100,
+        )
         consumer = kiel.ManagedConsumer(self.cluster.brokers, self.group, **{**defaults, **options})
         return await self.enter_async_context(consumer)
 
@@ -138,7 +145,8 @@ async def test_lost_assignment_is_recovered_by_a_full_heartbeat(scene):
 
 @asynchronous
 async def test_unresolved_topic_id_revokes_nothing(scene, cluster, topic, logbook):
-    late, revoked = cluster.unique_name("late"), []
+    late = cluster.unique_name("late")
+    revoked = []
 
     async def hide(request, forward):
         response = await forward()
@@ -199,7 +207,8 @@ async def test_revocation_is_reported_without_waiting_for_the_interval(scene):
 
 @asynchronous
 async def test_member_fenced_during_revocation_drops_partitions_before_rejoining(scene, logbook):
-    callback, owned_at_join = BlockingCallback(), []
+    callback = BlockingCallback()
+    owned_at_join = []
 
     async def fence(request, forward):
         if request.member_epoch:
@@ -239,7 +248,8 @@ async def test_evicted_member_rejoins_with_the_same_id(scene, cluster, topic, lo
 @pytest.mark.parametrize("api", ["offset_commit", "txn_offset_commit"])
 @asynchronous
 async def test_commit_that_crosses_an_epoch_change_is_retried(scene, cluster, topic, group, api):
-    unowned, refusals = cluster.unique_name("retries"), []
+    unowned = cluster.unique_name("retries")
+    refusals = []
     cluster.create_topic(unowned, 1)
 
     async def raise_epoch(request, forward):
@@ -275,7 +285,8 @@ async def test_failed_offset_lookup_does_not_reset_offsets(scene, topic, group):
     async def fail(request, forward):
         response = await forward()
         if failures:
-            response.groups[0].error_code, response.groups[0].topics = failures.pop(), []
+            response.groups[0].error_code = failures.pop()
+            response.groups[0].topics = []
         return response
 
     async with scene:
@@ -292,7 +303,8 @@ async def test_failed_offset_lookup_does_not_reset_offsets(scene, topic, group):
 @asynchronous
 async def test_static_member_restarts_without_moving_partitions(scene, logbook):
     async with scene:
-        other, app = await scene.member(), await scene.observed(group_instance_id="pod-1")
+        other = await scene.member()
+        app = await scene.observed(group_instance_id="pod-1")
         await assigned([other, app], 1, 1)
         allocation = app.consumer.allocation
         await app.stop()

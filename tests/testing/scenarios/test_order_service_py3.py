@@ -1,4 +1,5 @@
 """A small service and its ordinary tests. The clients keep their default timeouts."""
+
 import asyncio
 import contextlib
 import operator
@@ -13,7 +14,8 @@ class OrderService:
     def __init__(self, cluster):
         self.brokers = cluster.brokers
         self.orders, self.invoices, self.group = map(cluster.unique_name, ("orders", "invoices", "billing"))
-        self.retries, self.dead_letters = f"retry.{self.group}.{self.orders}.100ms", f"dlq.{self.group}.{self.orders}"
+        self.retries = f"retry.{self.group}.{self.orders}.100ms"
+        self.dead_letters = f"dlq.{self.group}.{self.orders}"
         self.declined = set()
 
     async def install(self):

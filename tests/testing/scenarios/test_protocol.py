@@ -26,13 +26,13 @@ def test_idempotent_sequences(wire, topic):
     assert produce(1, 0) == 6
     assert produce(0, 6) == "INVALID_PRODUCER_EPOCH"
     # An unknown producer may start anywhere, and sequences wrap around.
-    assert [produce(0, sequence, producer_id=8) for sequence in (2 ** 31 - 1, 0)] == [7, 8]
+    assert [produce(0, sequence, producer_id=8) for sequence in (2**31 - 1, 0)] == [7, 8]
 
 
 def test_invalid_batches(wire, topic):
     assert error_of(wire.produce(topic, flipped(batch_of(b"abc"), -2))) == "CORRUPT_MESSAGE"
     assert error_of(wire.produce(topic, batch_of(b"a") * 2)) == "INVALID_RECORD"
-    assert error_of(wire.produce(topic, batch_of(b"a" * 2 ** 20))) == "MESSAGE_TOO_LARGE"
+    assert error_of(wire.produce(topic, batch_of(b"a" * 2**20))) == "MESSAGE_TOO_LARGE"
     assert error_of(wire.produce(topic, batch_of(b"a"), 2)) == "UNKNOWN_TOPIC_OR_PARTITION"
     assert wire.offset(topic, -1) == 0
 

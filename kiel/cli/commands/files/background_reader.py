@@ -47,12 +47,14 @@ class BackgroundReader:
     """
 
     def __init__(self, file: BinaryIO, reader: Reader) -> None:
-        self._file, self._reader = file, reader
+        self._file = file
+        self._reader = reader
         self._loop = asyncio.get_running_loop()
         self._parsed: asyncio.Queue[Any] = asyncio.Queue()
         self._slots = threading.Semaphore(AHEAD)
         self._is_over = False
-        self.position, self.size = 0, os.fstat(file.fileno()).st_size
+        self.position = 0
+        self.size = os.fstat(file.fileno()).st_size
         # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
         threading.Thread(target=self._run, daemon=True).start()
 

@@ -53,7 +53,9 @@ class InvalidRow:
         start = "(?:^|%s)%s" % (re.escape(delimiter), " *" if is_spaced else "")
         self._quoted_cell = re.compile(start + '"[^"]*(?:""[^"]*)*("?)')
         self._is_quoted = False
-        self._quotes = self._line_count = self.size = 0
+        self._quotes = 0
+        self._line_count = 0
+        self.size = 0
         self.is_open = True
 
     def extend(self, lines: List[str], index: int) -> int:
@@ -132,15 +134,20 @@ class CsvParser:
     """Parses CSV rows. `key` names the key column, and `header` is the header's line number."""
 
     def __init__(self, delimiter: Optional[str], key: Optional[str], header: Optional[int], encoding: str) -> None:
-        self._delimiter, self._key, self._header, self._encoding = delimiter, key, header, encoding
+        self._delimiter = delimiter
+        self._key = key
+        self._header = header
+        self._encoding = encoding
         self.kind = "CSV"
         # The buffered lines that do not form a complete row yet, and the line number of the first.
         self._lines: List[str] = []
         self._first = 1
         # (line number, row) of an invalid row that continues beyond the lines read so far
         self._unfinished: Optional[Tuple[int, RowParts]] = None
-        self._is_begun = self._is_spaced = False
-        self._width = self._key_at = 0
+        self._is_begun = False
+        self._is_spaced = False
+        self._width = 0
+        self._key_at = 0
         self._template = ""
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
@@ -233,10 +240,12 @@ class CsvParser:
         if self._header is not None:
             # --header-line names the header, or a title that clearly precedes a table.
             headers = [
-                header for header in headers
+                header
+                for header in headers
                 if header.row is tables[header.delimiter][0]
-                or header.is_fitting and _is_clear(header, tables[header.delimiter])
-            ]  # fmt: skip
+                or header.is_fitting
+                and _is_clear(header, tables[header.delimiter])
+            ]
         if not (is_all or any(header.is_followed for header in headers)):
             # Wait for two rows before assuming a single column.
             if headers or min(map(len, tables.values())) < 2:
@@ -279,7 +288,8 @@ class CsvParser:
         return UsageError("cannot detect the CSV header; specify it, as in %s (%s)" % (advice, lines))
 
     def _use_header(self, header: _Header) -> None:
-        line, number = self._lines[header.row.begin], self._first + header.row.begin
+        line = self._lines[header.row.begin]
+        number = self._first + header.row.begin
         names = _with_index_names(_trimmed([cell.strip() for cell in header.row.cells]))
         for index, name in enumerate(names):
             if not name:
@@ -296,7 +306,8 @@ class CsvParser:
             parts = [to_bytes(_to_json(name), self._encoding).decode("utf-8") for name in names]
         except Refused as error:
             raise UsageError("line %d: %s" % (number, error))
-        self._delimiter, self._width = header.delimiter, len(names)
+        self._delimiter = header.delimiter
+        self._width = len(names)
         self._is_spaced = 0 < line.count(header.delimiter) == line.count(header.delimiter + " ")
         self._template = "{%s}" % ", ".join(part.replace("%", "%%") + ": %s" for part in parts)
         self.kind = "CSV, header on line %d" % number
@@ -325,7 +336,8 @@ def _header(delimiter: str, table: List[CsvRow]) -> Optional[_Header]:
             position = 0
     if position is None:
         return None
-    after, width = table[position + 1 :], len(_trimmed(table[position].cells))
+    after = table[position + 1 :]
+    width = len(_trimmed(table[position].cells))
     fitting = sum(1 for row in after if len(row.cells) >= width and not any(row.cells[width:]))
     return _Header(delimiter, table[position], bool(after), 0 < len(after) <= 2 * fitting)
 

@@ -35,16 +35,20 @@ class DumpLines:
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
         """Parse complete lines into records. `first` is the number of the first line."""
-        rows, refused = [], []
+        rows = []
+        refused = []
         for number, line in enumerate(text.split("\n"), first):
             if not line.strip():
                 continue
             try:
                 document = _document(to_bytes(line, self._encoding))
                 attributes = Attributes(
-                    _integer(document, "partition"), _integer(document, "timestamp"), _headers(document),
-                    _types(document, "key_types"), _types(document, "value_types"),
-                )  # fmt: skip
+                    _integer(document, "partition"),
+                    _integer(document, "timestamp"),
+                    _headers(document),
+                    _types(document, "key_types"),
+                    _types(document, "value_types"),
+                )
                 rows.append((_data(document, "value"), _data(document, "key"), number, attributes))
             except Refused as error:
                 refused.append((number, "%s: %s" % (error, shown(line))))

@@ -12,7 +12,8 @@ from kiel.cli.commands.files.line_formats import NOTHING, JsonLines, PlainLines,
 from kiel.cli.commands.files.text_decoding import BINARY
 from kiel.exc import ConfigurationError, UsageError
 
-PLAIN, JSON, CSV = FORMATS = "lines", "json", "csv"
+FORMATS = "lines", "json", "csv"
+PLAIN, JSON, CSV = FORMATS
 
 # Formats by file extension.
 ENDINGS = {".csv": CSV, ".tsv": CSV, ".tab": CSV, ".json": JSON, ".jsonl": JSON, ".ndjson": JSON}
@@ -91,7 +92,8 @@ class _FirstLineBuffer:
         return False
 
     def take(self) -> str:
-        text, self._chunks = "".join(self._chunks), []
+        text = "".join(self._chunks)
+        self._chunks = []
         return text
 
 
@@ -102,7 +104,8 @@ class Reader:
     """
 
     def __init__(self, name: str, settings: Settings) -> None:
-        self._name, self._settings = name, settings
+        self._name = name
+        self._settings = settings
         self._decoder = text_decoding.Decoder(settings.encoding)
         self._head = _FirstLineBuffer()
         self.hint: Optional[str] = None
@@ -134,7 +137,8 @@ class Reader:
         line = found.group() if found else ""
         form = JSON if self._settings.restore else self._settings.format or self._guess(line)
         _check_format(self._settings, form)
-        encoding, key = self._decoder.encoding, self._settings.key
+        encoding = self._decoder.encoding
+        key = self._settings.key
         if form == CSV:
             self._format = csv_to_json.CsvParser(self._settings.delimiter, key, self._settings.header, encoding)
         elif self._settings.restore:

@@ -91,7 +91,8 @@ class PlainLines:
 
     def __init__(self, delimiter: Optional[str], encoding: str, null_marker: Optional[str]) -> None:
         self._null = None if null_marker is None else null_marker.encode("utf-8", "surrogateescape")
-        self._delimiter, self._encoding = delimiter, encoding
+        self._delimiter = delimiter
+        self._encoding = encoding
         if delimiter and encoding == BINARY:
             self._delimiter = delimiter.encode("utf-8").decode("latin-1")
         self.kind = "plain lines"
@@ -140,7 +141,8 @@ class JsonLines:
     """Validates each line as JSON, without reformatting it. `key` names the key field."""
 
     def __init__(self, key: Optional[str], encoding: str) -> None:
-        self._key, self._encoding = key, encoding
+        self._key = key
+        self._encoding = encoding
         self.kind = "JSON lines"
 
     def read(self, text: str, first: int, is_last: bool) -> Records:

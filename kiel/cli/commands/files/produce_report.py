@@ -19,7 +19,8 @@ class Report:
     """Writes rejected lines and progress to stderr, and the summary to stdout."""
 
     def __init__(self, topic: str, is_json: bool) -> None:
-        self._topic, self._is_json = topic, is_json
+        self._topic = topic
+        self._is_json = is_json
         self._listed: List[Dict[str, Any]] = []
         self._timer: Optional[asyncio.TimerHandle] = None
         self._progress = output.ProgressLine()

@@ -43,17 +43,26 @@ class RecordSender:
         refuse: Callable[[int, str], None],
         fail: Callable[[], None],
     ) -> None:
-        self._producer, self._topic, self._partition, self._headers = producer, topic, partition, headers
-        self._refuse, self._fail = refuse, fail
+        self._producer = producer
+        self._topic = topic
+        self._partition = partition
+        self._headers = headers
+        self._refuse = refuse
+        self._fail = fail
         self._slots = asyncio.Semaphore(MOST_PIECES)
         self._in_flight: Set[Any] = set()
         self._singly = False
-        self.taken = self.sent = self.refused = self.last_line = 0
+        self.taken = 0
+        self.sent = 0
+        self.refused = 0
+        self.last_line = 0
         self.failure: Optional[Tuple[int, Exception]] = None
 
     async def send(self, records: Records) -> None:
         """Submit records, waiting while too many chunks are in flight."""
-        values, keys, lines = records.values, records.keys, records.lines
+        values = records.values
+        keys = records.keys
+        lines = records.lines
         is_small = max(map(len, filter(None, values)), default=0) <= SMALL_BYTES
         if is_small and len(values) >= PIECE_RECORDS and not (self._singly or self._headers or records.attributes):
             await self._slots.acquire()
@@ -160,7 +169,8 @@ class _Chunk:
     """
 
     def __init__(self, values: Sequence[Optional[bytes]]) -> None:
-        self._values, self.read = values, asyncio.get_running_loop().create_future()
+        self._values = values
+        self.read = asyncio.get_running_loop().create_future()
 
     def __len__(self) -> int:
         return len(self._values)

@@ -42,9 +42,7 @@ def check_encoding(name: Optional[str]) -> None:
     try:
         "".encode(name if name and name != BINARY else "utf-8")
     except (LookupError, UnicodeError):
-        raise ConfigurationError(
-            "unknown --encoding; use a Python codec name such as utf-8, utf-16 or cp1252"
-        )
+        raise ConfigurationError("unknown --encoding; use a Python codec name such as utf-8, utf-16 or cp1252")
 
 
 class Decoder:
@@ -53,11 +51,13 @@ class Decoder:
     def __init__(self, encoding: Optional[str]) -> None:
         self.encoding = encoding or ""
         self._decoder: Any = None
-        self._begin, self._is_at_start = b"", True
+        self._begin = b""
+        self._is_at_start = True
 
     def decode(self, data: bytes, is_last: bool) -> str:
         if self._decoder is None:
-            data = self._begin = self._begin + data
+            data = self._begin + data
+            self._begin = data
             if len(data) < 4 and not is_last and not _is_plain(data):
                 return ""
             self._decoder = self._decoder_for(data)
@@ -115,7 +115,8 @@ class LineSplitter:
             self._keep(text)
             return ""
         whole = "".join(self._rest) + text[:end]
-        self._rest, self._size = [], 0
+        self._rest = []
+        self._size = 0
         self._keep(text[end:])
         self.next += whole.count("\n")
         return whole.replace("\r\n", "\n") if self._ends is None and not self._is_binary and "\r" in whole else whole

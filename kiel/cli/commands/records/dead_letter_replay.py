@@ -26,9 +26,10 @@ class Replay:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, chosen: Any, client_settings: Dict[str, Any]) -> None:
-        self._topic, self._numbers, self._is_dry, self._is_json = (
-            chosen.topic, chosen.partition or (), chosen.dry_run, chosen.json
-        )  # fmt: skip
+        self._topic = chosen.topic
+        self._numbers = chosen.partition or ()
+        self._is_dry = chosen.dry_run
+        self._is_json = chosen.json
         self._template = check_template("--retry-topic", chosen.retry_topic, has_delay=True)
         self._begin = offset_bounds.parse("--from", chosen.begin or "beginning")
         self._until = offset_bounds.parse_until(chosen.until or "end")
@@ -36,7 +37,9 @@ class Replay:
         self._settings = client_settings
         # {retry topic: the dead letters that earlier runs replayed to it}
         self._replayed: Dict[str, Set[Optional[bytes]]] = {}
-        self._sent = self._sent_before = self._others = 0
+        self._sent = 0
+        self._sent_before = 0
+        self._others = 0
 
     async def run(self) -> None:
         self._topics = processing.failure_topics(self._settings)
@@ -119,7 +122,8 @@ class Replay:
         await asyncio.gather(*[write() for write in writes])
 
     def _show(self) -> None:
-        targets, default = sorted(self._replayed), split_dead_letter_topic(self._topic)
+        targets = sorted(self._replayed)
+        default = split_dead_letter_topic(self._topic)
         if not targets and default is not None:
             targets = [TopicNames(default[0], self._template).retry(default[1], REPLAY_DELAY)]
         elif not targets and self._others:
@@ -140,5 +144,6 @@ class Replay:
 
 
 def _has_failed_with(text: str) -> filters.Filter:
-    wanted, fields = text.encode("utf-8", "surrogateescape"), (dead_letters.ERROR_TYPE, dead_letters.ERROR_MESSAGE)
+    wanted = text.encode("utf-8", "surrogateescape")
+    fields = (dead_letters.ERROR_TYPE, dead_letters.ERROR_MESSAGE)
     return lambda record: any(name in fields and wanted in (value or b"") for name, value in record.headers)

@@ -17,7 +17,8 @@ from kiel.exc import ConfigurationError
 Shown = Callable[[Optional[bytes]], bytes]
 Rows = Callable[[Sequence[Record]], bytes]
 
-VALUE, JSON = "value", "json"
+VALUE = "value"
+JSON = "json"
 
 # Represents a null key or value in formats that have no null, as in Kafka's own tools.
 NULL = b"null"
@@ -74,9 +75,14 @@ def _json(record: Record) -> str:
         pairs = [(_quoted(name), _data("value", each)) for name, each in record.headers]
         headers = ", ".join(['{"name": %s, %s}' % pair for pair in pairs])
     return '{"topic": %s, "partition": %d, "offset": %d, "timestamp": %d, %s, %s, "headers": [%s]}\n' % (
-        _quoted(record.topic), record.partition, record.offset, record.timestamp,
-        _data("key", record.key), _data("value", record.value), headers,
-    )  # fmt: skip
+        _quoted(record.topic),
+        record.partition,
+        record.offset,
+        record.timestamp,
+        _data("key", record.key),
+        _data("value", record.value),
+        headers,
+    )
 
 
 def _data(name: str, data: Optional[bytes]) -> str:
@@ -114,7 +120,9 @@ def _fields(show: Shown) -> Dict[str, Callable[[Record], bytes]]:
 
 
 def _template(form: str, show: Shown) -> Rows:
-    fields, makers, position = _fields(show), [], 0
+    fields = _fields(show)
+    makers = []
+    position = 0
     text: List[bytes] = []
 
     def add(literal: bytes) -> None:

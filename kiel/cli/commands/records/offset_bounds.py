@@ -11,7 +11,8 @@ from kiel import SingleConsumer, settings
 from kiel.cli.commands import output
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 
-BEGINNING, END = SingleConsumer.BEGINNING, SingleConsumer.END
+BEGINNING = SingleConsumer.BEGINNING
+END = SingleConsumer.END
 
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
 _DURATION = re.compile(r"([0-9]+(?:\.[0-9]+)?)([%s])" % "".join(_UNITS))
@@ -23,7 +24,8 @@ _EPOCH = re.compile(r"[se]?@([0-9]+)")
 _NAMES = {"beginning": BEGINNING, "earliest": BEGINNING, "end": END, "latest": END}
 
 # Numbers that may be a time since 1970: in seconds (2011 to 2036), or in milliseconds (2001 to 2128).
-_EPOCH_SECONDS, _EPOCH_MS = range(13 * 10**8, 21 * 10**8), range(10**12, 5 * 10**12)
+_EPOCH_SECONDS = range(13 * 10**8, 21 * 10**8)
+_EPOCH_MS = range(10**12, 5 * 10**12)
 
 FORMS = "beginning, end, earliest, latest, a time (2024-05-01T12:00 or @EPOCH_MS), an age (2h), or an offset"
 

@@ -43,9 +43,14 @@ class OffsetRange(NamedTuple):
 
 
 async def begin(
-    consumer: Any, topic: str, numbers: List[int], start: OffsetBound, until: OffsetBound,
-    is_committed: bool, client_settings: Dict[str, Any],
-) -> Tuple[RangeReader, Dict[int, int], int]:  # fmt: skip
+    consumer: Any,
+    topic: str,
+    numbers: List[int],
+    start: OffsetBound,
+    until: OffsetBound,
+    is_committed: bool,
+    client_settings: Dict[str, Any],
+) -> Tuple[RangeReader, Dict[int, int], int]:
     """Seek a SingleConsumer to the start of a range.
 
     Return (reader, {partition: start offset}, number of offsets in the range).
@@ -60,7 +65,9 @@ class RangeResolver(OffsetLookup):
 
     def __init__(self, topic: str, numbers: List[int], is_committed: bool, client_settings: Dict[str, Any]) -> None:
         super().__init__(**client_settings)
-        self._topic, self._numbers, self._is_committed = topic, numbers, is_committed
+        self._topic = topic
+        self._numbers = numbers
+        self._is_committed = is_committed
         self._consumer_settings = client_settings
 
     async def resolve(self, start: OffsetBound, until: Optional[OffsetBound]) -> OffsetRange:
@@ -117,7 +124,8 @@ class RangeResolver(OffsetLookup):
 
         Transactions and compaction leave offsets without records, so this reads growing windows back from the end.
         """
-        starts, width = dict(log.starts), 2 * count
+        starts = dict(log.starts)
+        width = 2 * count
         ends = {number: end for number, end in log.ends.items() if end - starts[number] > count}
         while ends:
             window = OffsetRange({number: max(starts[number], end - width) for number, end in ends.items()}, ends, {})
@@ -156,7 +164,9 @@ class RangeReader:
     """
 
     def __init__(self, consumer: Any, topic: str, ends: Optional[Mapping[int, int]] = None) -> None:
-        self._consumer, self._topic, self._ends = consumer, topic, ends
+        self._consumer = consumer
+        self._topic = topic
+        self._ends = ends
         self._until = None if ends is None else UntilOffsets(consumer, topic, dict(ends))
 
     @property

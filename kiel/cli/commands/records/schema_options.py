@@ -10,7 +10,8 @@ from kiel import serde, settings
 from kiel.cli.commands.files.line_formats import Attributes
 from kiel.exc import ConfigurationError, SchemaMismatchError
 
-AUTH, TOKEN = "KIEL_REGISTRY_AUTH", "KIEL_REGISTRY_TOKEN"
+AUTH = "KIEL_REGISTRY_AUTH"
+TOKEN = "KIEL_REGISTRY_TOKEN"
 
 
 def add_to(parser: argparse.ArgumentParser, is_producer: bool) -> None:
@@ -57,15 +58,19 @@ class RecordTranscoder:
         if not all("=" in each for each in chosen.schema_header):
             raise ConfigurationError("--schema-header must be NAME=VALUE")
         headers = dict(each.split("=", 1) for each in chosen.schema_header)
-        registry, path = Registry(chosen.schema_registry, _auth(), ssl_options, headers=headers), chosen.schema_file
-        source, legacy_bytes = None, chosen.schema_legacy_bytes
+        registry = Registry(chosen.schema_registry, _auth(), ssl_options, headers=headers)
+        path = chosen.schema_file
+        source = None
+        legacy_bytes = chosen.schema_legacy_bytes
         if path:
             text = _read(path)
             is_avro = path.endswith(".avsc") or json_transcoder.is_avro_text(text)
             source = base_format.json_source("AVRO" if is_avro else "JSON", text, None)
         self.values = json_transcoder.JsonTranscoder(registry, source, legacy_bytes)
         self.keys = json_transcoder.JsonTranscoder(registry, None, legacy_bytes) if chosen.schema_keys else None
-        self._topic, self._timeout_ms, self._json_text = chosen.topic, chosen.timeout_ms, json_transcoder.json_text
+        self._topic = chosen.topic
+        self._timeout_ms = chosen.timeout_ms
+        self._json_text = json_transcoder.json_text
 
     def without_id_headers(self, headers: Any) -> Any:
         """Remove the headers that would override the new schema ids."""
@@ -76,7 +81,10 @@ class RecordTranscoder:
         from kiel.schemas.json_transcoder import CSV, DUMP, JSON
 
         origin = DUMP if records.attributes else CSV if is_csv else JSON
-        keys, values, kept, refused = [], [], [], list(records.refused)
+        keys = []
+        values = []
+        kept = []
+        refused = list(records.refused)
         attributes = [each._replace(headers=self.without_id_headers(each.headers)) for each in records.attributes or ()]
         for index, line in enumerate(records.lines):
             key = records.keys[index] if records.keys else None
@@ -94,9 +102,12 @@ class RecordTranscoder:
             return column and [column[index] for index in kept]
 
         return records._replace(
-            values=values, keys=records.keys and keys, lines=select(records.lines), refused=sorted(refused),
+            values=values,
+            keys=records.keys and keys,
+            lines=select(records.lines),
+            refused=sorted(refused),
             attributes=select(attributes or None),
-        )  # fmt: skip
+        )
 
     async def _encode(self, text: Optional[bytes], is_key: bool, origin: str, types: Any) -> Optional[bytes]:
         transcoder = self.keys if is_key else self.values
@@ -107,7 +118,8 @@ class RecordTranscoder:
 
 
 def _auth() -> Any:
-    basic, token = os.environ.get(AUTH), os.environ.get(TOKEN)
+    basic = os.environ.get(AUTH)
+    token = os.environ.get(TOKEN)
     if basic and (token or ":" not in basic):
         raise ConfigurationError("set either %s to USER:PASSWORD, or %s" % (AUTH, TOKEN))
     if basic:

@@ -23,7 +23,8 @@ class Printer:
     """
 
     def __init__(self, target: int) -> None:
-        self._target, self.is_done = target, True
+        self._target = target
+        self.is_done = True
         self._waiting: queue.SimpleQueue[Any] = queue.SimpleQueue()
         # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
         threading.Thread(target=self._run, daemon=True).start()
@@ -59,7 +60,8 @@ class Printer:
 
     def _run(self) -> None:
         for data, on_done in iter(self._waiting.get, None):
-            left, error = memoryview(data), None
+            left = memoryview(data)
+            error = None
             try:
                 while left:
                     left = left[os.write(self._target, left) :]
