@@ -1,7 +1,7 @@
-"""Encodes and decodes large messages in short steps, so that the caller can yield to the event loop.
+"""Decodes large messages in short steps, so that the caller can yield to the event loop.
 
 Arrays make a message large, so they are processed a few items at a time, including nested arrays. Everything else goes
-through the codec's own readers and writers, so results and errors are identical. Each generator yields None after a
+through the codec's own readers, so results and errors are identical. Each generator yields None after a
 step, and yields its result last.
 """
 
@@ -14,7 +14,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.protocol.structs import Field, Struct  # noqa: F401
 
     Reader = Callable[[bytes, int, int], Iterator[Any]]
-    Writer = Callable[[List[bytes], Any], Iterator[None]]
 
 # A step of this size takes a fraction of a millisecond for any item type.
 ITEMS_A_STEP = 50
@@ -30,11 +29,8 @@ def finish(steps):
 
 
 def compile_steps(cls, version, compact):
-    # type: (Type[Struct], int, bool) -> codec.Plan
-    """Like codec.compile_plan, but the plan's functions are generators.
-
-    ``read(data, at, end)`` finally yields (struct, next position). ``write(out, struct)`` has no result.
-    """
+    # type: (Type[Struct], int, bool) -> Reader
+    """Return ``read(data, at, end)``, a generator that finally yields (struct, next position)."""
     read_short = compiled_codec.short_reader(cls, version, compact)
     read_long = _struct_reader(cls, version, compact)
 
@@ -44,7 +40,7 @@ def compile_steps(cls, version, compact):
         result = read_short and read_short(data, at, end, ITEMS_A_STEP)
         return iter([result]) if result else read_long(data, at, end)
 
-    return codec.Plan(read, _struct_writer(cls, version, compact))
+    return read
 
 
 def _is_long(field):
@@ -114,44 +110,3 @@ def _array_reader(field, version, compact):
         yield items, at
 
     return read
-
-
-def _struct_writer(cls, version, compact):
-    # type: (Type[Struct], int, bool) -> Writer
-    parts = [
-        (step, field.name, _array_writer(cls, field, version, compact)) if _is_long(field) else (step, None, None)
-        for field, step in codec.writing_steps(cls, version, compact)
-    ]  # type: List[Tuple[Any, Any, Optional[Writer]]]
-
-    def write(out, made):
-        # type: (List[bytes], Any) -> Iterator[None]
-        for step, name, write_array in parts:
-            if write_array is None:
-                step(out, made)
-            else:
-                for _ in write_array(out, getattr(made, name)):
-                    yield None
-
-    return write
-
-
-def _array_writer(cls, field, version, compact):
-    # type: (Type[Struct], Field, int, bool) -> Writer
-    of = field.kind.of
-    write_count, write_item = codec.array_writers(cls, field, version, compact)
-    write_long_item = _struct_writer(of, version, compact) if _has_long(of) else None
-
-    def write(out, items):
-        # type: (List[bytes], Any) -> Iterator[None]
-        write_count(out, items)
-        for number, item in enumerate(items or (), 1):
-            if write_long_item is None or not isinstance(item, of):
-                write_item(out, item)  # rejects an item of the wrong type
-                if number % ITEMS_A_STEP == 0:
-                    yield None
-            else:
-                for _ in write_long_item(out, item):
-                    yield None
-                yield None
-
-    return write

@@ -352,13 +352,6 @@ def _array_writer(kind, version, compact, nullable, label):
     return write
 
 
-def array_writers(cls, field, version, compact):
-    """What writes the count of a field's items, ``write(out, items)``, and then each of them: ``write(out, item)``."""
-    label = _label(cls, field)
-    write_item = _writer(field.kind.of, version, compact, False, label)
-    return _count_writer(compact, field.nullable_at(version), label), write_item
-
-
 def _count_writer(compact, nullable, label):
     """Writes what stands before an array's items."""
     pack_count = length_packer(compact)
@@ -383,20 +376,16 @@ def never_left_out(cls, version):
     return [field for field in cls.parts if not (field.exists_at(version) or field.ignorable)]
 
 
-def writing_steps(cls, version, compact):
-    """[(field, step)] in a struct's order: ``step(out, made)`` writes that field of `made`, or (None) some others."""
+def _struct_writer(cls, version, compact):
     strict = never_left_out(cls, version)
-    steps = [(None, _omission_check(cls, version, strict))] if strict else []
+    steps = [_omission_check(cls, version, strict)] if strict else []
     for run in _runs(cls.parts, version):
         if isinstance(run[0].kind, Fixed):
-            steps.append((None, _run_writer(cls, run)))
+            steps.append(_run_writer(cls, run))
         else:
-            steps.append((run[0], _part_writer(cls, run[0], version, compact)))
-    return steps + [(None, tags_writer(cls, version))] if compact else steps
-
-
-def _struct_writer(cls, version, compact):
-    steps = [step for _, step in writing_steps(cls, version, compact)]
+            steps.append(_part_writer(cls, run[0], version, compact))
+    if compact:
+        steps.append(tags_writer(cls, version))
 
     def write(out, made):
         for step in steps:

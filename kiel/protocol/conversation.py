@@ -72,21 +72,7 @@ class Conversation(object):
         A request that can't be encoded raises ProtocolError and leaves the conversation as it was.
         """
         self._check()
-        return self._frame(request, version, answered, request.pieces(version))
-
-    def send_in_steps(self, request, version, answered=True):
-        """As `send`, for a request that may be long: a generator of None after each step, and of the same last.
-
-        Only then has it its place, behind all that was sent in the meantime. Until then nothing in it may be changed.
-        """
-        self._check()
-        for body in request.pieces_in_steps(version):
-            if body is None:
-                yield None
-        self._check()
-        yield self._frame(request, version, answered, body)
-
-    def _frame(self, request, version, answered, body):
+        body = request.pieces(version)
         tags = b"\0" if request.is_flexible(version) else b""
         size = 8 + len(self._client_id) + len(tags) + sum(map(len, body))
         if size > LAST_CORRELATION_ID:

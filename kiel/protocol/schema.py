@@ -65,19 +65,6 @@ class Message(Struct):
             six.raise_from(ProtocolError(error.reason, self.api, version), None)
         return out
 
-    def pieces_in_steps(self, version):
-        """As `pieces`, for a message that may be long: a generator of None after each step, and of the pieces last.
-
-        Until then nothing in the message may be changed.
-        """
-        out = []
-        try:
-            for _ in _plan(type(self), version, _plans_in_steps, compile_steps).write(out, self.for_version(version)):
-                yield None
-        except ProtocolError as error:
-            six.raise_from(ProtocolError(error.reason, self.api, version), None)
-        yield out
-
     def encode(self, version):
         """The message's bytes; ProtocolError names the field whose value can't be written."""
         return b"".join(self.pieces(version))
@@ -97,7 +84,7 @@ class Message(Struct):
     def decode_in_steps(cls, data, version, start=0):
         """As `decode`, for a message that may be long: a generator of None after each step, and of the message last."""
         try:
-            for read in _plan(cls, version, _plans_in_steps, compile_steps).read(data, start, len(data)):
+            for read in _plan(cls, version, _plans_in_steps, compile_steps)(data, start, len(data)):
                 if read is None:
                     yield None
             made = cls._whole(read, data, version)
