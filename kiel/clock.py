@@ -20,19 +20,31 @@ now = _clock()
 
 
 class Alarm(object):
-    """Calls back at a time that is often put off: that costs nothing, unlike a timer that is set anew each time."""
+    """A timer that can be reset. Postponing it costs nothing, because the event loop's timer is not replaced.
+
+    `loop` is an IOLoop, or a function that returns it if the owner is created before it has one.
+    """
 
     def __init__(self, loop, callback):
-        self._loop, self._callback = loop, callback
+        self._get_loop = loop if callable(loop) else lambda: loop
+        self._callback = callback
         self._due = self._timer = None
         self._looks_at = float("inf")
+
+    @property
+    def is_set(self):
+        return self._due is not None
 
     def set(self, when):
         """Call back at `when`, and at no other time; None: not at all."""
         self._due = when
         if when is not None and when < self._looks_at:
             self._forget()
-            self._timer, self._looks_at = call_at(self._loop, when, self._look), when
+            self._timer, self._looks_at = call_at(self._get_loop(), when, self._look), when
+
+    def set_in(self, seconds):
+        """Call back after `seconds`, and at no other time."""
+        self.set(now() + seconds)
 
     def set_by(self, when):
         """Call back at `when`, if that isn't to come sooner anyway."""
@@ -46,7 +58,7 @@ class Alarm(object):
 
     def _forget(self):
         if self._timer is not None:
-            self._loop.remove_timeout(self._timer)
+            self._get_loop().remove_timeout(self._timer)
             self._timer, self._looks_at = None, float("inf")
 
     def _look(self):

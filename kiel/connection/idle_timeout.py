@@ -11,17 +11,16 @@ class IdleTimeout(object):
 
     def __init__(self, loop, seconds, is_idle, close):
         # type: (Any, float, Callable[[], bool], Callable[[], None]) -> None
-        self._loop = loop
         self._seconds = seconds
         self._is_idle = is_idle
         self._close = close
         self._since = clock.now()
-        self._timer = None  # type: Any
+        self._alarm = clock.Alarm(loop, self._check_idle)
 
     def begin(self):
         # type: () -> None
         self.use()
-        self._timer = clock.call_at(self._loop, self._since + self._seconds, self._check_idle)
+        self._alarm.set(self._since + self._seconds)
 
     def use(self):
         # type: () -> None
@@ -30,16 +29,13 @@ class IdleTimeout(object):
 
     def end(self):
         # type: () -> None
-        if self._timer is not None:
-            self._loop.remove_timeout(self._timer)
-            self._timer = None
+        self._alarm.stop()
 
     def _check_idle(self):
         # type: () -> None
-        self._timer = None
         if not self._is_idle():
             self.use()
         if clock.now() >= self._since + self._seconds:
             self._close()
         else:
-            self._timer = clock.call_at(self._loop, self._since + self._seconds, self._check_idle)
+            self._alarm.set(self._since + self._seconds)

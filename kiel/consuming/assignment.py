@@ -94,7 +94,7 @@ class Assignment(object):
         self._client = client
         self._deleted = {}  # type: Dict[str, Tuple[Exception, float]]  # {topic: (error, time)}
         self._turn = 0
-        self._cursor_alarm = None  # type: Optional[clock.Alarm]
+        self._cursor_alarm = clock.Alarm(lambda: client.loop, self.end_cursors)
 
     def partitions(self):
         # type: () -> Dict[str, List[int]]
@@ -105,8 +105,7 @@ class Assignment(object):
         # type: () -> None
         """End all calls, holds and fetch loops, because the consumer is closing."""
         self.end_cursors()
-        if self._cursor_alarm is not None:
-            self._cursor_alarm.stop()
+        self._cursor_alarm.stop()
         self.fetcher.holds.end_all()
         for call in list(self.calls.values()):
             call.interrupt()
@@ -297,8 +296,6 @@ class Assignment(object):
     def add_cursor(self, cursor):
         # type: (Cursor) -> None
         """Track a Cursor until its deadline, so that its records are committed even while the application waits."""
-        if self._cursor_alarm is None:
-            self._cursor_alarm = clock.Alarm(self._client.loop, self.end_cursors)
         self._cursor_alarm.set_by(cursor.deadline)
         self.cursors[cursor.reader.topic] = cursor
 

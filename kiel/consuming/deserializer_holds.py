@@ -141,7 +141,7 @@ class Hold(object):
         self._holds = holds
         self._running = None  # type: Optional[RunningCallback]
         self._error = None  # type: Optional[Exception]
-        self._timer = None  # type: Any
+        self._alarm = None  # type: Optional[clock.Alarm]  # exists while the partition is held
         self._bytes_kept = 0
         holds.active.add(self)
         reader.hold = self
@@ -180,19 +180,19 @@ class Hold(object):
     def wait_briefly(self, seconds):
         # type: (float) -> Future[None]
         """Return a Future of the attempt's end. After `seconds` it resolves anyway, and the partition is held."""
-        loop = self._holds.client.loop  # type: Any
         pending = self.pending  # type: Any
         wait = Future()  # type: Future[None]
 
         def move_on():
             # type: () -> None
-            if self.pending is pending and self._timer is None:
+            if self.pending is pending and self._alarm is None:
                 self._block(SLOW_SECONDS, lambda: self.status.warn("has not returned after %g s" % SLOW_SECONDS))
                 pending.add_done_callback(lambda _: self._unblock())
             futures.resolve(wait, None)
 
-        timer = loop.call_later(seconds, move_on)
-        wait.add_done_callback(lambda _: loop.remove_timeout(timer))
+        alarm = clock.Alarm(self._holds.client.loop, move_on)
+        alarm.set_in(seconds)
+        wait.add_done_callback(lambda _: alarm.stop())
         pending.add_done_callback(lambda _: futures.resolve(wait, None))
         return wait
 
@@ -223,7 +223,8 @@ class Hold(object):
         # type: (float, Callable[[], None]) -> None
         holds = self._holds
         reader = self.reader
-        self._timer = holds.client.loop.call_later(seconds, callback)
+        self._alarm = clock.Alarm(holds.client.loop, callback)
+        self._alarm.set_in(seconds)
         reader.held = True
         if holds.bytes_kept + reader.buffered > holds.client.prefetch_bytes // 2:
             # Leave buffer space for the other partitions. These records are fetched again after the wait.
@@ -233,12 +234,12 @@ class Hold(object):
 
     def _unblock(self):
         # type: () -> None
-        if self._timer is None:
+        if self._alarm is None:
             return
         holds = self._holds
-        holds.client.loop.remove_timeout(self._timer)
+        self._alarm.stop()
         holds.bytes_kept -= self._bytes_kept
-        self._timer = None
+        self._alarm = None
         self.reader.held = False
         holds.fetcher.wake()
         holds.fetcher.bells.ring(self.reader.topic)

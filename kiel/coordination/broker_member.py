@@ -86,7 +86,7 @@ class BrokerMember(Member):
         self._inbox = collections.deque()  # type: Deque[Any]
         self._is_handling = False
         self._catching_up = None  # type: Any
-        self._timer = None  # type: Any
+        self._alarm = clock.Alarm(lambda: self._client.loop, self._tick)
         # When the timer fires, and from when on that would be too late
         self._tick_at = float("inf")
         self._late_at = self._tick_at
@@ -199,7 +199,7 @@ class BrokerMember(Member):
     def stop(self):
         # type: () -> None
         """Stop the timer and wake ``leave()``."""
-        self._stop_timer()
+        self._alarm.stop()
         self._changed.ring()
 
     def commit_failed(self, commit_generation, error):
@@ -262,25 +262,19 @@ class BrokerMember(Member):
 
     # -- the timer
 
-    def _stop_timer(self):
-        # type: () -> None
-        if self._timer is not None:
-            self._client.loop.remove_timeout(self._timer)
-            self._timer = None
-
     def _set_timer(self):
         # type: () -> None
-        self._stop_timer()
         deadline = self.machine.deadline
         session_ends = self.machine.session_ends
         self._tick_at = float("inf") if deadline is None else deadline
         self._late_at = min(self._tick_at + BLOCKED_SECONDS, float("inf") if session_ends is None else session_ends)
         if deadline is not None and self._catching_up is None and not self._client.cluster.stopped:
-            self._timer = clock.call_at(self._client.loop, deadline, self._tick)
+            self._alarm.set(deadline)
+        else:
+            self._alarm.stop()
 
     def _tick(self):
         # type: () -> None
-        self._timer = None
         if self.news_to_come() is None:
             self.post(events.Tick())
 

@@ -21,27 +21,25 @@ class IdleCheck(object):
     def __init__(self, group):
         # type: (GroupContext) -> None
         self._group = group
-        self._timer = None  # type: Any
+        self._alarm = clock.Alarm(lambda: group.client.loop, self._check)
         self._since = 0.0
         self._level = logging.NOTSET
 
     def follow(self, is_awaited):
         # type: (bool) -> None
         """Start or stop the checks."""
-        loop = self._group.client.loop
-        if is_awaited and self._timer is None:
+        if is_awaited and not self._alarm.is_set:
             self._since = clock.now()
             self._level = logging.NOTSET
-            self._timer = loop.call_later(GRACE_SECONDS, self._check)
-        elif not is_awaited and self._timer is not None:
-            loop.remove_timeout(self._timer)
-            self._timer = None
+            self._alarm.set_in(GRACE_SECONDS)
+        elif not is_awaited:
+            self._alarm.stop()
 
     def _check(self):
         # type: () -> None
         group = self._group
         work = self._unfinished()
-        self._timer = group.client.loop.call_later(GRACE_SECONDS, self._check)
+        self._alarm.set_in(GRACE_SECONDS)
         if work is None:
             group.member.application_idle()
             return

@@ -8,6 +8,8 @@ import time
 from functools import partial
 from typing import Any, Callable, Dict, List, Optional
 
+from tornado.ioloop import IOLoop
+
 from kiel import clock, escaping, futures
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.deserializing import RecordDeserializer
@@ -102,8 +104,7 @@ class BaseRunner:
         self._context = contextvars.copy_context()
         # It may fail before `run` awaits it.
         self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
-        self._timer: Optional[asyncio.TimerHandle] = None
-        self._due: Optional[float] = None  # when the timer fires
+        self._alarm = clock.Alarm(IOLoop.current(), self._start)
         self._is_start_scheduled = False
         self._is_over = False
 
@@ -118,8 +119,7 @@ class BaseRunner:
         self._is_over = True
         for job in jobs:
             job.cancel()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.stop()
 
     def _stop(self, error: BaseException) -> None:
         """Make ``run`` raise `error`."""
@@ -157,15 +157,7 @@ class BaseRunner:
             full_at = self._batches.next_due() if slots > len(calls) else None
             due = min((each for each in (due, full_at) if each is not None), default=None)
         self._handlers.start(calls)
-        self._start_when(due, now)
-
-    def _start_when(self, due: Optional[float], now: float) -> None:
-        if due == self._due and (due is None or due > now):
-            return
-        if self._timer is not None:
-            self._timer.cancel()
-        self._due = due
-        self._timer = None if due is None else self._loop.call_later(max(0, due - now), self._start)
+        self._alarm.set(due)
 
     def _bypass_handler(self, task: Task) -> None:
         """Pass a record directly to the failure policy."""

@@ -10,7 +10,9 @@ import asyncio
 import collections
 import threading
 import time
-from typing import Callable, Deque, Optional, Tuple
+from typing import Callable, Deque, Tuple
+
+from tornado.ioloop import IOLoop
 
 from kiel import clock
 from kiel.processing.record_scheduler import RateLimit
@@ -26,7 +28,7 @@ class CallPacer:
         self._limit = RateLimit(rate)
         self._loop = asyncio.get_running_loop()
         self._waiting: Deque[Tuple[asyncio.Future[None], int]] = collections.deque()
-        self._timer: Optional[asyncio.TimerHandle] = None
+        self._alarm = clock.Alarm(IOLoop.current(), self._release)
         self._thread_turn = threading.Lock()
 
     async def wait(self, count: int) -> None:
@@ -49,9 +51,10 @@ class CallPacer:
             if not turn.cancelled():
                 self._limit.charge(count, now)
                 turn.set_result(None)
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = self._loop.call_later(self._limit.next_start - now, self._release) if waiting else None
+        if waiting:
+            self._alarm.set(self._limit.next_start)
+        else:
+            self._alarm.stop()
 
     def wait_in_thread(self, count: int, is_cancelled: Callable[[], bool]) -> bool:
         """Block until a call with `count` records may start. Return False if it was cancelled first."""

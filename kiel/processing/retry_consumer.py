@@ -8,6 +8,8 @@ import operator
 import time
 from typing import Any, Callable, Collection, Dict, List, Mapping, NamedTuple, Optional, Set, Tuple
 
+from tornado.ioloop import IOLoop
+
 from kiel import clock, escaping, futures
 from kiel.coordination import stranded_retries
 from kiel.exc import KielError
@@ -87,7 +89,7 @@ class RetryConsumer:
         self._reading: Dict[str, asyncio.Future[None]] = {}
         self._due = DelayQueue()
         self._due_times: Dict[TP, DueTimes] = {}
-        self._timer: Optional[asyncio.TimerHandle] = None
+        self._alarm = clock.Alarm(IOLoop.current(), self.deliver_due)
         self._scans: Dict[TP, RetryScan] = {}
         self._scanned: asyncio.Future[None] = self._loop.create_future()
         # {source partition: {offset: timestamp}} of uncommitted records that are already in a retry topic
@@ -360,10 +362,7 @@ class RetryConsumer:
         for tp in self._due.take(now, has_space, self._deliver):
             if tp in self._sources:
                 self._reader.resume(tp[0], [tp[1]])
-        due = self._due.next_due()
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = None if due is None else self._loop.call_later(max(0.0, due - now), self.deliver_due)
+        self._alarm.set(self._due.next_due())
 
     def _deliver(self, tp: TP, record: Any) -> None:
         found = original(record, self._sources[tp].tp[0], self._group.name)
@@ -374,8 +373,7 @@ class RetryConsumer:
         self._start()
 
     async def close(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.stop()
         jobs: List[asyncio.Future[None]] = list(self._reading.values())
         for job in jobs:
             job.cancel()

@@ -76,7 +76,7 @@ class TransactionManager(object):
         self._requests = TransactionRequests(transactional_id, timeout_ms)
         self._coordinators = Coordinators(client, tasks)
         self._lock = locks.Lock()
-        self._alarm = None  # type: Any
+        self._alarm = clock.Alarm(lambda: client.loop, self._overdue)
         # _is_known: whether the coordinator may know of the transaction
         self._is_known = False
         self._is_timed = False
@@ -191,9 +191,7 @@ class TransactionManager(object):
         """Start the transaction timeout, just before the coordinator starts its own."""
         if not self._is_timed:
             self._is_timed = True
-            if self._alarm is None:
-                self._alarm = clock.Alarm(self._client.loop, self._overdue)
-            self._alarm.set(clock.now() + self._timeout_ms * SHARE_OF_TIMEOUT / 1000.0)
+            self._alarm.set_in(self._timeout_ms * SHARE_OF_TIMEOUT / 1000.0)
 
     def _overdue(self):
         # type: () -> None
@@ -491,5 +489,4 @@ class TransactionManager(object):
     def stop(self):
         # type: () -> None
         """Cancel the transaction timeout."""
-        if self._alarm is not None:
-            self._alarm.stop()
+        self._alarm.stop()

@@ -36,7 +36,7 @@ class ShareDelivery:
         self.is_paused = False
         self.returned_at = math.inf
         self._index: Optional[Dict[Tuple[Any, ...], RecordSlice]] = None
-        self._timer: Optional[asyncio.Handle] = None
+        self._alarm = clock.Alarm(lambda: self._client.loop, self._poll)
         self._poll_end: Optional[asyncio.Handle] = None
         self._limit = 0
         self._as_records = False
@@ -55,7 +55,7 @@ class ShareDelivery:
         self._fetcher.dispatch()
         self._wait = WaitPolicy(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
         # Always yielding to the event loop keeps acknowledgements and renewals flowing.
-        self._timer = self._client.loop.asyncio_loop.call_soon(self._poll)
+        self._client.loop.asyncio_loop.call_soon(self._poll)
         if not self._continue_poll():
             self.member.poll_started()
         return call
@@ -115,8 +115,7 @@ class ShareDelivery:
             remaining = min(remaining, self._return_by - now) if self.buffer.is_working else 0
         if remaining <= 0:
             return self._deliver()
-        self._cancel_timer()
-        self._timer = self._client.loop.asyncio_loop.call_later(max(0, min(remaining, due - now)), self._poll)
+        self._alarm.set(min(now + remaining, due))
         self._fetcher.wake()
 
     def _deliver(self) -> None:
@@ -150,7 +149,7 @@ class ShareDelivery:
             self._end()
 
     def _end(self, has_records: bool = False) -> None:
-        self._cancel_timer()
+        self._alarm.stop()
         self.call = None
         self.returned_at = clock.now()
         if has_records:
@@ -170,10 +169,6 @@ class ShareDelivery:
         if scheduled is not None:
             scheduled.cancel()
         return scheduled is not None
-
-    def _cancel_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
 
     # -- the delivered batch
 

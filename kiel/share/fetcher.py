@@ -79,9 +79,8 @@ class ShareFetcher:
         self._warnings = TopicWarnings(log)
         self._changed = futures.Bell()
         self._fatal: Optional[Exception] = None
-        self._timer: Any = None
-        self._timer_due = math.inf
-        self._route_at = self._timer_due
+        self._alarm = clock.Alarm(lambda: client.loop, self.dispatch)
+        self._route_at = math.inf
         self._scheduled: Any = None
         self._is_closing = False
         self._was_renewal_refused = False
@@ -211,15 +210,7 @@ class ShareFetcher:
                 due = min(due, link.next_fetch if link.next_fetch > now else math.inf)
             elif link.requested and link.fetched_at + STALLED_SECONDS > now:
                 due = min(due, link.fetched_at + STALLED_SECONDS)
-        if due < self._timer_due:
-            self.stop()
-            self._timer = clock.call_at(self.client.loop, max(now, due), self._tick)
-            self._timer_due = due
-
-    def _tick(self) -> None:
-        self._timer = None
-        self._timer_due = math.inf
-        self.dispatch()
+        self._alarm.set_by(due)
 
     # -- results
 
@@ -374,8 +365,5 @@ class ShareFetcher:
 
     def stop(self) -> None:
         """Stop the timer, and wake those who wait for acknowledgements."""
-        if self._timer is not None:
-            self.client.loop.remove_timeout(self._timer)
-        self._timer = None
-        self._timer_due = math.inf
+        self._alarm.stop()
         self._changed.ring()
