@@ -8,6 +8,7 @@ import sys
 
 from kiel import __version__, escaping, exc, libraries
 from kiel.exc import error_name
+from kiel.log_once import LogOnce
 
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401
@@ -30,7 +31,7 @@ API = "opentelemetry.trace"
 
 # The application's TracerProvider and its cached Tracer
 _tracer = None, None  # type: Tuple[Any, Any]
-_has_failed = False
+_log_once = LogOnce(log)
 # The API module, once it is known to be fully imported
 _api = None  # type: Any
 
@@ -143,8 +144,5 @@ def fail(span, error, text):
 def log_failure(error):
     # type: (Exception) -> None
     """Log the first OpenTelemetry failure that prevents a span."""
-    global _has_failed
-    if not _has_failed:
-        _has_failed = True
-        text = "OpenTelemetry failed, so some records have no span (further errors are not logged): %s: %s"
-        log.warning(text, type(error).__name__, exc.text_of(error))
+    text = "OpenTelemetry failed, so some records have no span (further errors are not logged): %s: %s"
+    _log_once.warning(text, type(error).__name__, exc.text_of(error))

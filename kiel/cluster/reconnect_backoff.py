@@ -4,6 +4,7 @@ import collections
 
 from kiel import clock, escaping
 from kiel.exc import AuthenticationError, BrokerConnectionError, NoBrokersError, text_of
+from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Counter, Dict, List, Optional, Set, Tuple  # noqa: F401
@@ -28,7 +29,7 @@ class Reachability(object):
         self._failures = collections.Counter()  # type: Counter[int]
         self._retry_at = {}  # type: Dict[int, float]
         self._down_since = {}  # type: Dict[int, float]
-        self._logged = set()  # type: Set[int]
+        self._log_once = LogOnce(log)
 
     def pause(self, broker_id):
         # type: (int) -> float
@@ -44,8 +45,8 @@ class Reachability(object):
         """Record a successful connection to the broker."""
         self._failures.pop(broker_id, None)
         self._down_since.pop(broker_id, None)
-        if broker_id in self._logged:
-            self._logged.remove(broker_id)
+        if broker_id in self._log_once:
+            self._log_once.discard(broker_id)
             log.info("broker %d is reachable again", broker_id)
 
     def failed(self, broker_id, address, error, source, quiet):
@@ -61,9 +62,9 @@ class Reachability(object):
             error = _with_hint(broker_id, error, source)
         down = clock.now() - self._down_since.setdefault(broker_id, clock.now())
         warn_after = NEVER_REACHED_SECONDS if is_new else UNREACHABLE_SECONDS
-        if down >= warn_after and broker_id not in self._logged and not quiet:
-            self._logged.add(broker_id)
-            log.warning("broker %d unreachable for %d s; its partitions are stalled: %s", broker_id, down, error)
+        if down >= warn_after and not quiet:
+            text = "broker %d unreachable for %d s; its partitions are stalled: %s"
+            self._log_once.warning(text, broker_id, down, error, key=broker_id)
         return error
 
     def keep(self, broker_ids):
@@ -72,7 +73,7 @@ class Reachability(object):
         for each in (self._failures, self._retry_at, self._down_since):
             for broker_id in [known for known in each if known not in broker_ids]:
                 del each[broker_id]
-        self._logged.intersection_update(broker_ids)
+        self._log_once.retain(broker_ids)
 
 
 def _with_hint(broker_id, error, source):

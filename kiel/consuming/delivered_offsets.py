@@ -61,7 +61,6 @@ class BatchOwners(object):
     def __init__(self):
         # type: () -> None
         self._latest = {}  # type: Dict[str, _Request]
-        self.has_warned = False
 
     def note(self, topic):
         # type: (Any) -> None

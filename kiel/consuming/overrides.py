@@ -8,6 +8,7 @@ from kiel import callbacks, clock, escaping, futures
 from kiel.consuming.deserializing import RunningCallback
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import ClosedError
+from kiel.log_once import LogOnce
 
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Optional, Set, TypeVar  # noqa: F401
@@ -40,7 +41,7 @@ class Overrides(object):
         self._consumer = consumer
         self._tasks = tasks
         self.warnings = TopicWarnings(log)
-        self._warned = set()  # type: Set[str]
+        self._log_once = LogOnce(log)
 
     def has(self, name):
         # type: (str) -> bool
@@ -51,9 +52,7 @@ class Overrides(object):
 
     def warn_once(self, message):
         # type: (str) -> None
-        if message not in self._warned:
-            self._warned.add(message)
-            log.warning("%s: %s (logged once)", type(self._consumer).__name__, message)
+        self._log_once.warning("%s: %s (logged once)", type(self._consumer).__name__, message, key=message)
 
     def warn(self, name, subject, error):
         # type: (str, Optional[str], Optional[BaseException]) -> None

@@ -3,7 +3,7 @@
 import six
 from tornado import gen
 
-from kiel import clock, futures, settings
+from kiel import clock, escaping, futures, settings
 from kiel.consuming.partition_source import PartitionSource
 from kiel.coordination.coordinator_step import CoordinatorStep
 from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
@@ -13,6 +13,7 @@ from kiel.coordination.ownership import Ownership
 from kiel.coordination.polling import Polling
 from kiel.coordination.stranded_retries import StrandedRetries
 from kiel.exc import DeadlineError, UnknownTopicError, UsageError
+from kiel.log_once import LogOnce
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Dict, Optional  # noqa: F401
@@ -24,6 +25,8 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from kiel.coordination.subscription import Subscription  # noqa: F401
     from kiel.exc import BrokerError  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
+
+log = escaping.logger(__name__)
 
 
 class GroupContext(PartitionSource):
@@ -53,6 +56,7 @@ class GroupContext(PartitionSource):
         self.stranded_retries = StrandedRetries(self)
         self.coordinator = CoordinatorStep(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
+        self.log_once = LogOnce(log)
         self._errors = ErrorPacing()
         self._idle_check = IdleCheck(self)
         self._refusals_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}

@@ -13,6 +13,7 @@ from tornado import gen
 from kiel import clock, escaping
 from kiel.exc import KielError
 from kiel.groups import verdict
+from kiel.log_once import LogOnce
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
@@ -102,7 +103,7 @@ class OffsetRefresher(object):
         self._group_offsets = group_offsets
         self._seconds = seconds
         self._due = RefreshSchedule(seconds)
-        self._logged = set()  # type: Set[str]
+        self._log_once = LogOnce(log)
 
     def note(self, tp, offset, is_certain=True):
         # type: (TP, int, bool) -> None
@@ -151,10 +152,11 @@ class OffsetRefresher(object):
         # type: (List[KielError]) -> None
         """Log each non-retriable error once. The next step retries all failures."""
         texts = {str(error) for error in failures if verdict.word(error) == "refused"}
-        for text in sorted(texts - self._logged):
-            log.warning(
+        for text in sorted(texts):
+            self._log_once.warning(
                 "group %s: cannot refresh a committed offset, so it may expire (offsets.retention.minutes): %s",
                 self._client.group_name,
                 text,
+                key=text,
             )
-        self._logged = texts
+        self._log_once.retain(texts)

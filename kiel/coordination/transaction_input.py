@@ -1,6 +1,5 @@
 """A consumer's part in a transaction: its offsets commit with the transaction, or its records are redelivered."""
 
-from kiel import escaping
 from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
 from kiel.groups import verdict
@@ -13,8 +12,6 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from kiel.coordination.commits import Committed  # noqa: F401
 
     TP = Tuple[str, int]
-
-log = escaping.logger(__name__)
 
 
 class TransactionInput(object):
@@ -124,12 +121,11 @@ class TransactionInput(object):
     def _warn_if_ambiguous(self, topics):
         # type: (Set[str]) -> None
         owners = self._assignment.uncommitted.owners
-        if len(topics) < 2 or self._topics is not None or self._owner is None or owners.has_warned:
+        if len(topics) < 2 or self._topics is not None or self._owner is None:
             return
         covered = self._covered(topics)
         if len(covered) > 1 and covered & owners.unattributed(self._owner):
-            owners.has_warned = True
-            log.warning(
+            self._group.log_once.warning(
                 "group %s: a transaction includes batches of %s that different coroutines requested; pass "
                 "transaction(consumer, topics=[...]) to name the topics that it processes (logged once)",
                 self.group_name,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import sysconfig
 from traceback import walk_tb
@@ -12,6 +13,7 @@ from tornado import gen
 
 from kiel import callbacks, clock, escaping
 from kiel.exc import text_of
+from kiel.log_once import LogOnce
 from kiel.metrics.latency_histograms import HANDLER, Durations
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
@@ -76,7 +78,7 @@ class Reporter:
         self._resume = resume
         self._pending: Set[asyncio.Future[Any]] = set()
         self._counts = dict.fromkeys(KINDS, 0)
-        self._has_failed = False
+        self._log_once = LogOnce(log)
 
     def time(self, tasks: List[Task], seconds: float, error: Optional[BaseException]) -> None:
         """Record one handler call's duration. A batch from several topics counts under the topic ""."""
@@ -114,9 +116,9 @@ class Reporter:
             self._log_failure(future.exception())
 
     def _log_failure(self, error: Optional[BaseException]) -> None:
-        if not self._has_failed:
-            self._has_failed = True
-            log.error("on_event failed (further errors of this kind are not logged)", exc_info=error)
+        self._log_once.log(
+            logging.ERROR, "on_event failed (further errors of this kind are not logged)", exc_info=error
+        )
 
     @property
     def is_backlogged(self) -> bool:

@@ -8,6 +8,7 @@ import sys
 
 from kiel import escaping
 from kiel.exc import UsageError
+from kiel.log_once import LogOnce
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Optional  # noqa: F401
@@ -43,7 +44,7 @@ class TransactionScope(object):
         self._expected = None  # type: Optional[Block]
         self._is_block = False
         self._is_bound = False
-        self._has_warned = False
+        self._log_once = LogOnce(log)
 
     def current(self):
         # type: () -> Optional[Block]
@@ -99,9 +100,8 @@ class TransactionScope(object):
                 "transaction; cancel the task when its block ends, or call produce() on the intended transaction"
                 % self._id
             )
-        if self._is_block and not self._has_warned:
-            self._has_warned = True
-            log.warning(
+        if self._is_block:
+            self._log_once.warning(
                 "transactional id %s: a record produced outside the transaction block joined the open transaction, "
                 "and is discarded if that aborts; call produce() on the intended transaction, or use a separate "
                 "producer (logged once)",

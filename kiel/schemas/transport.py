@@ -8,13 +8,14 @@ import json
 import logging
 import re
 import threading
-from typing import Any, Awaitable, Callable, Dict, List, Mapping, Optional, Set
+from typing import Any, Awaitable, Callable, Dict, List, Mapping, Optional
 from urllib.parse import urlsplit
 
 from kiel import callbacks, clock, escaping, settings
 from kiel.connection import tls
 from kiel.consuming.deserializing import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
+from kiel.log_once import LogOnce
 from kiel.schemas import http_request
 from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable
 
@@ -41,7 +42,7 @@ class RegistryTransport:
         self._headers = _parse_headers(headers, auth is not None)
         self._local = threading.local()
         self._failures = 0
-        self._logged_levels: Set[int] = set()
+        self._log_once = LogOnce(log)
 
     def with_failover(self, fetch: Callable[[str], Awaitable[Any]]) -> Operation:
         """Return a function that makes one attempt of ``fetch(url)``, at another URL after each failure."""
@@ -136,16 +137,14 @@ class RegistryTransport:
     def _failed(self, url: str, what: str, level: int = logging.WARNING) -> RegistryUnavailable:
         error = RegistryUnavailable(f"the registry at {url} {what}")
         self._failures += 1
-        if level not in self._logged_levels:
-            self._logged_levels.add(level)
-            log.log(level, "%s; retrying with backoff", error)
+        self._log_once.log(level, "%s; retrying with backoff", error, key=level)
         return error
 
     def _succeeded(self, url: str) -> None:
         if self._failures:
             log.info("the registry at %s is available after %d failed requests", url, self._failures)
         self._failures = 0
-        self._logged_levels.clear()
+        self._log_once.retain(())
 
 
 def _parse_object(body: bytes) -> Dict[str, Any]:

@@ -14,6 +14,7 @@ from kiel import clock, escaping, futures
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import ConfigurationError, DecompressionLimitError, ProtocolError
+from kiel.log_once import LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, Acks, Acquisition, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
@@ -67,7 +68,7 @@ class ShareFetcher:
         # {topic: bytes} in the current sample
         self._fetched_bytes: Counter[str] = collections.Counter()
         self._acquired_bytes: Counter[str] = collections.Counter()
-        self._overfetched: Set[str] = set()
+        self._log_once = LogOnce(log)
         # {partition: reason} for the failed acknowledgements: those not yet reported, and those of each pending flush
         self._unreported: Dict[TP, str] = {}
         self._flushes: Dict[object, Dict[TP, str]] = {}
@@ -83,7 +84,6 @@ class ShareFetcher:
         self._route_at = math.inf
         self._scheduled: Any = None
         self._is_closing = False
-        self._was_renewal_refused = False
 
     # -- routing
 
@@ -246,15 +246,15 @@ class ShareFetcher:
         if self._fetched_bytes[topic] < OVERFETCH_SAMPLE_BYTES:
             return
         ratio = self._fetched_bytes.pop(topic) // max(1, self._acquired_bytes.pop(topic))
-        if ratio > MAX_OVERFETCH and topic not in self._overfetched:
-            self._overfetched.add(topic)
-            log.warning(
+        if ratio > MAX_OVERFETCH:
+            self._log_once.warning(
                 "share group %s: fetches from topic %s are %d times the size of the records that they acquire, because "
                 "the broker sends whole record batches; lower the producer's batch_size to about the number of records "
                 "that a worker handles at a time (this is logged once)",
                 self.client.group_name,
                 topic,
                 ratio,
+                key=topic,
             )
 
     def throttled(self, broker_id: int, pause: float) -> None:
@@ -300,10 +300,8 @@ class ShareFetcher:
         return self._fatal or self._errors.take(clock.now())
 
     def renewal_refused(self, error: Exception) -> None:
-        if not self._was_renewal_refused:
-            self._was_renewal_refused = True
-            text = "could not renew a lock, so slow records will be redelivered; check the group's "
-            log.warning(text + "share.renew.acknowledge.enable (further refusals are not logged): %s", error)
+        text = "could not renew a lock, so slow records will be redelivered; check the group's "
+        self._log_once.warning(text + "share.renew.acknowledge.enable (further refusals are not logged): %s", error)
 
     def _acknowledgement_failed(self, tp: SharePartition, count: int, reason: str) -> None:
         for failed in (self._unreported, *self._flushes.values()):

@@ -11,6 +11,7 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping
 from tornado import ioloop
 
 from kiel import __version__, escaping, exc, futures, libraries, loops
+from kiel.log_once import LogOnce
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
 from kiel.protocol.chunked_codec import finish
@@ -55,7 +56,7 @@ class _Instruments:
     def __init__(self, library: Any, provider: Any) -> None:
         self._groups: Dict[Any, _LoopClients] = {}  # keyed by event loop
         self._histograms: Dict[Instrument, Any] = {}
-        self._has_failed = False
+        self._log_once = LogOnce(log)
         self._totals = {each: Total() for each in INSTRUMENTS if each.kind == COUNTER}
         meter = library.get_meter("kiel", __version__, provider)
         for each in INSTRUMENTS:
@@ -94,10 +95,8 @@ class _Instruments:
         try:
             self._histograms[instrument].record(seconds, attributes)
         except Exception as error:  # OpenTelemetry may call application code
-            if not self._has_failed:
-                self._has_failed = True
-                text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
-                log.warning(text, type(error).__name__, exc.text_of(error))
+            text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
+            self._log_once.warning(text, type(error).__name__, exc.text_of(error))
 
     def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: Any) -> List[Any]:
         """The callback for a metric reader, which runs on any thread and observes the instruments in order."""

@@ -5,6 +5,7 @@ from tornado import gen
 
 from kiel import clock, escaping
 from kiel.exc import ZooKeeperError
+from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional  # noqa: F401
@@ -32,7 +33,7 @@ class Writer(object):
         self._what = what
         self._refused_size = None  # type: Optional[int]
         self._retry_at = 0.0  # type: float
-        self._has_warned = False
+        self._log_once = LogOnce(log)
 
     @gen.coroutine
     def write(self, method, data, *arguments, **options):
@@ -41,9 +42,8 @@ class Writer(object):
         size = len(data) + len(self._path) + FRAME_BYTES
         if self._refused_size is not None and size >= self._refused_size and clock.now() < self._retry_at:
             raise self._too_large(size)
-        if size > WARNING_FRACTION * MOST_BYTES and not self._has_warned:
-            self._has_warned = True
-            log.warning("%s; %s", self._too_large(size), "attempting the write anyway")
+        if size > WARNING_FRACTION * MOST_BYTES:
+            self._log_once.warning("%s; attempting the write anyway", self._too_large(size))
         try:
             result = yield self._link.call(method, self._path, data, *arguments, **options)
         except (ConnectionClosedError, ConnectionLoss):

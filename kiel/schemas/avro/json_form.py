@@ -12,6 +12,7 @@ import uuid
 from typing import Any, Dict, Iterator, List, Mapping
 
 from kiel import escaping
+from kiel.log_once import LogOnce
 from kiel.schemas import exact_json
 from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroType, short_name
@@ -96,13 +97,13 @@ def _unless_invalid() -> Iterator[None]:
 class DumpChecks(JsonChecks):
     """Checks the values of a dump. An older dump does not name its branches, and gets the first that fits."""
 
-    _has_warned = False
+    def __init__(self) -> None:
+        super().__init__()
+        self._log_once = LogOnce(log)
 
     def _report(self, error: AmbiguousValue) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            text = "the dump does not name the branch of an ambiguous union value, so the first that fits is used; "
-            log.warning(text + "dump the topic again to keep the types (further values are not logged)")
+        text = "the dump does not name the branch of an ambiguous union value, so the first that fits is used; "
+        self._log_once.warning(text + "dump the topic again to keep the types (further values are not logged)")
 
     def _uuid_text(self, text: str) -> str:
         """A string that is no UUID was dumped as it is."""

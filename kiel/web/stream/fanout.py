@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Callable, Dict, Hashable, List, Set
+from typing import Callable, Dict, Hashable, List
 
 from kiel import clock, escaping
 from kiel.constants import SLICE_SECONDS
+from kiel.log_once import LogOnce
 from kiel.web.stream.buffer import Entry
 from kiel.web.stream.subscriber import CALLBACK_ERRORS, HEARTBEAT_SECONDS, Subscriber
 
@@ -34,7 +35,7 @@ class Fanout:
         self._pending: Subscribers = {}
         self._wakeup = asyncio.Event()
         self._pass_ended = asyncio.Event()
-        self._logged: Set[str] = set()
+        self._log_once = LogOnce(log)
 
     def __len__(self) -> int:
         return len(self._all)
@@ -142,7 +143,5 @@ class Fanout:
 
     def log_once(self, what: str, consequence: str) -> None:
         """Log the current exception the first time that `what` fails; later ones are probably the same."""
-        if what not in self._logged:
-            self._logged.add(what)
-            text = "%s failed for topic %s; %s (further errors of this kind are not logged)"
-            log.exception(text, what, self._topic, consequence)
+        text = "%s failed for topic %s; %s (further errors of this kind are not logged)"
+        self._log_once.exception(text, what, self._topic, consequence, key=what)

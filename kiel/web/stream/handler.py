@@ -5,22 +5,20 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-import weakref
-from typing import Any, List, MutableSet, Optional, Tuple
+from typing import Any, List, Optional, Tuple
 
 from tornado import iostream, web, websocket
 
 from kiel import callbacks, escaping, futures
 from kiel.exc import UsageError
+from kiel.log_once import LogOnce
 from kiel.processing.callback_results import resolve
 from kiel.web.stream.buffer import Entry, RoutingKeys
 from kiel.web.stream.subscriber import Subscriber
 from kiel.web.stream.topic_stream import TopicStream
 
 log = escaping.logger(__name__)
-
-# Handler classes whose authorize() has returned None
-_warned: MutableSet[type] = weakref.WeakSet()
+_log_once = LogOnce(log)
 
 
 class TopicStreamHandler(websocket.WebSocketHandler):
@@ -173,10 +171,9 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         if answer is not None:
             if not callbacks.refuse_generator("authorize", answer):
                 raise web.HTTPError(403)
-        elif type(self) not in _warned:
-            _warned.add(type(self))
+        else:
             text = "%s.authorize() returned None, which admits the request to topic %s; return True or False"
-            log.warning(text, type(self).__name__, self._stream.topic)
+            _log_once.warning(text, type(self).__name__, self._stream.topic, key=type(self))
 
     def _has_record_filter(self) -> bool:
         """Whether accepts is overridden. An application can also set it on the instance, at any time."""

@@ -12,6 +12,7 @@ from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
+from kiel.log_once import LogOnce
 from kiel.serde import Serde
 from kiel.web.stream import event_ids
 from kiel.web.stream.backfill import Backfill, SizedRecord
@@ -84,7 +85,7 @@ class TopicStream:
         self._route = settings.function("route", route)
         self._fanout = Fanout(topic, self.slow)
         self._jobs: List[asyncio.Future[None]] = []
-        self._has_warned_of_ids = False
+        self._log_once = LogOnce(log)
         self._rounds = 0  # incremented once all records consumed so far are in the buffer
         self._waiting = 0  # browsers in `catch_up`
         self._ends: Any = None
@@ -219,15 +220,15 @@ class TopicStream:
             return ()
 
     def _check_id_length(self) -> None:
-        length = 0 if self._has_warned_of_ids else len(event_ids.encode(self.window.position))
+        length = 0 if "id length" in self._log_once else len(event_ids.encode(self.window.position))
         if length > event_ids.MAX_LENGTH:
-            self._has_warned_of_ids = True
-            log.warning(
+            self._log_once.warning(
                 "event ids for topic %s have %d bytes (%d partitions), so proxies may reject reconnecting browsers; "
                 "raise their header limit (nginx: large_client_header_buffers) or stream a topic with fewer partitions",
                 self.topic,
                 length,
                 len(self.window.offsets),
+                key="id length",
             )
 
     # -- browsers
