@@ -15,8 +15,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from kiel.consuming.iterator import Cursor  # noqa: F401
     from kiel.consuming.processor_interface import Processor  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
-
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 # The error for a deleted topic is dropped if no call requests that topic within this time.
 NEWS_SECONDS = 300.0

@@ -12,7 +12,7 @@ import weakref
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Iterable, Sequence, Set, Tuple  # noqa: F401
 
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 # The last transaction begun in a context. All transactions of one consume loop share a `series`.
 _Mark = collections.namedtuple("_Mark", ("series", "transaction"))

@@ -10,8 +10,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Collection, Dict, Iterable, List, Optional, OrderedDict, Tuple  # noqa: F401
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
-
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 # The minimum broker-side wait, so that a short max_wait_time does not cause busy polling.
 MIN_WAIT_MS = 50

@@ -24,7 +24,7 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Collection, Dict, Set, Tuple  # noqa: F401
 
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 CLOCK_SKEW_MS = 5000
 

@@ -3,7 +3,7 @@
 if False:  # for type checkers only: Python 2.7 has no typing module
     from typing import Any, Set, Tuple  # noqa: F401
 
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 
 class Processor(object):

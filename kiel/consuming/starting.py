@@ -16,8 +16,8 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
-    TP = Tuple[str, int]
     Start = Union[int, datetime.datetime, datetime.timedelta, None]
 
 

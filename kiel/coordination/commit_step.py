@@ -11,8 +11,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     from kiel.coordination.commits import Commits  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 try:
     import contextvars

@@ -18,7 +18,7 @@ from kiel.log_once import LogOnce
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
 

@@ -10,8 +10,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     from kiel.consuming.delivered_offsets import Owner  # noqa: F401
     from kiel.coordination.commits import Committed  # noqa: F401
-
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 
 class TransactionInput(object):

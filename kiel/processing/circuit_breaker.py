@@ -20,7 +20,8 @@ import collections
 import math
 from typing import Callable, Deque, List, NamedTuple, Optional, Set, Tuple
 
-from kiel.processing.partition import DONE, EXHAUSTED, RUNNING, TP, Task
+from kiel.processing.partition import DONE, EXHAUSTED, RUNNING, Task
+from kiel.type_aliases import TP
 
 # The longest pause between two probes with suspended records
 MAX_PROBE_SECONDS = 1.0

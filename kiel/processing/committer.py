@@ -9,8 +9,9 @@ from kiel import clock, escaping, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import TP, Commit
+from kiel.processing.partition import Commit
 from kiel.processing.transactional_output import Outbox
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

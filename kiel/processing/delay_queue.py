@@ -9,7 +9,7 @@ import collections
 import heapq
 from typing import Any, Callable, Collection, Deque, Dict, List, Optional, Set, Tuple
 
-from kiel.processing.partition import TP
+from kiel.type_aliases import TP
 
 # Write times are rounded up by at most this fraction of the delay, which limits their number.
 RESOLUTION = 0.001

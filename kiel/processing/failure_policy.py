@@ -11,9 +11,10 @@ from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.dead_letters import DeadLetters, is_too_large
 from kiel.processing.events import describe
-from kiel.processing.partition import TP, Task
+from kiel.processing.partition import Task
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.transactional_output import RECORD_ERRORS
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

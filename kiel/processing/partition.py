@@ -11,8 +11,7 @@ from typing import Any, Callable, Deque, Hashable, Iterable, Iterator, List, Nam
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
 from kiel.processing.deferred_records import DeferredRecords
 from kiel.processing.key_queues import KeyQueues
-
-TP = Tuple[str, int]
+from kiel.type_aliases import TP
 
 # A received record: its offset, its ordering key, the raw Record and its weight in the RecordBuffer
 Entry = Tuple[int, Optional[Hashable], Any, float]

@@ -11,9 +11,9 @@ from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalComm
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handlers import CANCELLED_SECONDS, Handlers
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import TP
 from kiel.processing.record_feeder import FINAL, RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

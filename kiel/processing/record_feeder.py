@@ -18,8 +18,9 @@ from kiel.exc import (
     UsageError,
 )
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import TP, Entry
+from kiel.processing.partition import Entry
 from kiel.protocol.records import content_size
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

@@ -16,12 +16,12 @@ from kiel.exc import KielError
 from kiel.processing import commit_metadata
 from kiel.processing.delay_queue import DelayQueue, DueTimes
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import TP
 from kiel.processing.record_feeder import next_records
 from kiel.processing.retry_scan import RetryScan
 from kiel.processing.retry_topics import Original, RetryTopics, is_follower, original
 from kiel.processing.topic_admin import needs_permission
 from kiel.protocol.records import content_size
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

@@ -12,9 +12,10 @@ from __future__ import annotations
 from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
 from kiel.processing.failure_producer import FailureTopics
-from kiel.processing.partition import TP, Task
+from kiel.processing.partition import Task
 from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_distinct
+from kiel.type_aliases import TP
 
 # Headers with the original record's topic, offset and timestamp, and its failed attempts so far
 TOPIC = "kiel.record.topic"

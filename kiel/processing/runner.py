@@ -15,13 +15,14 @@ from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.output_records import to_messages, with_schema_ids
-from kiel.processing.partition import TP, Task
+from kiel.processing.partition import Task
 from kiel.processing.rebalance_listener import Rebalancer
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.transactional_output import TransactionalOutput
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

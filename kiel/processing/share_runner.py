@@ -17,13 +17,14 @@ from kiel.processing.base_runner import CHECK_SECONDS, BaseRunner
 from kiel.processing.circuit_breaker import MAX_PROBE_SECONDS
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.options import Options
-from kiel.processing.partition import EXHAUSTED, TP, Task
+from kiel.processing.partition import EXHAUSTED, Task
 from kiel.processing.record_feeder import FINAL
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.share_tracker import ISOLATED_DELIVERIES, ShareOffsetTracker
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, RELEASE, Acquisition
 from kiel.share.record_decoder import RecordSlice
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

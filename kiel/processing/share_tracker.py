@@ -17,10 +17,11 @@ from typing import Callable, Dict, List, Optional, Set, Tuple
 from kiel.processing.base_runner import new_schedule
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import DEAD_LETTER, Options
-from kiel.processing.partition import DONE, EXHAUSTED, RUNNING, TP, WAITING, PartitionHold, Task
+from kiel.processing.partition import DONE, EXHAUSTED, RUNNING, WAITING, PartitionHold, Task
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, REJECT, Acquisition
 from kiel.share.record_decoder import RecordSlice
+from kiel.type_aliases import TP
 
 # A record is isolated on this many of its last deliveries.
 ISOLATED_DELIVERIES = 2

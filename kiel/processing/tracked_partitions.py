@@ -8,9 +8,10 @@ from typing import Any, Collection, Dict, Hashable, Iterable, List, Optional, Se
 
 from kiel.processing import commit_metadata
 from kiel.processing.key_queues import KeyQueues
-from kiel.processing.partition import NONE, RUNNING, TP, WAITING, Commit, Entry, Partition, Task
+from kiel.processing.partition import NONE, RUNNING, WAITING, Commit, Entry, Partition, Task
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_scheduler import Schedule
+from kiel.type_aliases import TP
 
 
 class TrackedPartitions:

@@ -25,8 +25,9 @@ from kiel.exc import (
 from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.output_records import Message
-from kiel.processing.partition import TP, Commit, Partition
+from kiel.processing.partition import Commit, Partition
 from kiel.producing.batching import may_pass
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

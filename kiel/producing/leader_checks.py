@@ -7,7 +7,7 @@ connection therefore uses acks=1, so that an error can redirect it to the new le
 if False:  # type checking only: Python 2.7 has no typing module
     from typing import Any, Dict, Iterable, Set, Tuple  # noqa: F401
 
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 
 class LeaderChecks(object):

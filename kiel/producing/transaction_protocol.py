@@ -24,8 +24,7 @@ if False:  # type checking only: Python 2.7 has no typing module
 
     from kiel.exc import BrokerError, KielError  # noqa: F401
     from kiel.producing.batch import Identity  # noqa: F401
-
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 # The cluster feature that selects the transaction protocol, and the level from which brokers add partitions and groups
 # themselves and every transaction bumps the epoch (KIP-890)

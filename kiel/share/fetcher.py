@@ -20,10 +20,10 @@ from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, Acks, Acquisition, L
 from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
 from kiel.share.session_handler import LeaderLink
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
-TP = Tuple[str, int]
 
 # A fetch blocks its session. close() waits for a long one; acknowledgements and other leaders wait for a brief one.
 LONG_WAIT_SECONDS = 0.5

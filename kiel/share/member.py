@@ -10,8 +10,9 @@ from kiel.groups.machine import Settings
 from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
 from kiel.protocol.share_fetch import ShareFetchRequest
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
-from kiel.share.fetcher import TP, ShareFetcher
+from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import SharePartition
+from kiel.type_aliases import TP
 
 # Kafka's default. The broker does not report the group's session timeout.
 SESSION_SECONDS = 45.0

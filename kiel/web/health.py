@@ -18,6 +18,7 @@ from kiel.exc import ConfigurationError
 from kiel.metrics.latency_histograms import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
+from kiel.type_aliases import TP
 from kiel.web.arguments import client_list
 from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
@@ -33,8 +34,6 @@ BROKER_CHECK_SECONDS = 5.0
 BROKER_TIMEOUT_SECONDS = 10.0
 
 MEMBERS = GroupConsumer, ShareConsumer
-
-TP = Tuple[str, int]
 
 
 class Problem(NamedTuple):

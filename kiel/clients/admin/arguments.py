@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, List, Mapping, Optional, Sequence, Tuple, Union
+from typing import Any, Dict, Iterable, List, Mapping, Optional, Sequence, Union
 
 from kiel import settings
 from kiel.exc import ConfigurationError
-
-TP = Tuple[str, int]
+from kiel.type_aliases import TP
 
 # One topic name, several names or {topic: [partitions]}.
 Selection = Union[str, Iterable[str], Mapping[str, Iterable[int]]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence
 
 from kiel import __version__
-from kiel.clients.admin.arguments import TP, broker_ids, partition_list, partition_values, texts
+from kiel.clients.admin.arguments import broker_ids, partition_list, partition_values, texts
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, successes
 from kiel.clients.admin.routing import preliminary
 from kiel.clients.admin.topics import TopicAdmin
@@ -21,6 +21,7 @@ from kiel.protocol.describe_log_dirs import DescribableLogDirTopic, DescribeLogD
 from kiel.protocol.describe_quorum import AskedPartition, AskedTopic, DescribeQuorumRequest
 from kiel.protocol.elect_leaders import ElectLeadersRequest, TopicPartitions
 from kiel.protocol.list_partition_reassignments import ListPartitionReassignmentsRequest
+from kiel.type_aliases import TP
 
 # The KRaft controllers' internal topic.
 METADATA_TOPIC = "__cluster_metadata"

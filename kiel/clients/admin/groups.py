@@ -6,7 +6,7 @@ import asyncio
 from typing import Any, Dict, Iterable, List, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.arguments import TP, Selection, state_names, texts
+from kiel.clients.admin.arguments import Selection, state_names, texts
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, is_error, successes
 from kiel.clients.admin.routing import preliminary
 from kiel.clients.admin.topics import TopicAdmin
@@ -20,6 +20,7 @@ from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
 from kiel.protocol.list_groups import ListGroupsRequest
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import Observer
 
 # The ``kind`` of a GroupedConsumer group.

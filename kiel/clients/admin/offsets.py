@@ -7,7 +7,7 @@ import datetime
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tuple, Union
 
 from kiel import settings
-from kiel.clients.admin.arguments import TP, Selection, partition_list, partition_values
+from kiel.clients.admin.arguments import Selection, partition_list, partition_values
 from kiel.clients.admin.groups import GroupAdmin, OffsetAndMetadata, partition_error, with_metadata
 from kiel.clients.admin.results import (
     Results,
@@ -34,6 +34,7 @@ from kiel.exc import (
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from kiel.protocol.offset_delete import OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic
+from kiel.type_aliases import TP
 
 Start = Union[int, datetime.datetime, datetime.timedelta]
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any, Dict, List, Optional
 
-from kiel.clients.admin.arguments import TP
 from kiel.clients.admin.groups import SHARE, Group, OffsetAndMetadata, StoredOffset, described_groups, partition_error
 from kiel.clients.admin.offsets import OffsetAdmin
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, is_error
@@ -14,6 +13,7 @@ from kiel.protocol import alter_share_group_offsets as alter
 from kiel.protocol import delete_share_group_offsets as delete
 from kiel.protocol import describe_share_group_offsets as describe
 from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
+from kiel.type_aliases import TP
 
 
 class ShareGroupAdmin(OffsetAdmin):

@@ -30,7 +30,7 @@ from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.output_records import Message
-from kiel.processing.partition import TP, Commit
+from kiel.processing.partition import Commit
 from kiel.processing.record_feeder import RETRY_SECONDS
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.runner import Runner, wait_or_close
@@ -38,6 +38,7 @@ from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.records import BatchBuilder
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
 from kiel.serde import without_id_header
+from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 

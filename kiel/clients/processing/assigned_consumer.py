@@ -7,8 +7,7 @@ from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple
 from kiel.clients.consumer import BaseConsumer
 from kiel.consuming.partition_source import PartitionSource
 from kiel.protocol.list_offsets import EARLIEST, LATEST
-
-TP = Tuple[str, int]
+from kiel.type_aliases import TP
 
 # Retry topics have little traffic, and their records may stay buffered for a long time.
 PREFETCH_BYTES = 4 * 1024 * 1024
