@@ -15,7 +15,7 @@ if six.PY3:
     import asyncio
 
     # Returns the running asyncio loop, or None. asyncio exports it despite the underscore.
-    running = asyncio._get_running_loop  # type: Callable[[], Any]
+    running = asyncio._get_running_loop  # type: Callable[[], Any]  # noqa: SLF001
 
 else:
 

@@ -22,6 +22,9 @@ from kiel.tasks import Tasks
 
 log = escaping.logger(__name__)
 
+# How long the end of asyncio.run() waits for a close() that is in progress
+LAST_CLOSE_SECONDS = 3.0
+
 # Once in a process is enough.
 _hinted = []
 
@@ -85,7 +88,8 @@ class Client(object):
         self.loop = None
         self.closing = False
         self.heal_cluster = False
-        self._process = self._home = self._goodbye = None
+        self._process = self._home = None
+        self._exit_hooks = unclosed.ExitHooks(self._loop_is_closing, self._end_unclosed)
         # The Future of the last attempt to connect, and those that the application waits for
         self._connecting, self._await_connection, self._has_given_up = None, set(), False
         self._is_connected = False
@@ -175,7 +179,7 @@ class Client(object):
             self.cluster = None
             raise
         self._is_connected = True
-        self._goodbye = unclosed.watch(self)
+        self._exit_hooks.register()
         if chosen.hint is not None and not _hinted:
             _hinted.append(chosen.hint)
             log.info("%s", chosen.hint)
@@ -184,11 +188,17 @@ class Client(object):
     def _disconnect(self):
         """It couldn't connect after all: give back the sockets, so that it can be tried again."""
         self._is_connected = False
-        unclosed.forget(self)
+        self._exit_hooks.unregister()
         cluster = self.cluster
         yield cluster.stop()
         if not self.closing:
             self.cluster = None
+
+    def _loop_is_closing(self):
+        if not self.closing:
+            return self._before_loop_closes()
+        # A close() whose caller was cancelled may still be flushing, committing or leaving its group.
+        return futures.ended([futures.keep_quiet(futures.within(LAST_CLOSE_SECONDS, self._close_ended))])
 
     def _before_loop_closes(self):
         """asyncio.run is about to end, whether the client is closed or not: do what can be done in a few seconds."""
@@ -260,7 +270,7 @@ class Client(object):
         """The loop has ended, and with it all that was under way: give back what is left."""
         if not self.closing:
             self.closing, self._close_ended = True, futures.resolved(None)
-            unclosed.forget(self)
+            self._exit_hooks.unregister()
             if self.cluster is not None:
                 self.cluster.abandon()
 
@@ -271,7 +281,7 @@ class Client(object):
             yield self._close_ended
             return
         self.closing, self._close_ended = True, Future()
-        unclosed.forget(self)
+        self._exit_hooks.unregister()
         try:
             if self.cluster is not None:
                 yield futures.within(timeout_ms / 1000.0, self._shut_down())
@@ -357,10 +367,13 @@ class Client(object):
         :raises UnhandledResponseError: the client has no handler for the request
         :raises UsageError: called before connect(), after close() or in a forked child
         """
-        sending = Dispatch(self, requests, lane)
+        sending = Dispatch(self, self._tasks, self._durations, requests, lane)
         try:
             self._check_connected()
-            answers = [PendingResponse(sending, broker_id, request) for broker_id, request in requests.items()]
+            answers = [
+                PendingResponse(sending, broker_id, request, self._handler(request))
+                for broker_id, request in requests.items()
+            ]
         except KielError as error:
             futures.reject(sending.ended, error)
             return sending.ended

@@ -6,7 +6,6 @@ import six
 from tornado import gen
 
 from kiel import clock, escaping, futures, settings
-from kiel.clients import unclosed
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.snapshots import ReportingSet
 from kiel.cluster import coordinator
@@ -81,7 +80,9 @@ class GroupConsumer(BaseConsumer):
         self._processing_failed = None  # the error that the last call ended with, and when
         self.post_rebalance_callback = settings.function("post_rebalance_callback", post_rebalance_callback)
         self.pre_rebalance_callback = settings.function("pre_rebalance_callback", pre_rebalance_callback)
-        self._source = self._group = GroupContext(self, self._tasks, self._assignment, self._subscription)
+        self._source = self._group = GroupContext(
+            self, self._tasks, self._assignment, self._subscription, self._find_offsets
+        )
         self._assignment.uncommitted = Uncommitted()
         self._assignment.on_start.append(self._started)
         self._assignment.on_topic_recreated.append(self._forget_offsets)
@@ -251,7 +252,11 @@ class GroupConsumer(BaseConsumer):
     @gen.coroutine
     def _connect(self):
         yield super(GroupConsumer, self)._connect()
-        unclosed.leave_before_reload(self)
+        self._exit_hooks.call_before_reload(self._leave_before_reload)
+
+    def _leave_before_reload(self):
+        if self._is_on_loop():
+            self._before_reload()
 
     # -- partitions that come and go
 

@@ -11,7 +11,12 @@ from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolErro
 from kiel.metrics.latency_histograms import REQUEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional  # noqa: F401
+    from typing import Any, Callable, Dict, Optional  # noqa: F401
+
+    from kiel.clients.client import Client  # noqa: F401
+    from kiel.metrics.latency_histograms import Durations  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
 
 # Waiting for a coroutine handler ends with the handler or with the client; this only paces the timer.
 HANDLER_CHECK_SECONDS = 60
@@ -20,10 +25,12 @@ HANDLER_CHECK_SECONDS = 60
 class Dispatch(object):
     """One call. ``ended`` is the Future of its results, and ``waits_for`` counts the outstanding ones."""
 
-    def __init__(self, client, requests, lane):
-        # type: (Any, Dict[int, Any], Optional[str]) -> None
+    def __init__(self, client, tasks, durations, requests, lane):
+        # type: (Client, Tasks, Durations, Dict[int, Request], Optional[str]) -> None
         self.ended = Future()  # type: Any
         self.client = client
+        self.tasks = tasks
+        self.durations = durations
         self.results = dict.fromkeys(requests)
         self.waits_for = len(requests)
         self.exc_info = None  # type: Any
@@ -54,14 +61,14 @@ class PendingResponse(object):
 
     __slots__ = ("broker_id", "request", "_dispatch", "_handler", "_is_done", "_started_at")
 
-    def __init__(self, dispatch, broker_id, request):
-        # type: (Dispatch, int, Any) -> None
+    def __init__(self, dispatch, broker_id, request, handler):
+        # type: (Dispatch, int, Request, Callable[[Any], Any]) -> None
         self._dispatch = dispatch
         self.broker_id = broker_id
         self.request = request
         self._is_done = False
         self._started_at = clock.now()
-        self._handler = dispatch.client._handler(request)
+        self._handler = handler
 
     def send_when_open(self, timeout_ms, opening):
         # type: (Optional[float], Any) -> None
@@ -91,7 +98,7 @@ class PendingResponse(object):
                 self._dispatch.exc_info = sys.exc_info()
         if result is not None and callbacks.is_awaitable(result):
             self._is_done = True
-            self._dispatch.client._tasks.spawn(self._await_handler(callbacks.as_future(result)))
+            self._dispatch.tasks.spawn(self._await_handler(callbacks.as_future(result)))
         else:
             self._end(result)
 
@@ -103,7 +110,7 @@ class PendingResponse(object):
         name = "handle_%s_response" % self.request.api
         result = None
         while not (handling.done() or client.cluster.stopped):
-            pause = client._tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)
+            pause = self._dispatch.tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)
             handling.add_done_callback(functools.partial(futures.resolve, pause))
             yield pause
         if not handling.done():
@@ -133,7 +140,7 @@ class PendingResponse(object):
             # The client abandoned the request, so this is not a broker failure.
             return
         which = self.broker_id, self.request.api
-        client._durations.add(REQUEST, which, clock.now() - self._started_at, error)
+        self._dispatch.durations.add(REQUEST, which, clock.now() - self._started_at, error)
 
     def _end(self, result):
         # type: (Any) -> None

@@ -5,85 +5,79 @@ import sys
 import warnings
 import weakref
 
-from kiel import futures, process
+from kiel import process
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, MutableSet  # noqa: F401
+    from typing import Any, Callable, List, MutableSet, Optional  # noqa: F401
 
-# How long the end of asyncio.run() waits for a close() that is in progress
-CLOSE_SECONDS = 3.0
+    from tornado.concurrent import Future  # noqa: F401
 
-_connected = weakref.WeakSet()  # type: MutableSet[Any]
-_members = []  # type: List[MutableSet[Any]]  # one set, once the reload hook is installed
+_registered = weakref.WeakSet()  # type: MutableSet[ExitHooks]
+_has_reload_hook = False
 
 
-class _ShutdownHook(object):
-    """Poses as an asynchronous generator, so that ``asyncio.run`` awaits ``aclose()`` before it closes the loop.
+class ExitHooks(object):
+    """Calls a connected client back when its event loop or its process ends. The client must keep a reference.
 
-    This is an unclosed client's only chance to send anything. Tornado's loops have no such hook.
+    :param before_loop_closes: awaited at the end of ``asyncio.run``, even after ``unregister``. This is an unclosed
+        client's only chance to send anything. Tornado's loops have no such hook
+    :param at_exit: called when the process exits
     """
 
-    def __init__(self, client):
-        # type: (Any) -> None
-        self._client = client
+    def __init__(self, before_loop_closes, at_exit):
+        # type: (Callable[[], Future[Any]], Callable[[], None]) -> None
+        # asyncio takes this object for an asynchronous generator, and awaits its aclose().
+        self.aclose = before_loop_closes
+        self.at_exit = at_exit
+        self.before_reload = None  # type: Optional[Callable[[], None]]
+        self.process_id = None  # type: Optional[int]
 
-    def aclose(self):
-        # type: () -> Any
-        if self._client.closing:
-            # A close() whose caller was cancelled may still be flushing, committing or leaving its group.
-            return futures.ended([futures.keep_quiet(futures.within(CLOSE_SECONDS, self._client._close_ended))])
-        return self._client._before_loop_closes()
+    def register(self):
+        # type: () -> None
+        self.process_id = process.current_id()
+        _registered.add(self)
+        hooks = sys.get_asyncgen_hooks() if hasattr(sys, "get_asyncgen_hooks") else None
+        if hooks is not None and hooks.firstiter is not None:
+            hooks.firstiter(self)  # type: ignore[arg-type]
+
+    def unregister(self):
+        # type: () -> None
+        _registered.discard(self)
+
+    def call_before_reload(self, callback):
+        # type: (Callable[[], None]) -> None
+        """Call `callback` before Tornado's autoreload restarts the process, which runs neither close() nor atexit."""
+        global _has_reload_hook
+        self.before_reload = callback
+        if not _has_reload_hook:
+            from tornado import autoreload
+
+            _has_reload_hook = True
+            autoreload.add_reload_hook(_before_reload)
 
 
-def watch(client):
-    # type: (Any) -> Any
-    """Register a connected client. Unless it is closed, its ``_end_unclosed`` is called at process exit.
-
-    If the client keeps the returned object, its ``_before_loop_closes`` is called before the event loop closes.
-    """
-    _connected.add(client)
-    hooks = sys.get_asyncgen_hooks() if hasattr(sys, "get_asyncgen_hooks") else None
-    if hooks is None or hooks.firstiter is None:
-        return None
-    hook = _ShutdownHook(client)
-    hooks.firstiter(hook)  # type: ignore[arg-type]
-    return hook
-
-
-def leave_before_reload(member):
-    # type: (Any) -> None
-    """Have Tornado's autoreload call the group member's ``_before_reload``. It runs neither close() nor atexit."""
-    if not _members:
-        from tornado import autoreload
-
-        _members.append(weakref.WeakSet())
-        autoreload.add_reload_hook(_before_reload)
-    _members[0].add(member)
+def _own_hooks():
+    # type: () -> List[ExitHooks]
+    """Return the hooks of this process. A forked child also holds copies of its parent's."""
+    return [each for each in list(_registered) if each.process_id == process.current_id()]
 
 
 def _before_reload():
     # type: () -> None
-    for member in list(_members[0]):
-        if not member.closing and member._process == process.current_id() and member._is_on_loop():
-            member._before_reload()
-
-
-def forget(client):
-    # type: (Any) -> None
-    _connected.discard(client)
-
-
-def warn(client):
-    # type: (Any) -> None
-    """Emit a ResourceWarning for a discarded, unclosed client. Python hides it by default; ``-X dev`` shows it."""
-    name = type(client).__name__
-    warnings.warn("a %s was garbage-collected without close()" % name, ResourceWarning, source=client)  # noqa: F821
+    for each in _own_hooks():
+        if each.before_reload is not None:
+            each.before_reload()
 
 
 @atexit.register
-def _report_unclosed():
+def _at_exit():
     # type: () -> None
-    for client in list(_connected):
-        # A forked child holds copies of its parent's clients.
-        if client._process == process.current_id():
-            client._end_unclosed()
+    for each in _own_hooks():
+        each.at_exit()
+
+
+def warn(client):
+    # type: (object) -> None
+    """Emit a ResourceWarning for a discarded, unclosed client. Python hides it by default; ``-X dev`` shows it."""
+    name = type(client).__name__
+    warnings.warn("a %s was garbage-collected without close()" % name, ResourceWarning, source=client)  # noqa: F821

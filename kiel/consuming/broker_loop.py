@@ -57,7 +57,7 @@ class BrokerLoop(object):
         self._lost, self._doubted = collections.OrderedDict(), collections.OrderedDict()
         self._ready = collections.OrderedDict()
         self._full, self._resting = collections.OrderedDict(), collections.OrderedDict()
-        self._requests = FetchRequests(client, broker_id)
+        self._requests = FetchRequests(client, broker_id, fetcher.reads_committed)
         self._poll_at = 0
         self._failures = 0
         self._answered = None

@@ -7,7 +7,7 @@ from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, Forgot
 from kiel.protocol.primitives import NO_UUID
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Collection, Dict, Iterable, List, Optional, OrderedDict, Tuple  # noqa: F401
+    from typing import Any, Callable, Collection, Dict, Iterable, List, Optional, OrderedDict, Tuple  # noqa: F401
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -42,14 +42,16 @@ class FetchRequests(object):
     did not fit into it.
 
     :param client: the consumer
+    :param reads_committed: returns whether the isolation level is read_committed
     """
 
-    def __init__(self, client, broker_id):
-        # type: (Any, int) -> None
+    def __init__(self, client, broker_id, reads_committed):
+        # type: (Any, int, Callable[[], bool]) -> None
         self.asked = {}  # type: Dict[TP, FetchEntry]
         self.session = FetchSession()
         self._client = client
         self._broker_id = broker_id
+        self._reads_committed = reads_committed
         self._pending_changes = collections.OrderedDict()  # type: OrderedDict[TP, Optional[PartitionReader]]
         self.are_more = False
         self._turn = 0
@@ -104,7 +106,7 @@ class FetchRequests(object):
             # With 0, the broker would answer immediately, and prefetching would become a busy loop.
             min_bytes=max(1, client.min_bytes),
             max_bytes=min(free if free > 0 else client.max_bytes, client.max_bytes * len(readers), most),
-            isolation_level=int(client._reads_committed),
+            isolation_level=int(self._reads_committed()),
             session_id=session_id,
             session_epoch=epoch,
             topics=[_fetch_topic(topic, partitions) for topic, partitions in _by_topic(listed)],

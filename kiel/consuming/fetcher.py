@@ -136,6 +136,10 @@ class Fetcher(object):
         self.wake()
         self.bells.ring(topic)
 
+    def reads_committed(self):
+        """Whether fetches use the isolation level read_committed."""
+        return self._client._reads_committed
+
     def set_read_committed(self, forced):
         """Force read_committed, or return to the configured level. A change discards buffered and in-flight fetches."""
         before = self._client._reads_committed

@@ -8,6 +8,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
 
     from tornado.concurrent import Future  # noqa: F401
 
+    from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.delivery import Delivery  # noqa: F401
 
 log = escaping.logger("kiel.clients.consumer")
@@ -42,9 +43,10 @@ class UntilOffsets(Until):
     If `ends` is None, the first call looks up the end offsets.
     """
 
-    def __init__(self, consumer, topic, ends):
-        # type: (Any, str, Optional[Dict[int, int]]) -> None
+    def __init__(self, consumer, assignment, topic, ends):
+        # type: (Any, Assignment, str, Optional[Dict[int, int]]) -> None
         self._consumer = consumer
+        self._assignment = assignment
         self._topic = topic
         self._ends = ends
         self._lookup = None  # type: Any
@@ -70,7 +72,7 @@ class UntilOffsets(Until):
     def ends_call(self, delivery):
         # type: (Delivery) -> bool
         # A group member that has no partitions yet must wait for them.
-        if not (self.is_reached and self._consumer._fetcher.readers.get(self._topic)):
+        if not (self.is_reached and self._assignment.fetcher.readers.get(self._topic)):
             return False
         existing = self._consumer.cluster.topics.get(self._topic)
         missing = sorted(set(self._ends or ()).difference(existing)) if existing and self._lookup is None else None
@@ -93,7 +95,7 @@ class UntilOffsets(Until):
 
     def _reader(self, partition):
         # type: (int) -> Any
-        return self._consumer._assignment.reader((self._topic, partition))
+        return self._assignment.reader((self._topic, partition))
 
     def _is_at_end(self, partition):
         # type: (int) -> bool
@@ -117,4 +119,4 @@ class UntilOffsets(Until):
             log.debug("end offset lookup for %s failed and will be retried: %s", self._topic, lookup.exception())
         elif self._ends is not None:
             self._ends = {each: min(end, self.limit(each)) for each, end in lookup.result().items()}
-            self._consumer._fetcher.apply_limits(self._topic)
+            self._assignment.fetcher.apply_limits(self._topic)

@@ -39,14 +39,16 @@ class GroupContext(PartitionSource):
     :param tasks: its Tasks
     :param assignment: its Assignment
     :param subscription: its Subscription
+    :param find_offsets: its lookup of offsets by timestamp
     """
 
-    def __init__(self, client, tasks, assignment, subscription):
-        # type: (GroupMember, Tasks, Assignment, Subscription) -> None
+    def __init__(self, client, tasks, assignment, subscription, find_offsets):
+        # type: (GroupMember, Tasks, Assignment, Subscription, Callable[..., Any]) -> None
         super(GroupContext, self).__init__(assignment)
         self.client = client
         self.tasks = tasks
         self.subscription = subscription
+        self.find_offsets = find_offsets
         self.name = client.group_name
         # None until the consumer is connected.
         self.member = None  # type: Any

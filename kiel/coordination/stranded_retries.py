@@ -90,5 +90,5 @@ class StrandedRetries(object):
             for tp, committed in result.committed.items()
             if tp[0] in unread and committed is not None and not isinstance(committed, KielError)
         }
-        ends = (yield group.client._find_offsets(dict.fromkeys(offsets, LATEST), in_part=True)) if offsets else {}
+        ends = (yield group.find_offsets(dict.fromkeys(offsets, LATEST), in_part=True)) if offsets else {}
         raise gen.Return({tp: end.offset - offsets[tp] for tp, end in ends.items()})

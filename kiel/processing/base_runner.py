@@ -14,6 +14,7 @@ from kiel import clock, escaping, futures
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.deserializing import RecordDeserializer
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry, SchemaError
+from kiel.metrics.latency_histograms import Durations
 from kiel.processing import events
 from kiel.processing.batches import Batches
 from kiel.processing.callback_results import RefusedResultError
@@ -55,6 +56,7 @@ class BaseRunner:
     def __init__(
         self,
         consumer: Any,
+        durations: Durations,
         tracker: OffsetTracker,
         deserialize: RecordDeserializer,
         holds: Holds,
@@ -74,7 +76,7 @@ class BaseRunner:
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
             self._batches = Batches(tracker, options.batch_size, options.batch_wait, is_by_partition)
-        self._reporter = events.Reporter(options.on_event, consumer._durations, self._start_soon)
+        self._reporter = events.Reporter(options.on_event, durations, self._start_soon)
         self._deserialization = Deserialization(deserialize, holds, tracker, self._start_soon)
         self._handlers = Handlers(
             handler,

@@ -9,6 +9,7 @@ from typing import Any, Callable, Dict, List, Optional
 
 from kiel import clock, escaping
 from kiel.consuming.deserializing import RecordDeserializer
+from kiel.metrics.latency_histograms import Durations
 from kiel.processing.base_runner import BaseRunner, new_schedule
 from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
@@ -22,6 +23,7 @@ from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.transactional_output import TransactionalOutput
+from kiel.tasks import Tasks
 from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
@@ -43,9 +45,9 @@ _KEY_FUNCTIONS: Dict[str, Callable[[Any], Any]] = {
 }
 
 
-async def wait_or_close(consumer: Any, task: asyncio.Future[None]) -> None:
-    """Wait until `task` is done or the consumer's close() ends, for at most RETRY_SECONDS."""
-    sleep = consumer._tasks.sleep_unless_closed(RETRY_SECONDS)
+async def wait_or_close(tasks: Tasks, task: asyncio.Future[None]) -> None:
+    """Wait until `task` is done or the close() of the owner of `tasks` ends, for at most RETRY_SECONDS."""
+    sleep = tasks.sleep_unless_closed(RETRY_SECONDS)
     try:
         await asyncio.wait([task, sleep], return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -67,6 +69,7 @@ class Runner(BaseRunner):
     def __init__(
         self,
         consumer: Any,
+        durations: Durations,
         group: Any,
         take: Callable[[int], Any],
         deserialize: RecordDeserializer,
@@ -87,6 +90,7 @@ class Runner(BaseRunner):
         )
         super().__init__(
             consumer,
+            durations,
             tracker,
             deserialize,
             group.assignment.fetcher.holds,
@@ -96,6 +100,7 @@ class Runner(BaseRunner):
             retries,
             self._send if transactions is not None else None,
         )
+        self._tasks = group.tasks
         self._key_of = _KEY_FUNCTIONS[options.ordering]
         self._committer = Committer(consumer, group, tracker)
         self._outbox = None
@@ -160,7 +165,7 @@ class Runner(BaseRunner):
             # The consumer is closing. It revokes its partitions, which waits for the handlers.
             jobs.append(asyncio.ensure_future(self.rebalancer.until_all_dropped()))
             while not (jobs[-1].done() or self._consumer.cluster.stopped):
-                await wait_or_close(self._consumer, jobs[-1])
+                await wait_or_close(self._tasks, jobs[-1])
         finally:
             jobs += self.rebalancer.close()
             self._halt(jobs)

@@ -12,6 +12,7 @@ from kiel import clock, escaping, futures
 from kiel.consuming.deserializer_holds import Holds
 from kiel.consuming.deserializing import RecordDeserializer
 from kiel.exc import KielError
+from kiel.metrics.latency_histograms import Durations
 from kiel.processing import events
 from kiel.processing.base_runner import CHECK_SECONDS, BaseRunner
 from kiel.processing.circuit_breaker import MAX_PROBE_SECONDS
@@ -45,6 +46,7 @@ class ShareRunner(BaseRunner):
     def __init__(
         self,
         fetcher: ShareFetcher,
+        durations: Durations,
         member: Any,
         holds: Holds,
         handler: Callable[..., Any],
@@ -55,7 +57,7 @@ class ShareRunner(BaseRunner):
         consumer = fetcher.client
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
         tracker = ShareOffsetTracker(options, fetcher, self._abandon)
-        super().__init__(consumer, tracker, deserializer, holds, handler, options, dead_letters, retries)
+        super().__init__(consumer, durations, tracker, deserializer, holds, handler, options, dead_letters, retries)
         self._fetcher = fetcher
         self._member = member
         self._dead_letters = dead_letters

@@ -13,7 +13,7 @@ from kiel import settings
 from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
 from kiel.schemas import json_comments, model_adapters, wire_format
 from kiel.schemas.lookup_cache import LookupCache
-from kiel.schemas.registry import IdLookup, Registry, ResolvedSchema, SchemaReference, SchemaSource
+from kiel.schemas.registry import IdLookup, Registry, ResolvedSchema, SchemaReference, SchemaSource, store_of
 from kiel.serde import Deferred, NotReady, Serde
 
 T = TypeVar("T")
@@ -53,7 +53,7 @@ class RegistryFormat(Format[T]):
             raise ConfigurationError(f"registry must be a kiel.schemas.Registry, not {settings.describe(registry)}")
         if not isinstance(register, bool) and register != "latest":
             raise ConfigurationError(f'register must be True, False or "latest", not {settings.describe(register)}')
-        self._store = registry._store
+        self._store = store_of(registry)
         self._source = source
         self._register = register
         self._strategy = settings.one_of("subject", subject, ("topic", "record", "topic-record"))

@@ -95,6 +95,11 @@ class Registry:
         self._store = SchemaStore(RegistryTransport(url, auth, ssl_options, headers), missing_seconds)
 
 
+def store_of(registry: Registry) -> SchemaStore:
+    """Return the caches and lookups that the formats use. They are not part of Registry's public API."""
+    return registry._store  # noqa: SLF001
+
+
 class SchemaStore:
     """The formats' view of a Registry. Each method returns a cached result, or requests it and raises NotReady."""
 

@@ -8,6 +8,7 @@ from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Option
 from tornado import web
 
 from kiel import clock, settings
+from kiel.clients import internal_api
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
@@ -70,7 +71,7 @@ class BrokerCheck:
         """Return whether a broker responds, and refresh metadata unless other traffic shows that."""
         cluster = client.cluster
         now = clock.now()
-        responses = client._durations.successes(REQUEST)
+        responses = internal_api.durations(client).successes(REQUEST)
         if responses != self._responses:
             self._responses = responses
             self._checked_at = now
@@ -110,12 +111,13 @@ def problems(client: Union[Client, Table[Any, Any], TopicStream], stuck_ms: floa
         return found
     if client.closing:
         return [Problem("closed")]
-    if isinstance(client, MEMBERS) and client._processing_failed is not None:
+    failure = internal_api.processing_failure(client) if isinstance(client, MEMBERS) else None
+    if failure is not None:
         # The application may call process() again after a delay.
-        error, since = client._processing_failed
+        error, since = failure
         text = "process() failed with %s; see the log" % type(error).__name__
         return [Problem(text, is_fatal=clock.now() - since > stuck_ms / 1000.0)]
-    if not client._is_connected:
+    if not internal_api.is_connected(client):
         return [Problem("not connected yet")]
     if not _broker_checks.setdefault(client, BrokerCheck()).is_reachable(client):
         # The outage must not count as a stall once it is over.
@@ -125,9 +127,9 @@ def problems(client: Union[Client, Table[Any, Any], TopicStream], stuck_ms: floa
         return list(_of_member(client, stuck_ms))
     if isinstance(client, BaseConsumer):
         return list(_stalls(client, _consuming_at(client, client.health()), stuck_ms))
-    if isinstance(client, Producer) and client._transactor is not None and client._transactor.machine.state == "fenced":
+    if isinstance(client, Producer) and internal_api.is_fenced(client):
         return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
-    if isinstance(client, Producer) and client._intake.is_full:
+    if isinstance(client, Producer) and internal_api.is_buffer_full(client):
         return [Problem("buffer full (buffer_bytes); the brokers are slow or unavailable")]
     return []
 
@@ -135,10 +137,9 @@ def problems(client: Union[Client, Table[Any, Any], TopicStream], stuck_ms: floa
 def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
-    group = consumer._group
     is_share = isinstance(consumer, ShareConsumer)
-    polling = consumer._delivery if is_share else group.polling
-    if not (health["is_member"] or group.member is not None and group.member.is_rebalancing):
+    polling = internal_api.share_delivery(consumer) if is_share else internal_api.group_context(consumer).polling
+    if not (health["is_member"] or internal_api.is_rebalancing(consumer)):
         yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
         # After max_poll_interval_ms a hung consumer leaves its group, and has no partitions left that could stall.
         absent = 0 if polling is None else polling.absent_seconds
@@ -151,8 +152,10 @@ def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
         yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
     if processing is not None:
         positions = _processing_at(processing)
+    elif is_share:
+        positions = _oldest_locks(health)
     else:
-        positions = _oldest_locks(health) if is_share else _consuming_at(consumer, health, group.member.in_doubt)
+        positions = _consuming_at(consumer, health, internal_api.group_context(consumer).member.in_doubt)
     yield from _stalls(consumer, positions, stuck_ms)
 
 
@@ -167,7 +170,7 @@ def _stalls(consumer: Any, positions: Dict[TP, Any], stuck_ms: float) -> Iterabl
 def _consuming_at(consumer: Any, health: Dict[str, Any], in_doubt: Iterable[TP] = ()) -> Dict[TP, Any]:
     """The position of each partition with pending records that the application could consume."""
     excluded = _deserializer_outages(health).union(in_doubt)
-    readers = consumer._fetcher.readers
+    readers = internal_api.assignment(consumer).fetcher.readers
     excluded.update((topic, partition) for topic in readers for partition in consumer.paused(topic))
     return {
         (topic, partition): readers[topic][partition].position
@@ -254,8 +257,8 @@ class HealthHandler(web.RequestHandler):
         self.set_header("Cache-Control", "no-store")
         report: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}
         if self._details:
-            consumers = [each for each in self._clients if isinstance(each, MEMBERS) and each._is_connected]
-            report["consumers"] = [each.health() for each in consumers if not each.closing]
+            consumers = [each for each in self._clients if isinstance(each, MEMBERS) and not each.closing]
+            report["consumers"] = [each.health() for each in consumers if internal_api.is_connected(each)]
             tables = [each.health() for each in self._clients if isinstance(each, Table)]
             if tables:
                 report["tables"] = tables

@@ -11,6 +11,7 @@ import collections
 import itertools
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Tuple, Union
 
+from kiel.clients import internal_api
 from kiel.clients.consumer import BaseConsumer
 from kiel.metrics.latency_histograms import COMMIT, HANDLER, REQUEST
 from kiel.tracing import PARTITION, TOPIC
@@ -122,9 +123,9 @@ OPERATION_TYPE = "messaging.operation.type"
 
 def end_offset_lookups(clients: Iterable[Any]) -> List[Any]:
     """Return the EndOffsets of the consumers that are running on this event loop."""
-    consumers = [each for each in map(own_client, clients) if isinstance(each, BaseConsumer)]
-    running = [each for each in consumers if each._is_connected and each._is_on_loop() and not each.closing]
-    return [each._fetcher.end_offsets for each in running]
+    consumers = [each for each in map(own_client, clients) if isinstance(each, BaseConsumer) and not each.closing]
+    running = [each for each in consumers if internal_api.is_connected(each) and internal_api.is_on_loop(each)]
+    return [internal_api.assignment(each).fetcher.end_offsets for each in running]
 
 
 async def refresh_lag(clients: Iterable[Any]) -> None:

@@ -11,6 +11,7 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping
 from tornado import ioloop
 
 from kiel import __version__, escaping, exc, futures, libraries, loops
+from kiel.clients import internal_api
 from kiel.log_once import LogOnce
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
@@ -83,12 +84,14 @@ class _Instruments:
 
     def _listen(self, name: str, client: Any) -> None:
         # The client holds the listener, so a strong reference would form a cycle.
-        client._durations.listeners.append(functools.partial(self._record, weakref.ref(client), name))
+        internal_api.durations(client).listeners.append(functools.partial(self._record, weakref.ref(client), name))
 
     def _record(self, client: Any, name: str, what: str, which: Any, error: Optional[str], seconds: float) -> None:
         client = client()
         own = metric_definitions.own_attributes(name, getattr(client, "group_name", None))
-        found, attributes = metric_definitions.of_operation(own, client._addresses, what, which, error)
+        found, attributes = metric_definitions.of_operation(
+            own, internal_api.broker_addresses(client), what, which, error
+        )
         self._record_duration(found, attributes, seconds)
 
     def _record_duration(self, instrument: Instrument, attributes: Attributes, seconds: float) -> None:
@@ -230,5 +233,4 @@ class _LoopClients:
         self._named = {name: client for name, client in self._named.items() if not self._is_over(client)}
 
     def _is_over(self, client: Any) -> bool:
-        closing = metric_definitions.own_client(client)._close_ended
-        return self._loop.is_closed() or (closing is not None and closing.done())
+        return self._loop.is_closed() or internal_api.has_closed(metric_definitions.own_client(client))

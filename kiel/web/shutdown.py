@@ -11,6 +11,7 @@ from tornado import process
 from tornado.httpserver import HTTPServer
 
 from kiel import clock, escaping, futures, settings, signals
+from kiel.clients import internal_api
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
@@ -164,14 +165,14 @@ class _Shutdown:
         # An aborted transaction loses nothing: its commit was never confirmed to the application.
         producers = [each for each in self._producers if each.transactional_id is None]
         began = clock.now()
-        failed_before = sum(each._sent_counts.failed_records for each in producers)
+        failed_before = sum(internal_api.failed_records(each) for each in producers)
         self._has_finished_task = any(each.done() for each in self._tasks)
         _shutdowns.add(self)
         try:
             await self._run_steps(began + self._timeout, self._timeout - self._delay)
         finally:
             _shutdowns.remove(self)
-        lost = sum(each._sent_counts.failed_records + each.unsent_count for each in producers) - failed_before
+        lost = sum(internal_api.failed_records(each) + each.unsent_count for each in producers) - failed_before
         if lost:
             self._errors.insert(0, RecordsLostError(lost))
             log.error("%s", self._errors[0])
@@ -216,7 +217,7 @@ class _Shutdown:
         # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may
         # stay unacknowledged forever, for example after a one-off lookup.
         is_member = isinstance(consumer, (GroupConsumer, ShareConsumer))
-        if is_member and consumer._processing is None and consumer._is_on_loop():
+        if is_member and not internal_api.is_processing(consumer) and internal_api.is_on_loop(consumer):
             # A task that has already finished will never acknowledge its records.
             seconds = PARTS_SECONDS if self._has_finished_task else RECORDS_SECONDS
             ack_end = clock.now() + min(seconds, _seconds_until(end) * SHARE_OF_RECORDS)
@@ -252,12 +253,14 @@ async def _wait(tasks: List[asyncio.Future[Any]], end: float) -> None:
 def _pause_delivery(consumer: Any) -> List[str]:
     """Return the topics that have unacknowledged records."""
     if isinstance(consumer, ShareConsumer):
-        consumer._delivery.is_paused = True
-        return sorted({each.acquisition.tp.topic for each in consumer._delivery.batch})
-    for topic, partitions in consumer._assignment.partitions().items():
+        delivery = internal_api.share_delivery(consumer)
+        delivery.is_paused = True
+        return sorted({each.acquisition.tp.topic for each in delivery.batch})
+    assignment = internal_api.assignment(consumer)
+    for topic, partitions in assignment.partitions().items():
         if len(consumer.paused(topic)) < len(partitions):
             consumer.pause(topic)
-    return [each for each in consumer._assignment.unacked if consumer._assignment.has_unacked(each)]
+    return [each for each in assignment.unacked if assignment.has_unacked(each)]
 
 
 async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:

@@ -6,6 +6,7 @@ import asyncio
 from typing import Any, Awaitable, Callable, Collection, Dict, Optional, Set
 
 from kiel import compression, constants, escaping, futures
+from kiel.clients import internal_api
 from kiel.clients.admin import Admin
 from kiel.clients.json_values import to_json
 from kiel.clients.processing.assigned_consumer import AssignedConsumer
@@ -78,7 +79,7 @@ async def unless_closed(consumer: Any, work: Awaitable[None]) -> None:
     task = futures.keep_quiet(asyncio.ensure_future(work))
     try:
         while not (task.done() or consumer.closing):
-            await wait_or_close(consumer, task)
+            await wait_or_close(internal_api.tasks(consumer), task)
     finally:
         task.cancel()
     if not consumer.closing:
@@ -95,11 +96,12 @@ async def with_retries(consumer: Any, topics: FailureTopics, step: Callable[[], 
             await step()
             return
         except KielError as error:
-            is_unreachable = isinstance(error, NoBrokersError) and (topics.has_connected or consumer._is_connected)
+            has_connected = topics.has_connected or internal_api.is_connected(consumer)
+            is_unreachable = isinstance(error, NoBrokersError) and has_connected
             if not (is_unreachable or _is_retriable(error)):
                 raise
             log.warning("group %s: process() cannot start yet; retrying: %s", consumer.group_name, error)
-        await consumer._tasks.sleep_unless_closing(RETRY_SECONDS)
+        await internal_api.tasks(consumer).sleep_unless_closing(RETRY_SECONDS)
 
 
 def _is_retriable(error: KielError) -> bool:
@@ -158,6 +160,7 @@ class Processing(Processor):
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
         runner = Runner(
             consumer,
+            internal_api.durations(consumer),
             self._group,
             self._take,
             deserializer,
@@ -207,7 +210,8 @@ class Processing(Processor):
     async def _send_offsets(self, transaction: Any, pending: Dict[TP, Commit], needed: Set[TP]) -> None:
         """Add the offsets and their metadata to the transaction, provided that `needed` are still owned."""
         offsets = self._group.offsets
-        await transaction._commit_offsets(
+        await internal_api.add_offsets(
+            transaction,
             TransactionInput(self._group, needed),
             {tp: commit.offset for tp, commit in pending.items()},
             {tp: commit.text or offsets.default_metadata for tp, commit in pending.items()},

@@ -6,9 +6,11 @@ import inspect
 from typing import Any, Dict, Optional
 
 from kiel import futures
+from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
 from kiel.clients.processing import failure_topics, unless_closed, with_retries
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
+from kiel.consuming.deserializer_holds import Holds
 from kiel.exc import UnknownSettingError
 from kiel.processing import options
 from kiel.processing.base_runner import INITIAL_HEALTH
@@ -16,6 +18,7 @@ from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.share_runner import ShareRunner
+from kiel.share.fetcher import ShareFetcher
 
 
 def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
@@ -36,17 +39,19 @@ def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
 class ShareProcessing:
     """One call of process()."""
 
-    def __init__(self, consumer: Any, handler: Any, arguments: Dict[str, Any]) -> None:
-        self._consumer = consumer
-        self._options = _validate(consumer, arguments)
+    def __init__(self, fetcher: ShareFetcher, holds: Holds, handler: Any, arguments: Dict[str, Any]) -> None:
+        self._consumer = fetcher.client
+        self._fetcher = fetcher
+        self._holds = holds
+        self._options = _validate(self._consumer, arguments)
         self._handler = options.check_handler(handler, self._options.executor)
         self._runner: Optional[ShareRunner] = None
 
-    async def run(self) -> None:
+    async def run(self, client_settings: Dict[str, Any]) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
         consumer = self._consumer
         names = self._options.names
-        topics = failure_topics(consumer._client_settings())
+        topics = failure_topics(client_settings)
         dead_letters = DeadLetters(names, topics) if self._options.on_failure == options.DEAD_LETTER else None
         try:
             await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(topics, dead_letters)))
@@ -63,11 +68,13 @@ class ShareProcessing:
             await dead_letters.prepare_existing(self._consumer.subscribed)
 
     async def _run(self, retries: RetryTopics, dead_letters: Optional[DeadLetters]) -> None:
-        consumer = self._consumer
-        fetcher = consumer._fetcher
-        delivery = consumer._delivery
-        member = consumer._group.member
-        runner = ShareRunner(fetcher, member, consumer._holds, self._handler, self._options, dead_letters, retries)
+        fetcher = self._fetcher
+        delivery = internal_api.share_delivery(self._consumer)
+        member = delivery.member
+        durations = internal_api.durations(self._consumer)
+        runner = ShareRunner(
+            fetcher, durations, member, self._holds, self._handler, self._options, dead_letters, retries
+        )
         self._runner = runner
         fetcher.receiver = runner
         try:

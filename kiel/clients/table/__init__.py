@@ -7,6 +7,7 @@ import random
 from typing import Any, AsyncIterator, Awaitable, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, TypeVar
 
 from kiel import backoff, callbacks, clock, constants, escaping, futures, settings
+from kiel.clients import internal_api
 from kiel.clients.single import SingleConsumer
 from kiel.clients.table.progress import Progress
 from kiel.consuming.deserializing import RunningCallback
@@ -197,7 +198,7 @@ class Table(Mapping[K, V]):
     def close(self, timeout_ms: float = 30000) -> asyncio.Future[None]:
         """Stop following the topic. Pending waits raise ClosedError, and reads return the last state."""
         steps = [each.close(timeout_ms=timeout_ms) for each in (self.client, self._lookups)]
-        if self._following is not None and self.client._is_on_loop():
+        if self._following is not None and internal_api.is_on_loop(self.client):
             self._following.cancel()
             self._changed.ring()
             steps.append(self._following)
@@ -275,7 +276,7 @@ class Table(Mapping[K, V]):
 
     async def _update(self, contents: Dict[K, V], on_change: object) -> bool:
         """Apply the next batch. Return False instead if the topic was recreated."""
-        records = await self.client._consume_until(self.topic, _ANY_PROGRESS, BATCH_RECORDS)
+        records = await internal_api.consume_until(self.client, self.topic, _ANY_PROGRESS, BATCH_RECORDS)
         if self._progress.is_recreated:
             return False
         if on_change is None:
@@ -321,7 +322,7 @@ class Table(Mapping[K, V]):
         try:
             result = callbacks.refuse_generator("on_change", self.on_change(key, old, new))
             if callbacks.is_awaitable(result):
-                running = RunningCallback(result, self.client._tasks)
+                running = RunningCallback(result, internal_api.tasks(self.client))
                 try:
                     # Awaiting it directly would end the table's task if only the callback was cancelled.
                     await asyncio.wait([running.future])

@@ -14,7 +14,7 @@ from kiel.exc import FencedError, TransactionAbortedError, UncertainError, Usage
 from kiel.producing.coroutines import delegating
 
 if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Dict, Iterable, Optional, Set  # noqa: F401
 
     from kiel.clients.group import GroupConsumer  # noqa: F401
     from kiel.clients.transaction.transaction_lock import TransactionSlot  # noqa: F401
@@ -110,7 +110,7 @@ class Transaction(object):
         if self._is_cancelled:
             self._state = "aborted"
             raise TransactionAbortedError(_BEGIN_CANCELLED)
-        self._slot.transaction = self
+        self._slot.acquire(self, self._retry_commit, self._pending_end)
         self._state = "beginning"
         ended = Future()  # type: Future[Any]
         self._ended = ended
@@ -119,6 +119,17 @@ class Transaction(object):
         finally:
             ended.set_result(None)
         raise gen.Return(self)
+
+    def _retry_commit(self):
+        # type: () -> Optional[Future[None]]
+        """Commit again if the outcome of the last attempt is unknown, and return the Future of that."""
+        # This bypasses commit(), so that a cancelled caller can still learn the outcome from abort().
+        return self._commit(True) if self._state == "in doubt" else None
+
+    def _pending_end(self):
+        # type: () -> Optional[Future[None]]
+        """Return a Future of the transaction's end, or None if the application has yet to end it."""
+        return self._ended if self._state == "ending" or self._is_cancelled else None
 
     def _open(self):
         # type: () -> Any
@@ -206,11 +217,6 @@ class Transaction(object):
         self._check_open()
         self._manager.check_open()
         yield self._consumers.send_offsets(consumer, chosen, metadata)
-
-    def _commit_offsets(self, source, offsets, metadata):
-        # type: (TransactionInput, Dict[Tuple[str, int], int], Any) -> Any
-        """Add offsets for ``process()``, which tracks them itself and has commit metadata for each partition."""
-        return self._consumers.commit_offsets(source, offsets, metadata)
 
     def _check_open(self):
         # type: () -> None

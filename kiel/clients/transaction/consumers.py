@@ -4,6 +4,7 @@ import six
 from tornado import gen
 
 from kiel import settings
+from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
 from kiel.exc import ConfigurationError, KielError, TransactionAbortedError, UsageError
 
@@ -40,7 +41,7 @@ class TransactionConsumers(object):
         # type: (Any) -> TransactionInput
         """Return the consumer's input, adding it on first use."""
         if id(consumer) not in self._inputs:
-            self._inputs[id(consumer)] = consumer._transaction_input()
+            self._inputs[id(consumer)] = internal_api.transaction_input(consumer)
         source = self._inputs[id(consumer)]
         source.limit(self.owner, self._topics if consumer is self._consumer else None)
         return source
@@ -81,7 +82,7 @@ def _checked_topics(consumer, topics):
     if not names:
         raise ConfigurationError("topics must be a non-empty list of topic names, not %s" % settings.describe(topics))
     for name in names:
-        consumer._subscription.check(name)
+        internal_api.group_context(consumer).subscription.check(name)
     return names
 
 

@@ -7,9 +7,16 @@ from kiel.exc import KielError, TransactionAbortedError, UsageError
 from kiel.producing.transaction_scope import TransactionScope
 
 if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any  # noqa: F401
+    from typing import Any, Callable, Optional  # noqa: F401
 
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.clients.producer import Producer  # noqa: F401
+    from kiel.clients.transaction import Transaction  # noqa: F401
     from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+
+    OptionalStep = Callable[[], Optional[Future[None]]]
 
 log = escaping.logger(__name__)
 
@@ -23,12 +30,23 @@ class TransactionSlot(object):
     """
 
     def __init__(self, producer, manager, tasks):
-        # type: (Any, TransactionManager, Any) -> None
+        # type: (Producer, TransactionManager, Tasks) -> None
         self.producer = producer
         self.manager = manager
         self.tasks = tasks
         self.scope = TransactionScope(producer.transactional_id)
-        self.transaction = None  # type: Any
+        self.transaction = None  # type: Optional[Transaction]
+
+    def acquire(self, transaction, retry_commit, pending_end):
+        # type: (Transaction, OptionalStep, OptionalStep) -> None
+        """Make `transaction` the current one. It releases the lock by resetting ``transaction``.
+
+        :param retry_commit: if the outcome of its commit is unknown, commits again and returns that Future
+        :param pending_end: if it is already ending, returns a Future of its end
+        """
+        self.transaction = transaction
+        self._retry_commit = retry_commit
+        self._pending_end = pending_end
 
     @gen.coroutine
     def close(self, seconds):
@@ -37,11 +55,10 @@ class TransactionSlot(object):
 
         Raises gen.TimeoutError if the abort takes longer than `seconds`.
         """
-        previous = self.transaction
-        if previous is None or previous._state != "in doubt":
+        committing = None if self.transaction is None else self._retry_commit()
+        if committing is None:
             yield futures.within(seconds, self.manager.close())
             return
-        committing = previous._commit(True)
         # The commit ends when the connections close, at the latest.
         self.tasks.when_ended(committing, lambda _: None)
         try:
@@ -57,15 +74,15 @@ class TransactionSlot(object):
     def await_end(self):
         # type: () -> Any
         """Wait for the current transaction if it is ending, or resolve it if in doubt. Raise UsageError if open."""
-        previous = self.transaction
-        if previous._state == "in doubt":
+        ending = self._pending_end()
+        committing = self._retry_commit()
+        if committing is not None:
             try:
-                # Bypass commit(), so that a cancelled caller can still learn the outcome from abort().
-                yield previous._commit(True)
+                yield committing
             except TransactionAbortedError as error:
                 log.warning(_WAS_IN_DOUBT, self.producer.transactional_id, error)
-        elif previous._state == "ending" or previous._is_cancelled:
-            yield futures.ended([previous._ended])
+        elif ending is not None:
+            yield futures.ended([ending])
         else:
             raise UsageError(
                 "transactional id %s already has an open transaction, and can have only one at a time; guard "

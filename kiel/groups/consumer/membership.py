@@ -276,6 +276,9 @@ class HeartbeatMembership(MembershipMachine):
             self._act(SendLeave, self.member_id)
 
 
+# These tables name the class's own methods.
+# ruff: noqa: SLF001
+
 # {state: (trigger, condition)}: the transitions that need no event
 _AUTOMATIC = {
     "stable": ("assignment reduced", lambda self: bool(self.giving_up)),

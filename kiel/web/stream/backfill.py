@@ -7,6 +7,7 @@ import itertools
 from typing import Any, Callable, Dict, Iterator, List, Set, Tuple
 
 from kiel import clock, escaping, futures
+from kiel.clients import internal_api
 from kiel.clients.single import SingleConsumer
 from kiel.consuming.deserializer_holds import OUTAGE, classify
 from kiel.exc import DeadlineError, DeserializationError
@@ -73,7 +74,7 @@ class Backfill:
         await futures.shielded(futures.keep_quiet(consumer.determine_offsets(topic, consumer.END)))
         ends = consumer.offsets[topic]
         beginnings = {(topic, each): consumer.BEGINNING for each in ends}
-        firsts = await futures.shielded(futures.keep_quiet(consumer._find_offsets(beginnings, in_part=True)))
+        firsts = await futures.shielded(futures.keep_quiet(internal_api.find_offsets(consumer, beginnings)))
         first = {each: firsts[topic, each].offset if (topic, each) in firsts else end for each, end in ends.items()}
         self._starts = dict(ends)
         self._found = {each: [] for each in ends}

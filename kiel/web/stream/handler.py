@@ -14,7 +14,7 @@ from kiel.exc import UsageError
 from kiel.log_once import LogOnce
 from kiel.processing.callback_results import resolve
 from kiel.web.stream.buffer import Entry, RoutingKeys
-from kiel.web.stream.subscriber import Subscriber
+from kiel.web.stream.subscriber import RecordFilter, Subscriber
 from kiel.web.stream.topic_stream import TopicStream
 
 log = escaping.logger(__name__)
@@ -193,7 +193,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             # close() came first, for example during authorize(). Browsers reconnect only if the stream has opened.
             super().close(*self._close_frame)
         else:
-            self._stream_subscriber = self._stream.add(self, self._stream_keys, self._mark)
+            record_filter = RecordFilter(self._has_record_filter, self._passes_record_filter)
+            self._stream_subscriber = self._stream.add(self, record_filter, self._stream_keys, self._mark)
 
     def detach(self) -> iostream.IOStream:
         # The WebSocket handshake has replaced finish() with a function that raises.

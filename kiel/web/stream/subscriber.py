@@ -10,11 +10,12 @@ from __future__ import annotations
 import asyncio
 import collections
 import operator
-from typing import Any, Collection, Deque, Dict, Iterator, List, Optional, Protocol
+from typing import Any, Callable, Collection, Deque, Dict, Iterator, List, NamedTuple, Optional, Protocol
 
 from tornado import websocket
 
 from kiel import clock, futures
+from kiel.clients.record import Record
 from kiel.web.stream import event_ids
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 
@@ -53,24 +54,35 @@ class RecordSource(Protocol):
 class BrowserConnection(Protocol):
     """The part of TopicStreamHandler that a Subscriber uses."""
 
-    def _has_record_filter(self) -> bool: ...
-    def _passes_record_filter(self, record: Any) -> bool: ...
     def send(self, entries: List[Entry], missed: Optional[int], mark: str) -> Any: ...
     def end(self) -> None: ...
     def cut_off(self) -> None: ...
 
 
+class RecordFilter(NamedTuple):
+    """A browser's ``accepts`` callback. An application can set that at any time, so ``is_active`` is a function."""
+
+    is_active: Callable[[], bool]
+    accepts: Callable[[Record], bool]
+
+
 class Subscriber:
-    """:param handler: filters and sends the records
+    """:param handler: sends the records
     :param keys: its routing keys, or None for all records
     """
 
     def __init__(
-        self, source: RecordSource, buffer: StreamBuffer, handler: BrowserConnection, keys: Optional[RoutingKeys]
+        self,
+        source: RecordSource,
+        buffer: StreamBuffer,
+        handler: BrowserConnection,
+        record_filter: RecordFilter,
+        keys: Optional[RoutingKeys],
     ) -> None:
         self._source = source
         self._buffer = buffer
         self._handler = handler
+        self._record_filter = record_filter
         self.keys = keys
         self.inbox: Deque[Entry] = collections.deque()
         self._queue: Deque[Entry] = collections.deque()
@@ -105,7 +117,7 @@ class Subscriber:
         missed = buffer.missed(seen)
         if missed:
             # Evicted records can no longer be filtered; they may all belong to other users.
-            is_filtered = self.keys is not None or self._handler._has_record_filter()
+            is_filtered = self.keys is not None or self._record_filter.is_active()
             self._missed = None if is_filtered else missed
             self._after_missed = buffer.after_missed(seen)
         self._replay = self._queue_unseen(buffer.entries(self.keys), buffer.seen_here(seen))
@@ -141,7 +153,7 @@ class Subscriber:
             if not futures.are_taken(self._replay):
                 return
             self._replay = None
-        if self._handler._has_record_filter():
+        if self._record_filter.is_active():
             futures.are_taken(self._filter_inbox())
         else:
             self._enqueue(self.inbox)
@@ -156,7 +168,7 @@ class Subscriber:
 
     def _accepts(self, entry: Entry) -> bool:
         try:
-            return self._handler._passes_record_filter(entry.record)
+            return self._record_filter.accepts(entry.record)
         except CALLBACK_ERRORS:
             self._source.log_once("accepts()", "the record is hidden")
             return False

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Callable, Dict, Iterable, List, Optional
 
 from kiel import callbacks, clock, escaping, futures, settings
+from kiel.clients import internal_api
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
@@ -18,7 +19,7 @@ from kiel.web.stream import event_ids
 from kiel.web.stream.backfill import Backfill, SizedRecord
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 from kiel.web.stream.fanout import Fanout
-from kiel.web.stream.subscriber import CALLBACK_ERRORS, DISCONNECT, SKIP, BrowserConnection, Subscriber
+from kiel.web.stream.subscriber import CALLBACK_ERRORS, DISCONNECT, SKIP, BrowserConnection, RecordFilter, Subscriber
 
 log = escaping.logger(__name__)
 
@@ -263,7 +264,7 @@ class TopicStream:
         if self._ends_asked_at <= since:
             wanted = {(self.topic, partition): self._consumer.END for partition in self.window.offsets}
             self._ends_asked_at = clock.now()
-            self._ends = futures.keep_quiet(self._consumer._find_offsets(wanted, in_part=True))
+            self._ends = futures.keep_quiet(internal_api.find_offsets(self._consumer, wanted))
         return self._ends
 
     async def _wait_on(self, seen: Dict[int, int], began: float) -> Optional[str]:
@@ -294,13 +295,15 @@ class TopicStream:
             }
         return event_ids.as_mark(seen)
 
-    def add(self, handler: BrowserConnection, keys: Optional[RoutingKeys], mark: Optional[str]) -> Optional[Subscriber]:
+    def add(
+        self, handler: BrowserConnection, record_filter: RecordFilter, keys: Optional[RoutingKeys], mark: Optional[str]
+    ) -> Optional[Subscriber]:
         """Subscribe a browser, or disconnect it if that is impossible. `mark` is the result of ``catch_up``."""
         if mark is None or self._consumer.closing or self.failure or not self._jobs:
             # A keep-alive connection can bring a request after close(), or connect() failed. The browser may retry.
             handler.end()
             return None
-        subscriber = Subscriber(self._fanout, self.window, handler, keys)
+        subscriber = Subscriber(self._fanout, self.window, handler, record_filter, keys)
         seen = event_ids.read_mark(mark)
         if seen is None:
             subscriber.begin_with(self._latest)

@@ -9,10 +9,10 @@ from kiel import Record, SingleConsumer
 from kiel.cli.commands import output
 from kiel.cli.commands.records import offset_bounds
 from kiel.cli.commands.records.offset_bounds import BEGINNING, END, OffsetBound
+from kiel.clients import internal_api
 from kiel.clients.lookup import OffsetLookup
 from kiel.clients.times import milliseconds
 from kiel.consuming.delivery import as_values
-from kiel.consuming.until import UntilOffsets
 from kiel.exc import UsageError
 
 # The max_wait_time of a bounded read, which keeps its last fetch and its shutdown short.
@@ -167,7 +167,7 @@ class RangeReader:
         self._consumer = consumer
         self._topic = topic
         self._ends = ends
-        self._until = None if ends is None else UntilOffsets(consumer, topic, dict(ends))
+        self._until = None if ends is None else internal_api.until_offsets(consumer, topic, dict(ends))
 
     @property
     def is_over(self) -> bool:
@@ -184,11 +184,11 @@ class RangeReader:
 
     async def values(self, most: Optional[int] = None) -> List[Optional[bytes]]:
         """Like ``records``, but return only the values, in half the time."""
-        return await self._consumer._consume_until(self._topic, self._until, most, as_values)
+        return await internal_api.consume_until(self._consumer, self._topic, self._until, most, as_values)
 
     async def records(self, most: Optional[int] = None) -> List[Record]:
         """Return up to `most` records, or an empty list if none arrive in time."""
-        return await self._consumer._consume_until(self._topic, self._until, most)
+        return await internal_api.consume_until(self._consumer, self._topic, self._until, most)
 
     def handled(self, unhandled: Sequence[Record] = ()) -> None:
         """Acknowledge the last batch, rewinding to any records that are `unhandled`."""

@@ -1,0 +1,159 @@
+"""The interface through which kiel's own components use a client beyond its public API.
+
+A client exposes only its documented names, so that subclasses can use any other. The components that a client creates
+receive their collaborators as arguments. Those that receive a client from the application, such as health checks, call
+these functions instead. No other module reads a client's private attributes.
+"""
+
+# ruff: noqa: SLF001
+
+from kiel.consuming.delivery import as_records
+from kiel.consuming.until import UntilOffsets
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Optional, Tuple, Union  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.clients.client import Client  # noqa: F401
+    from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.clients.group import GroupConsumer  # noqa: F401
+    from kiel.clients.producer import Producer  # noqa: F401
+    from kiel.clients.share import ShareConsumer  # noqa: F401
+    from kiel.clients.transaction import Transaction  # noqa: F401
+    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.until import Until  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
+    from kiel.metrics.latency_histograms import Durations  # noqa: F401
+    from kiel.share.delivery import ShareDelivery  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+    GroupMember = Union[GroupConsumer, ShareConsumer]
+
+
+# -- all clients
+
+
+def is_connected(client):
+    # type: (Client) -> bool
+    """Whether connect() has succeeded. It stays true after close()."""
+    return client._is_connected
+
+
+def is_on_loop(client):
+    # type: (Client) -> bool
+    """Whether the caller runs on the client's event loop."""
+    return client._is_on_loop()
+
+
+def has_closed(client):
+    # type: (Client) -> bool
+    """Whether close() has finished."""
+    return client._close_ended is not None and client._close_ended.done()
+
+
+def tasks(client):
+    # type: (Client) -> Tasks
+    return client._tasks
+
+
+def durations(client):
+    # type: (Client) -> Durations
+    """Return the latency histograms of the client's requests, commits and handlers."""
+    return client._durations
+
+
+def broker_addresses(client):
+    # type: (Client) -> Dict[int, Tuple[str, int]]
+    """Return {broker id: (host, port)}, including brokers that the metadata no longer lists."""
+    return client._addresses
+
+
+# -- producers
+
+
+def is_fenced(producer):
+    # type: (Producer) -> bool
+    return producer._transactor is not None and producer._transactor.machine.state == "fenced"
+
+
+def is_buffer_full(producer):
+    # type: (Producer) -> bool
+    return producer._intake.is_full
+
+
+def failed_records(producer):
+    # type: (Producer) -> int
+    """Return the number of records that produce() accepted, and that have failed since."""
+    return producer._sent_counts.failed_records
+
+
+def add_offsets(transaction, source, offsets, metadata):
+    # type: (Transaction, TransactionInput, Dict[TP, int], Dict[TP, str]) -> Future[None]
+    """Add offsets that the caller tracks itself to a transaction, with commit metadata for each partition."""
+    return transaction._consumers.commit_offsets(source, offsets, metadata)
+
+
+# -- consumers
+
+
+def assignment(consumer):
+    # type: (BaseConsumer) -> Assignment
+    return consumer._assignment
+
+
+def find_offsets(consumer, timestamps):
+    # type: (BaseConsumer, Dict[TP, int]) -> Future[Dict[TP, Any]]
+    """Look up offsets by timestamp. The result omits partitions whose leader is unavailable."""
+    return consumer._find_offsets(timestamps, in_part=True)
+
+
+def until_offsets(consumer, topic, ends):
+    # type: (BaseConsumer, str, Dict[int, int]) -> UntilOffsets
+    """Return the bound for `consume_until` that stops each partition before its offset in `ends`."""
+    return UntilOffsets(consumer, consumer._assignment, topic, ends)
+
+
+def consume_until(consumer, topic, until, max_records=None, form=as_records):
+    # type: (BaseConsumer, str, Optional[Until], Optional[int], Callable[..., Any]) -> Future[Any]
+    """Like ``consume_records``, for a call that `until` bounds or ends."""
+    return consumer._consume_until(topic, until, max_records, form)
+
+
+# -- members of consumer groups and share groups
+
+
+def group_context(consumer):
+    # type: (GroupConsumer) -> GroupContext
+    return consumer._group
+
+
+def transaction_input(consumer):
+    # type: (GroupConsumer) -> TransactionInput
+    """Return a new TransactionInput, or raise if a transaction cannot commit this consumer's offsets."""
+    return consumer._transaction_input()
+
+
+def share_delivery(consumer):
+    # type: (ShareConsumer) -> ShareDelivery
+    return consumer._delivery
+
+
+def is_rebalancing(consumer):
+    # type: (GroupMember) -> bool
+    member = consumer._group.member
+    return member is not None and member.is_rebalancing
+
+
+def is_processing(consumer):
+    # type: (GroupMember) -> bool
+    """Whether process() is running."""
+    return consumer._processing is not None
+
+
+def processing_failure(consumer):
+    # type: (GroupMember) -> Optional[Tuple[Optional[BaseException], float]]
+    """Return the error that ended the last process() call, and its time, or None."""
+    return consumer._processing_failed
