@@ -8,32 +8,32 @@ import sys
 import pytest
 
 from kiel import exc
-from tests.clients.test_transaction_ends import closed
-from tests.clients.test_transactions import one_by_one, with_input
+from tests.clients.test_transaction_ends import close_and_check
+from tests.clients.test_transactions import consume_singly, input_consumer
 from tests.clients.test_transactions_py3 import on_asyncio
 from tests.support.logs import values_in
 from tests.support.transactional import connected, ended, scripted, sent
 from tests.support.waiting import until
 
-WAYS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.version_info >= (3, 11) else [])
+CANCEL_METHODS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.version_info >= (3, 11) else [])
 
 
-async def interrupt(way, iterations, call):
-    """Cancel ``await call()`` after so many iterations; return whether it had finished by then."""
+async def interrupt(method, iterations, call):
+    """Cancel ``await call()`` after `iterations` event-loop iterations. Return whether it had already finished."""
 
     async def plain():
         await call()
 
     async def run():
-        if way == "wait_for":
+        if method == "wait_for":
             await asyncio.wait_for(call(), 60)
-        elif way == "gather":
+        elif method == "gather":
             await asyncio.gather(call())
-        elif way == "timeout":
+        elif method == "timeout":
             async with asyncio.timeout(None) as timeout:
                 timeouts.append(timeout)
                 await call()
-        elif way == "TaskGroup":
+        elif method == "TaskGroup":
             async with asyncio.TaskGroup() as group:
                 group.create_task(plain())
         else:
@@ -53,10 +53,10 @@ async def interrupt(way, iterations, call):
     return is_finished
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("method", CANCEL_METHODS)
 @pytest.mark.parametrize("name", ["produce", "try_produce", "produce_many", "flush"])
 @on_asyncio
-async def test_cancelled_call_sends_accepted_records(name, way):
+async def test_cancelled_call_sends_accepted_records(name, method):
     def value():
         accepted.append(b"%d" % len(accepted))
         return accepted[-1]
@@ -71,16 +71,18 @@ async def test_cancelled_call_sends_accepted_records(name, way):
         producer = await connected(cluster, transactional_id=None)
         accepted = []
         for iterations in itertools.count():
-            if await interrupt(way, iterations, call):
+            if await interrupt(method, iterations, call):
                 break
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
         assert values_in(cluster.log("t")) == accepted
 
 
-@pytest.mark.parametrize("way", WAYS[:2] + [pytest.param(each, marks=pytest.mark.slow) for each in WAYS[2:]])
+@pytest.mark.parametrize(
+    "method", CANCEL_METHODS[:2] + [pytest.param(each, marks=pytest.mark.slow) for each in CANCEL_METHODS[2:]]
+)
 @pytest.mark.parametrize("style", ["block", "explicit"])
 @on_asyncio
-async def test_cancelled_transactions_process_each_record_once(style, way):
+async def test_cancelled_transactions_process_each_record_once(style, method):
     async def block():
         batch = await consumer.consume("in", max_records=1)
         async with producer.transaction(consumer) as transaction:
@@ -93,7 +95,7 @@ async def test_cancelled_transactions_process_each_record_once(style, way):
             await transaction.send_offsets(consumer)
             await transaction.commit()
         finally:
-            with contextlib.suppress(exc.UsageError):  # the commit succeeded after all
+            with contextlib.suppress(exc.UsageError):  # The commit succeeded despite the cancellation.
                 await transaction.abort()
 
     def output():
@@ -101,21 +103,21 @@ async def test_cancelled_transactions_process_each_record_once(style, way):
 
     with scripted() as cluster:
         values = [b"%d" % n for n in range(100)]
-        consumer = await with_input(cluster, *values)
+        consumer = await input_consumer(cluster, *values)
         producer = await connected(cluster)
-        consumer.max_wait_time = 10  # each rewind waits for the fetch in flight
+        consumer.max_wait_time = 10  # Each rewind waits for the fetch in flight.
         for iterations in range(45):
             await until(lambda: consumer._fetcher.has_buffered("in") or not iterations)
-            await interrupt(way, iterations, block if style == "block" else explicit)
+            await interrupt(method, iterations, block if style == "block" else explicit)
         async with producer.transaction(consumer) as transaction:
-            transaction.produce_many("t", await one_by_one(consumer, len(values) - len(output())))
+            transaction.produce_many("t", await consume_singly(consumer, len(values) - len(output())))
         assert output() == values and (await consumer.committed("in"))[0] == len(values)
         await consumer.close()
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 @on_asyncio
-async def test_close_at_any_iteration_commits_all_or_nothing():
+async def test_close_at_any_iteration_keeps_transaction_atomic():
     async def work():
         async with producer.transaction() as transaction:
             transaction.produce_many("t", [b"a", b"b"])
@@ -127,7 +129,7 @@ async def test_close_at_any_iteration_commits_all_or_nothing():
             for _ in range(iterations):
                 await asyncio.sleep(0)
             is_committing = bool(cluster.seen("end_txn"))
-            await closed(producer, cluster)
+            await close_and_check(producer, cluster)
             (error,) = await asyncio.gather(task, return_exceptions=True)
             assert error is None or isinstance(error, (exc.ClosedError, exc.TransactionAbortedError))
             committed = [values for state, values in ended(cluster) if state == "committed"]
@@ -137,24 +139,24 @@ async def test_close_at_any_iteration_commits_all_or_nothing():
 
 
 @on_asyncio
-async def test_cancelled_block_does_not_wait_for_coordinator():
+async def test_cancelled_transaction_block_does_not_wait_for_coordinator():
     async def work():
         async with producer.transaction(consumer) as transaction:
-            await transaction.produce_many("t", await one_by_one(consumer, 1))
+            await transaction.produce_many("t", await consume_singly(consumer, 1))
             asyncio.current_task().cancel()
             await asyncio.Future()
 
     with scripted() as cluster:
-        consumer = await with_input(cluster, b"a", b"b")
+        consumer = await input_consumer(cluster, b"a", b"b")
         response = asyncio.Future()
         producer = await connected(cluster, request_timeout_ms=60000)
         cluster.brokers[0].on("end_txn", [response])
         with pytest.raises(asyncio.CancelledError):
             await asyncio.ensure_future(work())
-        assert await one_by_one(consumer, 1) == [b"a"] and ended(cluster) == []
+        assert await consume_singly(consumer, 1) == [b"a"] and ended(cluster) == []
         response.set_result(None)
         await sent(producer, b"next")
         assert ended(cluster) == [("aborted", [b"a"]), ("committed", [b"next"])]
-        assert await one_by_one(consumer, 1) == [b"b"]
+        assert await consume_singly(consumer, 1) == [b"b"]
         await consumer.close()
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)

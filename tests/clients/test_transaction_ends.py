@@ -1,10 +1,10 @@
-"""How transactions end where something goes wrong: in time, for certain, and with nothing left behind."""
+"""After a failure, a transaction ends within its timeout, reports its outcome and leaks nothing."""
 
 import pytest
 from tornado import gen
 
 from kiel import exc, futures
-from tests.clients.test_transactions import with_input
+from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, Error, HangUp, Late, Never
 from tests.support.transactional import PROTOCOLS, begun, connected, ended, producer_of, scripted, sent
@@ -12,18 +12,18 @@ from tests.support.waiting import failure, until
 
 
 def lost_after(broker):
-    """An answer that doesn't come though the broker has done what was asked."""
+    """Return a handler that makes the broker apply the request and then disconnect without responding."""
 
-    def answer(call):
+    def respond(call):
         broker.usual(call)
         return HangUp()
 
-    return answer
+    return respond
 
 
 @gen.coroutine
-def closed(producer, cluster):
-    """Close it, and see that nothing is left."""
+def close_and_check(producer, cluster):
+    """Close the producer, and check that no connection, task or unsent record remains."""
     yield producer.close()
     yield until(lambda: not any(broker.open_connections for broker in cluster.brokers))
     assert not producer._tasks._running and producer.unsent_count == 0
@@ -39,7 +39,7 @@ class Unserializable(object):
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize("bad, kind", [(Unserializable(), TypeError), (b"x" * 2000, exc.RecordTooLargeError)])
 @on_loop(timeout=10)
-def test_a_record_that_fails_makes_commit_fail_also_where_nobody_looks_at_it(bad, kind, protocol, logbook):
+def test_failed_record_aborts_commit_even_if_its_future_is_ignored(bad, kind, protocol, logbook):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster, max_request_bytes=1024)
         transaction = yield begun(producer)
@@ -53,49 +53,49 @@ def test_a_record_that_fails_makes_commit_fail_also_where_nobody_looks_at_it(bad
         logbook.expect("cannot be sent")
         yield sent(producer, b"next")
         assert ended(cluster)[1:] == [("committed", [b"next"])]
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @on_loop(timeout=10)
-def test_a_record_that_fails_gives_a_consumer_its_records_again(logbook):
+def test_failed_record_aborts_transaction_and_redelivers_batch(logbook):
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
         transaction = yield begun(producer, consumer)
-        again = []
+        redelivered = []
         assert (yield consumer.consume("in")) == [b"a"]
         producer.produce("t", Unserializable())
         error = yield failure(transaction.commit())
         assert isinstance(error, exc.TransactionAbortedError) and isinstance(error.cause, TypeError)
         transaction = yield begun(producer, consumer)
-        while not again:
-            again = yield consumer.consume("in")
+        while not redelivered:
+            redelivered = yield consumer.consume("in")
         yield transaction.commit()
-        assert again == [b"a"] and cluster.transactional("id").ended == [("committed", [], {("in", 0): 1})]
+        assert redelivered == [b"a"] and cluster.transactional("id").ended == [("committed", [], {("in", 0): 1})]
         logbook.expect("cannot be sent")
         yield consumer.close()
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
 def test_aborted_produce_many_does_not_join_next_transaction(protocol):
     def endless():
-        while not is_over:
+        while not stopped:
             yield b"x"
 
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
-        is_over = []
+        stopped = []
         transaction = yield begun(producer)
         reading = producer.produce_many("t", endless())
         yield until(lambda: cluster.log("t").batches)
         yield transaction.abort()
         yield sent(producer, b"next")
         yield gen.sleep(0.05)
-        is_over.append(True)
+        stopped.append(True)
         assert isinstance((yield failure(reading)), exc.KielError)
         assert ended(cluster)[1:] == [("committed", [b"next"])]
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 # -- transaction_timeout_ms
@@ -103,7 +103,7 @@ def test_aborted_produce_many_does_not_join_next_transaction(protocol):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_a_transaction_that_is_open_for_too_long_is_aborted_before_the_broker_does_it(protocol, logbook):
+def test_producer_aborts_transaction_before_broker_timeout(protocol, logbook):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster, transaction_timeout_ms=1000)
         started = producer.loop.time()
@@ -118,11 +118,11 @@ def test_a_transaction_that_is_open_for_too_long_is_aborted_before_the_broker_do
         assert isinstance(error.cause, exc.DeadlineError) and "transaction_timeout_ms=1000" in str(error)
         yield sent(producer, b"next")
         assert len(cluster.seen("init_producer_id")) == 1
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @on_loop(timeout=10)
-def test_one_that_can_not_be_committed_any_more_is_aborted_in_time_as_well(logbook):
+def test_transaction_with_abortable_error_is_aborted_before_broker_timeout(logbook):
     with scripted() as cluster:
         producer = yield connected(cluster, transaction_timeout_ms=1000)
         started = producer.loop.time()
@@ -134,11 +134,11 @@ def test_one_that_can_not_be_committed_any_more_is_aborted_in_time_as_well(logbo
         assert cluster.seen("end_txn")[0].time - started < 1
         assert isinstance((yield failure(transaction.commit())).cause, TypeError)
         yield sent(producer, b"next")
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @on_loop(timeout=10)
-def test_the_time_of_a_transaction_begins_with_it():
+def test_transaction_timeout_restarts_with_each_transaction():
     with scripted() as cluster:
         producer = yield connected(cluster, transaction_timeout_ms=1000)
         for _ in range(5):
@@ -147,35 +147,35 @@ def test_the_time_of_a_transaction_begins_with_it():
             yield producer.produce("t", b"x")
             yield transaction.commit()
         assert ended(cluster) == [("committed", [b"x"])] * 5
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
-# -- abort() of one that begins or is being committed, as after a time-out
+# -- abort() during begin() or commit(), for example after a timeout
 
 
 @on_loop(timeout=10)
-def test_abort_of_one_that_waits_to_begin_leaves_the_producer_to_the_next_one():
+def test_abort_while_begin_waits_for_previous_commit_leaves_producer_usable():
     with scripted() as cluster:
         producer = yield connected(cluster)
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
         cluster.brokers[0].on("end_txn", [Late(0.1)])
         committing = transaction.commit()
-        given_up = producer.transaction()
-        beginning = given_up.begin()
-        yield given_up.abort()
+        abandoned = producer.transaction()
+        beginning = abandoned.begin()
+        yield abandoned.abort()
         yield sent(producer, b"y")
         assert committing.done() and isinstance((yield failure(beginning)), exc.TransactionAbortedError)
-        assert isinstance((yield failure(given_up.begin())), exc.UsageError)
+        assert isinstance((yield failure(abandoned.begin())), exc.UsageError)
         assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @on_loop(timeout=10)
-def test_abort_of_one_that_begins_leaves_the_producer_to_the_next_one(logbook):
+def test_abort_while_begin_bumps_epoch_leaves_producer_usable(logbook):
     with scripted(1) as cluster:
-        consumer, producer = yield [with_input(cluster, b"a"), connected(cluster)]
-        # (After an error that doesn't say what has become of a record the next transaction takes another epoch.)
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
+        # After an error that leaves a record's outcome unknown, the next transaction bumps the epoch.
         cluster.brokers[0].on("produce", [Error(-1)])
         transaction = yield begun(producer)
         producer.produce("t", b"x")
@@ -191,12 +191,12 @@ def test_abort_of_one_that_begins_leaves_the_producer_to_the_next_one(logbook):
         yield transaction.commit()
         assert ended(cluster)[1:] == [("committed", [b"y"])]
         yield consumer.close()
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize(
-    "answer, kind, state",
+    "response, kind, state",
     [
         (Late(0.05), exc.UsageError, "committed"),
         (Late(0.05, Error(120)), None, "aborted"),  # TRANSACTION_ABORTABLE
@@ -206,12 +206,12 @@ def test_abort_of_one_that_begins_leaves_the_producer_to_the_next_one(logbook):
     ids=["committed", "aborted", "in doubt", "fenced"],
 )
 @on_loop(timeout=10)
-def test_abort_waits_for_a_commit_and_says_if_it_may_have_been_made(answer, kind, state, protocol):
+def test_abort_waits_for_pending_commit_and_raises_unless_it_aborted(response, kind, state, protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
-        cluster.brokers[0].on("end_txn", [answer] * (1 if state else 9))
+        cluster.brokers[0].on("end_txn", [response] * (1 if state else 9))
         committing = futures.keep_quiet(transaction.commit())
         aborting = transaction.abort()
         if kind is None:
@@ -219,11 +219,11 @@ def test_abort_waits_for_a_commit_and_says_if_it_may_have_been_made(answer, kind
         else:
             assert isinstance((yield failure(aborting)), kind)
         assert committing.done()
-        # Whoever has heard it from commit() isn't told again.
+        # Once commit() has reported the outcome, abort() does not raise it again.
         yield transaction.abort()
         assert [each for each, _ in ended(cluster)] == ([state] if state else [])
         cluster.brokers[0].on("end_txn", None)
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 # -- close()
@@ -231,45 +231,45 @@ def test_abort_waits_for_a_commit_and_says_if_it_may_have_been_made(answer, kind
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_close_aborts_what_is_open_and_commit_says_so_afterwards(protocol):
+def test_close_aborts_open_transaction_and_later_commit_raises(protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster, linger_ms=60000)
         transaction = yield begun(producer)
         yield [producer.produce("t", b"x"), producer.flush()]
-        waits = producer.produce("t", b"y")
-        yield closed(producer, cluster)
+        unsent = producer.produce("t", b"y")
+        yield close_and_check(producer, cluster)
         assert ended(cluster) == [("aborted", [b"x"])]
-        assert isinstance((yield failure(waits)).cause, exc.TransactionAbortedError)
+        assert isinstance((yield failure(unsent)).cause, exc.TransactionAbortedError)
         assert isinstance((yield failure(transaction.commit())), exc.TransactionAbortedError)
 
 
 @on_loop(timeout=10)
-def test_close_waits_for_a_commit_that_is_under_way():
+def test_close_waits_for_commit_in_flight():
     with scripted() as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.1)])
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
         committing = transaction.commit()
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
         assert committing.done() and committing.exception() is None
         assert ended(cluster) == [("committed", [b"x"])]
 
 
-@pytest.mark.parametrize("ends", [False, True], ids=["open", "being committed"])
+@pytest.mark.parametrize("is_committing", [False, True], ids=["open", "being committed"])
 @on_loop(timeout=10)
-def test_close_waits_for_no_broker_for_longer_than_it_may(ends, logbook):
+def test_close_times_out_when_end_txn_gets_no_response(is_committing, logbook):
     with scripted() as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("end_txn", Never())
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
-        committing = transaction.commit() if ends else None
+        committing = transaction.commit() if is_committing else None
         started = producer.loop.time()
         error = yield failure(producer.close(timeout_ms=200))
         assert isinstance(error, exc.DeadlineError) and producer.loop.time() - started < 1.5
         yield until(lambda: not cluster.brokers[0].open_connections)
-        if ends:
+        if is_committing:
             assert isinstance((yield failure(committing)), exc.UncertainError)
         else:
             yield until(lambda: any("abort not confirmed" in line for line in logbook.lines()))
@@ -277,28 +277,28 @@ def test_close_waits_for_no_broker_for_longer_than_it_may(ends, logbook):
         assert not producer._tasks._running
 
 
-# -- the coordinator is out of reach
+# -- the coordinator is unreachable
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("is_done", [False, True], ids=["before", "after"])
+@pytest.mark.parametrize("is_applied", [False, True], ids=["before", "after"])
 @pytest.mark.parametrize("end, state", [("commit", "committed"), ("abort", "aborted")])
 @on_loop(timeout=10)
-def test_a_connection_that_is_lost_before_or_after_the_end_changes_nothing(end, state, is_done, protocol):
+def test_end_txn_is_retried_after_disconnect_with_same_outcome(end, state, is_applied, protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
-        cluster.brokers[0].on("end_txn", [lost_after(cluster.brokers[0]) if is_done else HangUp()])
+        cluster.brokers[0].on("end_txn", [lost_after(cluster.brokers[0]) if is_applied else HangUp()])
         yield getattr(transaction, end)()
         yield sent(producer, b"y")
         assert ended(cluster) == [(state, [b"x"]), ("committed", [b"y"])]
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_a_connection_that_is_lost_with_records_on_it_makes_no_duplicate(protocol):
+def test_disconnect_during_produce_causes_no_duplicates(protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
         transaction = yield begun(producer)
@@ -307,19 +307,19 @@ def test_a_connection_that_is_lost_with_records_on_it_makes_no_duplicate(protoco
         yield transaction.commit()
         assert [future.result().offset for future in futures] == [0, 1, 2]
         assert ended(cluster) == [("committed", [b"0", b"1", b"2"])]
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("is_done", [False, True], ids=["not done", "done"])
-@pytest.mark.parametrize("again", ["commit", "begin"])
+@pytest.mark.parametrize("is_applied", [False, True], ids=["not applied", "applied"])
+@pytest.mark.parametrize("next_call", ["commit", "begin"])
 @on_loop(timeout=10)
-def test_a_commit_without_an_answer_is_uncertain_until_another_call(again, is_done, protocol):
+def test_unanswered_commit_is_uncertain_until_next_commit_or_begin_resolves_it(next_call, is_applied, protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
-        cluster.brokers[0].on("end_txn", lost_after(cluster.brokers[0]) if is_done else Never())
+        cluster.brokers[0].on("end_txn", lost_after(cluster.brokers[0]) if is_applied else Never())
         started = producer.loop.time()
         assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
         assert producer.loop.time() - started < 1.5
@@ -327,16 +327,16 @@ def test_a_commit_without_an_answer_is_uncertain_until_another_call(again, is_do
             producer.produce("t", b"y")
         assert isinstance((yield failure(producer.transaction().begin())), exc.UncertainError)
         cluster.brokers[0].on("end_txn", None)
-        if again == "commit":
+        if next_call == "commit":
             yield transaction.commit()
         yield sent(producer, b"y")
         assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_an_abort_without_an_answer_is_told_again_with_the_next_begin(protocol, logbook):
+def test_unanswered_abort_is_retried_by_next_begin(protocol, logbook):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
         transaction = yield begun(producer)
@@ -350,13 +350,13 @@ def test_an_abort_without_an_answer_is_told_again_with_the_next_begin(protocol, 
         cluster.brokers[0].on("end_txn", None)
         yield sent(producer, b"y")
         assert ended(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize("is_down", [False, True], ids=["moved", "down"])
 @on_loop(timeout=10)
-def test_a_transaction_goes_on_with_another_coordinator(is_down, protocol):
+def test_transaction_commits_after_coordinator_moves(is_down, protocol):
     with scripted(protocol, brokers=2) as cluster:
         cluster.topics = {"t": {0: 2}}
         producer = yield connected(cluster)
@@ -369,14 +369,14 @@ def test_a_transaction_goes_on_with_another_coordinator(is_down, protocol):
         yield sent(producer, b"y")
         assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
         assert len(cluster.brokers[1].seen("end_txn")) == 2
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 # -- connect()
 
 
 @on_loop(timeout=10)
-def test_connect_that_finds_no_coordinator_gives_back_its_sockets_and_can_be_called_again():
+def test_connect_without_coordinator_closes_sockets_and_can_be_retried():
     with scripted() as cluster:
         cluster.coordinator = None
         producer = producer_of(cluster, api_timeout_ms=100)
@@ -387,22 +387,22 @@ def test_connect_that_finds_no_coordinator_gives_back_its_sockets_and_can_be_cal
         cluster.coordinator = 1
         yield producer.connect()
         yield sent(producer, b"x")
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
 
 
 @on_loop(timeout=10)
-def test_a_producer_may_be_closed_while_it_connects():
+def test_close_fails_pending_connect():
     with scripted() as cluster:
         cluster.coordinator = None
         producer = producer_of(cluster, api_timeout_ms=60000)
         connecting = producer.connect()
         yield until(lambda: len(cluster.seen("group_coordinator")) > 2)
-        yield closed(producer, cluster)
+        yield close_and_check(producer, cluster)
         assert isinstance((yield failure(connecting)), exc.KielError)
 
 
 @on_loop(timeout=10)
-def test_kafka_before_0_11_has_no_transactions():
+def test_transactional_connect_raises_before_kafka_0_11():
     with scripted(0, KAFKA_0_10) as cluster:
         producer = producer_of(cluster)
         error = yield failure(producer.connect())

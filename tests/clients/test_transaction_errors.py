@@ -1,32 +1,32 @@
-"""What follows from each error that a broker may have for a transaction."""
+"""How a transactional producer reacts to each error code, for each request type."""
 
 import pytest
 from tornado import gen
 
 from kiel import exc
 from kiel.protocol import errors
-from tests.clients.test_transactions import with_input
+from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.transactional import PROTOCOLS, begun, connected, ended, producer_of, scripted, sent
 from tests.support.waiting import failure, until
 
-# What follows: it is tried again, where the coordinator was or where it is by then, or nothing of it counts, or the
-# producer is over.
-AGAIN = "again"
-LOOKED_UP = "looked up"
+# The expected outcomes: a retry, a retry after a coordinator lookup, an aborted transaction, a fenced producer,
+# or a commit whose result is unknown.
+RETRIED = "again"
+REDISCOVERED = "looked up"
 ABORTED = "aborted"
-OVER = "over"
+FENCED = "over"
 IN_DOUBT = "in doubt"
 
-OF_ALL = {
-    "COORDINATOR_LOAD_IN_PROGRESS": AGAIN,
-    "CONCURRENT_TRANSACTIONS": AGAIN,
-    "REQUEST_TIMED_OUT": AGAIN,
-    "COORDINATOR_NOT_AVAILABLE": LOOKED_UP,
-    "NOT_COORDINATOR": LOOKED_UP,
-    "PRODUCER_FENCED": OVER,
-    "INVALID_PRODUCER_EPOCH": OVER,
+COMMON_ERRORS = {
+    "COORDINATOR_LOAD_IN_PROGRESS": RETRIED,
+    "CONCURRENT_TRANSACTIONS": RETRIED,
+    "REQUEST_TIMED_OUT": RETRIED,
+    "COORDINATOR_NOT_AVAILABLE": REDISCOVERED,
+    "NOT_COORDINATOR": REDISCOVERED,
+    "PRODUCER_FENCED": FENCED,
+    "INVALID_PRODUCER_EPOCH": FENCED,
     "TRANSACTION_ABORTABLE": ABORTED,
     "INVALID_TXN_STATE": ABORTED,
     "INVALID_PRODUCER_ID_MAPPING": ABORTED,
@@ -35,15 +35,15 @@ OF_ALL = {
     "INVALID_REQUEST": ABORTED,
     "UNKNOWN_SERVER_ERROR": ABORTED,
 }
-OF_PARTITIONS = {
+PARTITION_ERRORS = {
     "TOPIC_AUTHORIZATION_FAILED": ABORTED,
-    "UNKNOWN_TOPIC_OR_PARTITION": AGAIN,
+    "UNKNOWN_TOPIC_OR_PARTITION": RETRIED,
     "OPERATION_NOT_ATTEMPTED": ABORTED,
 }
-OF_OFFSETS = {
+OFFSET_ERRORS = {
     "GROUP_AUTHORIZATION_FAILED": ABORTED,
     "TOPIC_AUTHORIZATION_FAILED": ABORTED,
-    "UNKNOWN_TOPIC_OR_PARTITION": AGAIN,
+    "UNKNOWN_TOPIC_OR_PARTITION": RETRIED,
     "UNSUPPORTED_FOR_MESSAGE_FORMAT": ABORTED,
     "OFFSET_METADATA_TOO_LARGE": ABORTED,
     "ILLEGAL_GENERATION": ABORTED,
@@ -52,14 +52,14 @@ OF_OFFSETS = {
 }
 
 
-# After these it isn't certain that a commit wasn't made.
-FOR_COMMITS = dict(OF_ALL, UNKNOWN_SERVER_ERROR=IN_DOUBT, TRANSACTIONAL_ID_AUTHORIZATION_FAILED=IN_DOUBT)
+# After the IN_DOUBT errors, the commit may have succeeded.
+COMMIT_ERRORS = dict(COMMON_ERRORS, UNKNOWN_SERVER_ERROR=IN_DOUBT, TRANSACTIONAL_ID_AUTHORIZATION_FAILED=IN_DOUBT)
 
 
 NOT_ATTEMPTED = "OPERATION_NOT_ATTEMPTED"
 
 
-def each_of(*tables):
+def cases(*tables):
     return sorted({item for table in tables for item in table.items()})
 
 
@@ -67,34 +67,36 @@ def code_of(name):
     return errors.named(name).code
 
 
-def check_look_ups(cluster, before, follows):
-    assert len(cluster.seen("group_coordinator")) - before == (1 if follows == LOOKED_UP else 0)
+def check_lookups(cluster, before, outcome):
+    assert len(cluster.seen("group_coordinator")) - before == (1 if outcome == REDISCOVERED else 0)
 
 
-def told(error, name, follows):
-    """Whether an application is told what it should be."""
-    return isinstance(error, exc.FencedError if follows == OVER else exc.TransactionAbortedError) and name in str(error)
+def is_expected_error(error, name, outcome):
+    """Return whether `error` has the type for this outcome and names the error code."""
+    return isinstance(error, exc.FencedError if outcome == FENCED else exc.TransactionAbortedError) and name in str(
+        error
+    )
 
 
 # -- connect()
 
 
-@pytest.mark.parametrize("name, follows", each_of(OF_ALL))
+@pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS))
 @on_loop(timeout=10)
-def test_an_error_for_a_new_epoch(name, follows):
+def test_init_producer_id_error_is_retried_or_raised_by_connect(name, outcome):
     with scripted() as cluster:
         producer = producer_of(cluster)
         cluster.brokers[0].on("init_producer_id", [Error(code_of(name))])
-        if follows in (AGAIN, LOOKED_UP):
+        if outcome in (RETRIED, REDISCOVERED):
             yield producer.connect()
-            check_look_ups(cluster, 1, follows)
+            check_lookups(cluster, 1, outcome)
         else:
             error = yield failure(producer.connect())
-            cause = error.cause if follows == OVER else error
-            assert isinstance(error, exc.FencedError if follows == OVER else exc.BrokerError) and cause.name == name
+            cause = error.cause if outcome == FENCED else error
+            assert isinstance(error, exc.FencedError if outcome == FENCED else exc.BrokerError) and cause.name == name
             assert isinstance(error, exc.AuthorizationError) == name.endswith("AUTHORIZATION_FAILED")
             yield until(lambda: not cluster.brokers[0].open_connections)
-        if follows != OVER:
+        if outcome != FENCED:
             yield producer.connect()
             yield sent(producer, b"x")
             assert ended(cluster) == [("committed", [b"x"])]
@@ -109,7 +111,7 @@ def test_an_error_for_a_new_epoch(name, follows):
     ],
 )
 @on_loop(timeout=10)
-def test_an_error_for_the_first_epoch_alone(name, kind):
+def test_connect_raises_authorization_or_timeout_setting_error_and_can_retry(name, kind):
     with scripted() as cluster:
         producer = producer_of(cluster, transaction_timeout_ms=4711)
         cluster.brokers[0].on("init_producer_id", [Error(code_of(name))])
@@ -120,10 +122,10 @@ def test_an_error_for_the_first_epoch_alone(name, kind):
 
 
 @pytest.mark.parametrize(
-    "name, follows",
+    "name, outcome",
     [
-        ("COORDINATOR_NOT_AVAILABLE", AGAIN),
-        ("COORDINATOR_LOAD_IN_PROGRESS", AGAIN),
+        ("COORDINATOR_NOT_AVAILABLE", RETRIED),
+        ("COORDINATOR_LOAD_IN_PROGRESS", RETRIED),
         ("TRANSACTIONAL_ID_AUTHORIZATION_FAILED", ABORTED),
         ("INVALID_REQUEST", ABORTED),
         ("TRANSACTION_ABORTABLE", ABORTED),
@@ -131,11 +133,11 @@ def test_an_error_for_the_first_epoch_alone(name, kind):
     ],
 )
 @on_loop(timeout=10)
-def test_an_error_for_who_the_coordinator_is(name, follows):
+def test_find_coordinator_error_is_retried_or_raised_by_connect(name, outcome):
     with scripted() as cluster:
         producer = producer_of(cluster)
         cluster.brokers[0].on("group_coordinator", [Error(code_of(name))])
-        if follows == ABORTED:
+        if outcome == ABORTED:
             error = yield failure(producer.connect())
             assert isinstance(error, exc.BrokerError) and error.name == name and "transactional id id" in str(error)
         yield producer.connect()
@@ -147,38 +149,42 @@ def test_an_error_for_who_the_coordinator_is(name, follows):
 # -- records
 
 
-@pytest.mark.parametrize("name, follows", each_of(OF_ALL, OF_PARTITIONS))
+@pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS, PARTITION_ERRORS))
 @on_loop(timeout=10)
-def test_an_error_for_partitions_that_the_coordinator_is_told_of(name, follows, logbook):
+def test_add_partitions_to_txn_error_retries_aborts_or_fences(name, outcome, logbook):
     with scripted(1) as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("add_partitions_to_txn", [Error(code_of(name))])
         transaction = yield begun(producer)
         future = producer.produce("t", b"first")
-        if follows in (AGAIN, LOOKED_UP):
+        if outcome in (RETRIED, REDISCOVERED):
             yield transaction.commit()
-            check_look_ups(cluster, 1, follows)
+            check_lookups(cluster, 1, outcome)
             assert future.result().offset == 0
         else:
-            assert told((yield failure(transaction.commit())), name, follows)
+            assert is_expected_error((yield failure(transaction.commit())), name, outcome)
             cause = (yield failure(future)).cause
-            assert cause.name == name if name in OF_PARTITIONS and name != NOT_ATTEMPTED else told(cause, name, follows)
+            assert (
+                cause.name == name
+                if name in PARTITION_ERRORS and name != NOT_ATTEMPTED
+                else is_expected_error(cause, name, outcome)
+            )
             assert not cluster.seen("produce") and not cluster.seen("end_txn")
             logbook.allow("TOPIC_AUTHORIZATION_FAILED")
-        if follows == OVER:
+        if outcome == FENCED:
             logbook.expect(name)
             assert isinstance((yield failure(begun(producer))), exc.FencedError)
         else:
             yield sent(producer, b"second")
-            counted = [b"second"] if follows == ABORTED else [b"first", b"second"]
-            assert ended(cluster) == [("committed", [value]) for value in counted]
-        needs_epoch = errors.named(name).reaction == errors.NEW_PRODUCER_ID and follows == ABORTED
+            committed = [b"second"] if outcome == ABORTED else [b"first", b"second"]
+            assert ended(cluster) == [("committed", [value]) for value in committed]
+        needs_epoch = errors.named(name).reaction == errors.NEW_PRODUCER_ID and outcome == ABORTED
         assert len(cluster.seen("init_producer_id")) == (2 if needs_epoch else 1)
         yield producer.close()
 
 
 @on_loop(timeout=10)
-def test_the_partition_that_is_at_fault_is_named(logbook):
+def test_add_partitions_to_txn_error_names_unauthorized_partition(logbook):
     with scripted(1, partitions=3) as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("add_partitions_to_txn", [Error(code_of("TOPIC_AUTHORIZATION_FAILED"), [("t", 1)])])
@@ -193,15 +199,15 @@ def test_the_partition_that_is_at_fault_is_named(logbook):
         yield producer.close()
 
 
-OF_RECORDS = {
-    "NOT_LEADER_OR_FOLLOWER": AGAIN,
-    "NOT_ENOUGH_REPLICAS": AGAIN,
-    "CONCURRENT_TRANSACTIONS": AGAIN,
-    "COORDINATOR_LOAD_IN_PROGRESS": AGAIN,
-    "NOT_COORDINATOR": AGAIN,
-    "COORDINATOR_NOT_AVAILABLE": AGAIN,
-    "UNKNOWN_PRODUCER_ID": AGAIN,
-    # (Whether the producer is over, the coordinator says.)
+PRODUCE_ERRORS = {
+    "NOT_LEADER_OR_FOLLOWER": RETRIED,
+    "NOT_ENOUGH_REPLICAS": RETRIED,
+    "CONCURRENT_TRANSACTIONS": RETRIED,
+    "COORDINATOR_LOAD_IN_PROGRESS": RETRIED,
+    "NOT_COORDINATOR": RETRIED,
+    "COORDINATOR_NOT_AVAILABLE": RETRIED,
+    "UNKNOWN_PRODUCER_ID": RETRIED,
+    # Only the coordinator decides whether the producer is fenced.
     "INVALID_PRODUCER_EPOCH": ABORTED,
     "PRODUCER_FENCED": ABORTED,
     "INVALID_PRODUCER_ID_MAPPING": ABORTED,
@@ -220,124 +226,124 @@ OF_RECORDS = {
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("name, follows", each_of(OF_RECORDS))
+@pytest.mark.parametrize("name, outcome", cases(PRODUCE_ERRORS))
 @on_loop(timeout=10)
-def test_an_error_for_records(name, follows, protocol, logbook):
+def test_produce_error_is_retried_or_aborts_transaction(name, outcome, protocol, logbook):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
         yield sent(producer, b"before")
         cluster.brokers[0].on("produce", [Error(code_of(name))])
         transaction = yield begun(producer)
         future = producer.produce("t", b"first")
-        if follows == AGAIN:
+        if outcome == RETRIED:
             yield transaction.commit()
             assert future.exception() is None
         else:
-            assert told((yield failure(transaction.commit())), name, follows)
+            assert is_expected_error((yield failure(transaction.commit())), name, outcome)
             assert name in str((yield failure(future)).cause)
             logbook.expect(name)
         yield sent(producer, b"second")
         states = [state for state, values in ended(cluster) if values != [b"before"]]
         assert states[-1] == "committed" and ended(cluster)[-1] == ("committed", [b"second"])
-        assert "aborted" not in states or follows == ABORTED
+        assert "aborted" not in states or outcome == ABORTED
         yield producer.close()
 
 
 # -- offsets
 
 
-@pytest.mark.parametrize("name, follows", each_of(OF_ALL, {"GROUP_AUTHORIZATION_FAILED": ABORTED}))
+@pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS, {"GROUP_AUTHORIZATION_FAILED": ABORTED}))
 @on_loop(timeout=10)
-def test_an_error_for_a_group_that_the_coordinator_is_told_of(name, follows):
+def test_add_offsets_to_txn_error_retries_aborts_or_fences(name, outcome):
     with scripted(1) as cluster:
-        yield check_offsets(cluster, "add_offsets_to_txn", name, follows)
+        yield check_offsets(cluster, "add_offsets_to_txn", name, outcome)
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("name, follows", each_of(OF_ALL, OF_OFFSETS))
+@pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS, OFFSET_ERRORS))
 @on_loop(timeout=10)
-def test_an_error_for_offsets(name, follows, protocol, logbook):
+def test_txn_offset_commit_error_retries_aborts_or_fences(name, outcome, protocol, logbook):
     with scripted(protocol) as cluster:
-        yield check_offsets(cluster, "txn_offset_commit", name, follows)
+        yield check_offsets(cluster, "txn_offset_commit", name, outcome)
         if name in ("ILLEGAL_GENERATION", "UNKNOWN_MEMBER_ID"):
-            # (The consumer joins its group again.)
+            # The consumer rejoins its group.
             logbook.expect("lost membership of generation 1")
 
 
 @gen.coroutine
-def check_offsets(cluster, api, name, follows):
-    consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+def check_offsets(cluster, api, name, outcome):
+    consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
     before = len(cluster.seen("group_coordinator")) + 1
     cluster.brokers[0].on(api, [Error(code_of(name))])
     transaction = yield begun(producer, consumer)
     assert (yield consumer.consume("in")) == [b"a", b"b"]
-    if follows in (AGAIN, LOOKED_UP):
+    if outcome in (RETRIED, REDISCOVERED):
         yield transaction.commit()
-        check_look_ups(cluster, before, follows)
+        check_lookups(cluster, before, outcome)
     else:
-        assert told((yield failure(transaction.commit())), name, follows)
-    if follows == OVER:
+        assert is_expected_error((yield failure(transaction.commit())), name, outcome)
+    if outcome == FENCED:
         assert isinstance((yield failure(begun(producer))), exc.FencedError)
     elif name == "FENCED_INSTANCE_ID":
-        # (The consumer is over, too.)
+        # The consumer is fenced too.
         assert (yield failure(consumer.consume("in"))).name == name
-    elif follows == ABORTED:
+    elif outcome == ABORTED:
         transaction = yield begun(producer, consumer)
-        again = []
-        while not again:
-            again = yield consumer.consume("in")
-        assert again == [b"a", b"b"]
+        redelivered = []
+        while not redelivered:
+            redelivered = yield consumer.consume("in")
+        assert redelivered == [b"a", b"b"]
         yield transaction.commit()
-    if follows != OVER and name != "FENCED_INSTANCE_ID":
+    if outcome != FENCED and name != "FENCED_INSTANCE_ID":
         assert cluster.transactional("id").ended[-1] == ("committed", [], {("in", 0): 2})
     yield [consumer.close(), producer.close()]
 
 
-# -- the end
+# -- commit and abort
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("name, follows", each_of(FOR_COMMITS))
+@pytest.mark.parametrize("name, outcome", cases(COMMIT_ERRORS))
 @on_loop(timeout=10)
-def test_an_error_for_a_commit(name, follows, protocol):
+def test_commit_error_retries_aborts_fences_or_is_uncertain(name, outcome, protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("end_txn", [Error(code_of(name))])
         transaction = yield begun(producer)
         yield producer.produce("t", b"first")
-        if follows in (AGAIN, LOOKED_UP):
+        if outcome in (RETRIED, REDISCOVERED):
             yield transaction.commit()
-            check_look_ups(cluster, 1, follows)
+            check_lookups(cluster, 1, outcome)
             assert ended(cluster) == [("committed", [b"first"])]
-        elif follows == IN_DOUBT:
+        elif outcome == IN_DOUBT:
             assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
             yield transaction.commit()
         else:
-            assert told((yield failure(transaction.commit())), name, follows)
-        if follows == OVER:
+            assert is_expected_error((yield failure(transaction.commit())), name, outcome)
+        if outcome == FENCED:
             assert isinstance((yield failure(begun(producer))), exc.FencedError)
         else:
             yield sent(producer, b"second")
-            assert ended(cluster)[0][0] == ("aborted" if follows == ABORTED else "committed")
+            assert ended(cluster)[0][0] == ("aborted" if outcome == ABORTED else "committed")
             assert ended(cluster)[1:] == [("committed", [b"second"])]
         yield producer.close()
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("name, follows", each_of(OF_ALL))
+@pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS))
 @on_loop(timeout=10)
-def test_an_error_for_an_abort(name, follows, protocol, logbook):
+def test_abort_survives_end_txn_error_and_producer_stays_usable_unless_fenced(name, outcome, protocol, logbook):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("end_txn", [Error(code_of(name))])
         transaction = yield begun(producer)
         yield producer.produce("t", b"first")
         yield transaction.abort()
-        if follows == OVER:
+        if outcome == FENCED:
             assert isinstance((yield failure(begun(producer))), exc.FencedError)
         else:
             yield sent(producer, b"second")
             assert ended(cluster) == [("aborted", [b"first"]), ("committed", [b"second"])]
-        if follows == ABORTED:
+        if outcome == ABORTED:
             assert name in logbook.expect("abort failed")[0]
         yield producer.close()

@@ -30,7 +30,7 @@ def test_delayed_end_txn_does_not_end_the_next_transaction(protocol, first, seco
 
 
 @pytest.mark.parametrize(
-    "protocol, api, answer, bumps",
+    "protocol, api, response, bumps",
     [
         (1, "end_txn", HangUp(), 1),
         (1, "add_partitions_to_txn", HangUp(), 1),
@@ -39,10 +39,10 @@ def test_delayed_end_txn_does_not_end_the_next_transaction(protocol, first, seco
     ],
 )
 @on_loop()
-def test_epoch_is_bumped_once_after_an_unanswered_request(protocol, api, answer, bumps):
+def test_epoch_is_bumped_once_after_an_unanswered_request(protocol, api, response, bumps):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
-        cluster.brokers[0].on(api, [answer])
+        cluster.brokers[0].on(api, [response])
         for _ in range(3):
             yield sent(producer, b"value")
         assert len(cluster.seen("init_producer_id")) == 1 + bumps
@@ -50,7 +50,7 @@ def test_epoch_is_bumped_once_after_an_unanswered_request(protocol, api, answer,
 
 
 @on_loop()
-def test_producer_keeps_its_epoch_before_kafka_2_5():
+def test_unanswered_end_txn_does_not_bump_epoch_before_kafka_2_5():
     with scripted(0, KAFKA_2_4) as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("end_txn", [HangUp()])

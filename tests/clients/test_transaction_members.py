@@ -1,4 +1,4 @@
-"""Offsets that a transaction couldn't commit at once, and what has become of it or of the member since."""
+"""Transactional offset commits that are retried after the member lost its partitions or the transaction ended."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def cluster():
 
 
 @on_loop()
-def test_offsets_of_a_lost_partition_are_not_committed_when_they_are_tried_again(cluster, logbook):
+def test_send_offsets_retry_does_not_commit_lost_partition(cluster, logbook):
     with Writer(cluster) as writer:
         writer.write("events", [1, 2])
     member = yield member_of(cluster, "group", ["events"], autocommit=False, heartbeat_interval_ms=50)
@@ -43,13 +43,13 @@ def test_offsets_of_a_lost_partition_are_not_committed_when_they_are_tried_again
 
 @pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
-def test_an_answer_that_comes_when_the_transaction_is_aborted_already(cluster, logbook):
+def test_send_offsets_retry_after_transaction_timeout_does_not_fence_producer(cluster, logbook):
     with Writer(cluster) as writer:
         writer.write("events", [1, 2])
     member = yield member_of(cluster, "group", ["events"], autocommit=False)
-    # It is tried again when the transaction has timed out.
-    pauses = dict(retry_backoff_ms=2000, retry_backoff_max_ms=2000)
-    producer = Producer(addresses_of(cluster), transactional_id="late", transaction_timeout_ms=300, **pauses)
+    # The backoff is so long that the transaction times out before the retry.
+    backoff = dict(retry_backoff_ms=2000, retry_backoff_max_ms=2000)
+    producer = Producer(addresses_of(cluster), transactional_id="late", transaction_timeout_ms=300, **backoff)
     yield producer.connect()
     while not (yield member.consume("events")):
         pass

@@ -1,9 +1,9 @@
-"""What an application does wrong with transactions says so at once."""
+"""Misuse of the transaction API raises an error immediately."""
 
 import pytest
 
 from kiel import Producer, exc
-from tests.clients.test_transactions import with_input
+from tests.clients.test_transactions import input_consumer
 from tests.support.clients import consumer_of, member_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Late
@@ -11,15 +11,15 @@ from tests.support.transactional import begun, connected, ended, producer_of, sc
 from tests.support.waiting import failure
 
 
-def refusal(call, *arguments):
-    """The error that is raised by the call itself."""
+def raised_by(call, *arguments):
+    """Return the error that the call raises synchronously."""
     with pytest.raises(exc.KielError) as caught:
         call(*arguments)
     return caught.value
 
 
 @pytest.mark.parametrize(
-    "settings, words",
+    "settings, message",
     [
         (dict(required_acks=1), 'required_acks "all"'),
         (dict(required_acks=0), 'required_acks "all"'),
@@ -30,13 +30,13 @@ def refusal(call, *arguments):
         (dict(transaction_timeout_ms="1 s"), "transaction_timeout_ms"),
     ],
 )
-def test_a_setting_that_cannot_be_right_is_named(settings, words):
-    error = refusal(lambda: Producer("localhost:9092", **dict({"transactional_id": "id"}, **settings)))
-    assert isinstance(error, exc.ConfigurationError) and words in str(error)
+def test_invalid_transaction_setting_raises_configuration_error(settings, message):
+    error = raised_by(lambda: Producer("localhost:9092", **dict({"transactional_id": "id"}, **settings)))
+    assert isinstance(error, exc.ConfigurationError) and message in str(error)
 
 
 @on_loop(timeout=10)
-def test_a_time_out_over_the_limit_of_the_brokers_is_named_by_connect():
+def test_connect_rejects_transaction_timeout_above_broker_maximum():
     with scripted() as cluster:
         producer = producer_of(cluster, transaction_timeout_ms=900001)
         error = yield failure(producer.connect())
@@ -46,21 +46,21 @@ def test_a_time_out_over_the_limit_of_the_brokers_is_named_by_connect():
 
 
 @on_loop(timeout=10)
-def test_transactions_take_a_transactional_id():
+def test_transaction_requires_transactional_id():
     with scripted() as cluster:
         producer = yield connected(cluster, transactional_id=None)
-        error = refusal(producer.transaction)
+        error = raised_by(producer.transaction)
         assert isinstance(error, exc.UsageError) and "transactional_id" in str(error)
         yield producer.produce("t", b"x")
         yield producer.close()
 
 
 @on_loop(timeout=10)
-def test_outside_of_a_transaction_nothing_is_produced():
+def test_produce_outside_transaction_raises_usage_error():
     with scripted() as cluster:
         producer = yield connected(cluster)
         for _ in range(2):
-            error = refusal(producer.produce, "t", b"x")
+            error = raised_by(producer.produce, "t", b"x")
             assert isinstance(error, exc.UsageError) and "producer.transaction()" in str(error)
             error = yield failure(producer.produce_many("t", [b"x"]))
             assert isinstance(error, exc.UsageError)
@@ -70,7 +70,7 @@ def test_outside_of_a_transaction_nothing_is_produced():
 
 
 @on_loop(timeout=10)
-def test_one_transaction_is_open_at_a_time():
+def test_begin_raises_while_a_transaction_is_open():
     with scripted() as cluster:
         producer = yield connected(cluster)
         transaction = yield begun(producer)
@@ -88,7 +88,7 @@ def test_one_transaction_is_open_at_a_time():
 
 
 @on_loop(timeout=10)
-def test_of_two_that_begin_at_once_one_is_refused():
+def test_second_of_two_concurrent_begins_raises():
     with scripted() as cluster:
         producer = yield connected(cluster)
         first = producer.transaction()
@@ -102,7 +102,7 @@ def test_of_two_that_begin_at_once_one_is_refused():
 
 @pytest.mark.parametrize("end", ["commit", "abort"])
 @on_loop(timeout=10)
-def test_of_two_that_wait_for_the_same_end_one_is_refused(end):
+def test_second_begin_waiting_for_previous_transaction_raises(end):
     with scripted() as cluster:
         producer = yield connected(cluster)
         transaction = yield begun(producer)
@@ -125,13 +125,13 @@ def test_of_two_that_wait_for_the_same_end_one_is_refused(end):
 
 @pytest.mark.parametrize("end", ["commit", "abort"])
 @on_loop(timeout=10)
-def test_a_transaction_that_is_over_takes_nothing_more(end):
+def test_finished_transaction_rejects_commit_send_offsets_and_begin(end):
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
         transaction = yield begun(producer)
         yield producer.produce("t", b"x")
         yield getattr(transaction, end)()
-        for error in (refusal(transaction.commit), (yield failure(transaction.send_offsets(consumer)))):
+        for error in (raised_by(transaction.commit), (yield failure(transaction.send_offsets(consumer)))):
             assert isinstance(error, exc.UsageError) and "it is %s" % ended(cluster)[0][0] in str(error)
         assert isinstance((yield failure(transaction.begin())), exc.UsageError)
         yield transaction.abort()
@@ -140,11 +140,11 @@ def test_a_transaction_that_is_over_takes_nothing_more(end):
 
 
 @on_loop(timeout=10)
-def test_a_transaction_has_to_begin_first():
+def test_commit_before_begin_raises_usage_error():
     with scripted() as cluster:
         producer = yield connected(cluster)
         transaction = producer.transaction()
-        error = refusal(transaction.commit)
+        error = raised_by(transaction.commit)
         assert isinstance(error, exc.UsageError) and "it is new" in str(error)
         yield transaction.abort()
         yield transaction.begin()
@@ -153,7 +153,7 @@ def test_a_transaction_has_to_begin_first():
 
 
 @on_loop(timeout=10)
-def test_a_producer_has_to_be_connected_and_open():
+def test_begin_raises_before_connect_and_after_close():
     with scripted() as cluster:
         producer = producer_of(cluster)
         error = yield failure(producer.transaction().begin())
@@ -169,24 +169,24 @@ def test_a_producer_has_to_be_connected_and_open():
 
 
 @on_loop(timeout=10)
-def test_a_consumer_that_commits_by_itself_takes_part_in_no_transaction():
+def test_transaction_rejects_autocommit_consumer():
     with scripted() as cluster:
         consumer, producer = yield [member_of(cluster), connected(cluster)]
         transaction = yield begun(producer)
-        for error in (refusal(producer.transaction, consumer), (yield failure(transaction.send_offsets(consumer)))):
+        for error in (raised_by(producer.transaction, consumer), (yield failure(transaction.send_offsets(consumer)))):
             assert isinstance(error, exc.UsageError) and "autocommit=False" in str(error)
         yield transaction.commit()
         yield [consumer.close(), producer.close()]
 
 
 @on_loop(timeout=10)
-def test_a_consumer_without_a_group_takes_part_in_no_transaction():
+def test_transaction_rejects_consumer_without_group():
     with scripted() as cluster:
         consumer, producer = yield [consumer_of(cluster), connected(cluster)]
         transaction = yield begun(producer)
         for error in (
-            refusal(producer.transaction, consumer),
-            refusal(producer.transaction, "t"),
+            raised_by(producer.transaction, consumer),
+            raised_by(producer.transaction, "t"),
             (yield failure(transaction.send_offsets(consumer))),
         ):
             assert isinstance(error, exc.ConfigurationError) and "in a group" in str(error)
@@ -195,10 +195,10 @@ def test_a_consumer_without_a_group_takes_part_in_no_transaction():
 
 
 @on_loop(timeout=10)
-def test_a_consumer_takes_part_in_one_transaction_at_a_time():
+def test_consumer_cannot_join_two_open_transactions():
     with scripted() as cluster:
         consumer, first, second = yield [
-            with_input(cluster, b"a"),
+            input_consumer(cluster, b"a"),
             connected(cluster),
             connected(cluster, transactional_id="other"),
         ]
@@ -222,9 +222,9 @@ def test_a_consumer_takes_part_in_one_transaction_at_a_time():
     ],
 )
 @on_loop(timeout=10)
-def test_offsets_that_cannot_be_right_end_nothing(offsets, metadata):
+def test_invalid_send_offsets_arguments_raise_without_aborting_transaction(offsets, metadata):
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
         transaction = yield begun(producer)
         error = yield failure(transaction.send_offsets(consumer, offsets, metadata))
         assert isinstance(error, exc.ConfigurationError)

@@ -6,8 +6,8 @@ from tornado.concurrent import Future
 
 from kiel import exc, futures
 from tests.clients.test_transaction_ends import lost_after
-from tests.clients.test_transactions import one_by_one, with_input
-from tests.clients.test_transactions_in_doubt import consumed_by_another, in_doubt
+from tests.clients.test_transactions import consume_singly, input_consumer
+from tests.clients.test_transactions_in_doubt import commit_in_doubt, consume_with_new_producer
 from tests.support.clients import member_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
@@ -18,8 +18,8 @@ INVALID_PRODUCER_ID_MAPPING = 49
 TRANSACTION_ABORTABLE = 120
 
 
-def with_two_topics(cluster):
-    """A consumer of the topics "a" and "b", which have the values 0 and 1 each."""
+def two_topic_consumer(cluster):
+    """Return a consumer of the topics "a" and "b", each of which contains the values 0 and 1."""
     for topic in "ab":
         cluster.topics[topic] = {0: 1}
         cluster.put_messages(topic, 0, [b"0", b"1"])
@@ -58,7 +58,7 @@ def test_failing_iterable_aborts_transaction():
 
 @pytest.mark.parametrize("end", ["commit", "abort"])
 @on_loop()
-def test_bound_calls_never_join_next_transaction(end):
+def test_produce_on_finished_transaction_never_joins_next_transaction(end):
     with scripted() as cluster:
         producer = yield connected(cluster)
         first = yield begun(producer)
@@ -73,28 +73,28 @@ def test_bound_calls_never_join_next_transaction(end):
         yield producer.close()
 
 
-@pytest.mark.parametrize("way", ["waiting", "afterwards", "send_offsets", "explicit offsets"])
+@pytest.mark.parametrize("mode", ["waiting", "afterwards", "send_offsets", "explicit offsets"])
 @on_loop()
-def test_batch_fetched_during_failed_commit_is_not_committed(way):
+def test_batch_fetched_during_failed_commit_is_not_committed(mode):
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
         first = yield begun(producer, consumer)
         response = Future()
-        yield one_by_one(consumer, 1)
+        yield consume_singly(consumer, 1)
         cluster.brokers[0].on("end_txn", [response])
         committing = futures.keep_quiet(first.commit())
-        assert (yield one_by_one(consumer, 1)) == [b"b"]
+        assert (yield consume_singly(consumer, 1)) == [b"b"]
         response.set_result(Error(TRANSACTION_ABORTABLE))
-        if way != "waiting":
+        if mode != "waiting":
             yield failure(committing)
-        if way.endswith("offsets"):
+        if mode.endswith("offsets"):
             second = yield begun(producer)
-            error = yield failure(second.send_offsets(consumer, None if way == "send_offsets" else {"in": {0: 2}}))
+            error = yield failure(second.send_offsets(consumer, None if mode == "send_offsets" else {"in": {0: 2}}))
             yield second.abort()
         else:
             error = yield failure((yield begun(producer, consumer)).commit())
         assert isinstance(error, exc.TransactionAbortedError) and "rewound" in str(error)
-        assert (yield one_by_one(consumer, 2)) == [b"a", b"b"]
+        assert (yield consume_singly(consumer, 2)) == [b"a", b"b"]
         yield (yield begun(producer, consumer)).commit()
         assert committed_offsets(cluster) == [{("in", 0): 2}]
         yield [consumer.close(), producer.close()]
@@ -103,7 +103,7 @@ def test_batch_fetched_during_failed_commit_is_not_committed(way):
 @on_loop()
 def test_topics_argument_limits_commit_and_rewind():
     with scripted() as cluster:
-        consumer, producer = yield [with_two_topics(cluster), connected(cluster)]
+        consumer, producer = yield [two_topic_consumer(cluster), connected(cluster)]
         assert (yield [consumer.consume(topic, max_records=1) for topic in "ab"]) == [[0], [0]]
         yield (yield producer.transaction(consumer, topics=["a"]).begin()).commit()
         assert (yield consumer.consume("a")) == [1]
@@ -120,33 +120,33 @@ def test_topics_argument_limits_commit_and_rewind():
 
 @pytest.mark.parametrize("is_same_call", [False, True])
 @on_loop()
-def test_expired_id_after_lost_response_is_not_reported_as_abort(is_same_call):
+def test_expired_producer_id_after_lost_commit_response_is_not_reported_as_abort(is_same_call):
     with scripted() as cluster:
-        consumer = yield with_input(cluster, b"a")
+        consumer = yield input_consumer(cluster, b"a")
         broker = cluster.brokers[0]
         if is_same_call:
             producer = yield connected(cluster)
             transaction = yield begun(producer, consumer)
-            yield one_by_one(consumer, 1)
+            yield consume_singly(consumer, 1)
             broker.on("end_txn", [lost_after(broker)])
         else:
-            producer, transaction = yield in_doubt(cluster, lost_after(broker), consumer)
+            producer, transaction = yield commit_in_doubt(cluster, lost_after(broker), consumer)
             broker.on("end_txn", None)
         broker.on("end_txn", [Error(INVALID_PRODUCER_ID_MAPPING)])
         error = yield failure(transaction.commit())
         assert isinstance(error, exc.FencedError) and "may have been committed" in str(error)
         yield producer.close()
-        assert (yield consumed_by_another(cluster, consumer)) == [b"b"]
+        assert (yield consume_with_new_producer(cluster, consumer)) == [b"b"]
         yield consumer.close()
 
 
 @on_loop()
-def test_abort_empties_batch_that_is_about_to_be_delivered():
+def test_abort_concurrent_with_consume_redelivers_records_in_order():
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
         transaction = yield begun(producer, consumer)
-        yield one_by_one(consumer, 1)
+        yield consume_singly(consumer, 1)
         yield until(lambda: consumer._fetcher.has_buffered("in"))
         values, _ = yield gen.multi([consumer.consume("in"), transaction.abort()])
-        assert values + (yield one_by_one(consumer, 2 - len(values))) == [b"a", b"b"]
+        assert values + (yield consume_singly(consumer, 2 - len(values))) == [b"a", b"b"]
         yield [consumer.close(), producer.close()]

@@ -8,7 +8,7 @@ import tornado
 from tornado import gen
 
 from kiel import exc
-from tests.clients.test_transaction_scope import committed_offsets, with_two_topics
+from tests.clients.test_transaction_scope import committed_offsets, two_topic_consumer
 from tests.clients.test_transactions_py3 import on_asyncio
 from tests.support.transactional import connected, ended, producer_of, scripted, sent
 
@@ -47,7 +47,7 @@ async def test_task_of_aborted_block_can_only_use_its_own_transactions(call, mes
 
 
 @on_asyncio
-async def test_only_outside_task_is_warned_and_only_once(logbook):
+async def test_produce_from_task_outside_transaction_block_warns_once(logbook):
     async def send():
         await producer.produce_many("t", [b"x"])
         await producer.produce("t", b"x")
@@ -86,7 +86,7 @@ async def test_task_per_topic_commits_and_rewinds_only_its_batch(aborted, commit
         await (asyncio.ensure_future(handle(topic)) if in_child_task else handle(topic))
 
     with scripted() as cluster:
-        consumer = await with_two_topics(cluster)
+        consumer = await two_topic_consumer(cluster)
         producer = await connected(cluster)
         lock = asyncio.Lock()
         ready = {topic: asyncio.Event() for topic in "ab"}
@@ -96,9 +96,9 @@ async def test_task_per_topic_commits_and_rewinds_only_its_batch(aborted, commit
         await asyncio.gather(consumer.close(), producer.close())
 
 
-@pytest.mark.parametrize("way", ["directly", "helper task", "reader task"])
+@pytest.mark.parametrize("mode", ["directly", "helper task", "reader task"])
 @on_asyncio
-async def test_one_transaction_commits_batches_of_several_topics(way, logbook):
+async def test_one_transaction_commits_batches_of_several_topics(mode, logbook):
     async def read(topics):
         for topic in topics:
             assert await consumer.consume(topic, max_records=1) == [0]
@@ -109,27 +109,27 @@ async def test_one_transaction_commits_batches_of_several_topics(way, logbook):
         await queue.join()
 
     with scripted() as cluster:
-        consumer = await with_two_topics(cluster)
+        consumer = await two_topic_consumer(cluster)
         producer = await connected(cluster)
         queue = asyncio.Queue()
-        if way == "reader task":
+        if mode == "reader task":
             task = asyncio.ensure_future(reader())
             await queue.get()
         else:
             await read("a")
-            await (read("b") if way == "directly" else asyncio.ensure_future(read("b")))
+            await (read("b") if mode == "directly" else asyncio.ensure_future(read("b")))
         async with producer.transaction(consumer):
             pass
         assert committed_offsets(cluster) == [{("a", 0): 1, ("b", 0): 1}]
-        if way != "directly":
+        if mode != "directly":
             logbook.expect("topics=[...]")
-        if way == "reader task":
+        if mode == "reader task":
             queue.task_done()
             await task
         await asyncio.gather(consumer.close(), producer.close())
 
 
-@pytest.mark.skipif(tornado.version_info < (6, 3), reason="gen.coroutine does not keep a context of its own")
+@pytest.mark.skipif(tornado.version_info < (6, 3), reason="gen.coroutine does not keep its own context")
 @on_asyncio
 async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
     @gen.coroutine
@@ -138,7 +138,7 @@ async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
         assert (yield consumer.consume("b", max_records=1)) == [0]
 
     with scripted() as cluster:
-        consumer = await with_two_topics(cluster)
+        consumer = await two_topic_consumer(cluster)
         producer = await connected(cluster)
         await other()
         async with producer.transaction(consumer):

@@ -1,4 +1,4 @@
-"""What goes to brokers from the begin of a transaction to its end."""
+"""The requests that a transaction sends from begin() to commit() or abort(), and their effects."""
 
 import pytest
 from tornado import gen
@@ -19,7 +19,7 @@ def apis(cluster):
 
 
 @on_loop(timeout=10)
-def test_a_transaction_of_records_is_told_to_the_coordinator_partition_by_partition():
+def test_transaction_sends_init_add_partitions_produce_and_end_txn_in_order():
     with scripted(1, partitions=2) as cluster:
         producer = yield connected(cluster, transaction_timeout_ms=12345)
         transaction = yield begun(producer)
@@ -35,12 +35,12 @@ def test_a_transaction_of_records_is_told_to_the_coordinator_partition_by_partit
             ("end_txn", 4),
         ]
         names = "init_producer_id", "add_partitions_to_txn", "end_txn"
-        (asked,), (added,), (end,) = [[call.body for call in cluster.seen(name)] for name in names]
-        known = cluster.transactional("id")
-        assert (asked.transactional_id, asked.transaction_timeout_ms, asked.producer_id) == ("id", 12345, -1)
+        (init,), (added,), (end,) = [[call.body for call in cluster.seen(name)] for name in names]
+        txn_state = cluster.transactional("id")
+        assert (init.transactional_id, init.transaction_timeout_ms, init.producer_id) == ("id", 12345, -1)
         assert [(topic.name, topic.partitions) for topic in added.v3_and_below_topics] == [("t", [0, 1])]
-        assert (added.v3_and_below_producer_id, added.v3_and_below_producer_epoch) == (known.producer_id, 0)
-        assert (end.transactional_id, end.producer_id, end.producer_epoch) == ("id", known.producer_id, 0)
+        assert (added.v3_and_below_producer_id, added.v3_and_below_producer_epoch) == (txn_state.producer_id, 0)
+        assert (end.transactional_id, end.producer_id, end.producer_epoch) == ("id", txn_state.producer_id, 0)
         assert end.committed and {call.body.transactional_id for call in cluster.seen("produce")} == {"id"}
         ((state, values),) = ended(cluster)
         assert state == "committed" and sorted(values) == [b"0", b"1", b"2", b"3", b"more"]
@@ -48,7 +48,7 @@ def test_a_transaction_of_records_is_told_to_the_coordinator_partition_by_partit
 
 
 @on_loop(timeout=10)
-def test_with_kip_890_records_are_all_that_a_transaction_takes_and_each_has_its_epoch():
+def test_kip_890_skips_add_partitions_and_bumps_epoch_per_transaction():
     with scripted(2) as cluster:
         producer = yield connected(cluster)
         yield sent(producer, b"a", b"b")
@@ -69,7 +69,7 @@ def test_with_kip_890_records_are_all_that_a_transaction_takes_and_each_has_its_
 
 @pytest.mark.parametrize("versions", [None, KAFKA_2_4, KAFKA_0_11], ids=["4.4", "2.4", "0.11"])
 @on_loop(timeout=10)
-def test_without_kip_890_transactions_share_an_epoch_and_its_numbers(versions):
+def test_without_kip_890_transactions_share_epoch_and_sequence_numbers(versions):
     with scripted(1, **({"versions": versions} if versions else {})) as cluster:
         producer = yield connected(cluster)
         for values in ([b"a", b"b"], [b"c"]):
@@ -92,7 +92,7 @@ def test_without_kip_890_transactions_share_an_epoch_and_its_numbers(versions):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_a_transaction_without_anything_in_it_sends_nothing(protocol):
+def test_empty_transaction_sends_no_end_txn(protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
         for end in ("commit", "abort", "commit"):
@@ -106,7 +106,7 @@ def test_a_transaction_without_anything_in_it_sends_nothing(protocol):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_commit_waits_for_records_that_nobody_has_waited_for(protocol):
+def test_commit_waits_for_unawaited_records(protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster, linger_ms=60000)
         cluster.brokers[0].on("produce", [Late(0.05)])
@@ -119,8 +119,8 @@ def test_commit_waits_for_records_that_nobody_has_waited_for(protocol):
 
 
 @on_loop(timeout=10)
-def test_the_coordinator_is_told_of_a_partition_once_whatever_comes_meanwhile():
-    """Told again after the end, it would begin another transaction, which nobody ends."""
+def test_partition_is_added_to_transaction_only_once():
+    """A second AddPartitionsToTxn after EndTxn would begin another transaction, which would never end."""
     with scripted(1) as cluster:
         producer = yield connected(cluster)
         cluster.brokers[0].on("add_partitions_to_txn", Late(0.05))
@@ -137,18 +137,18 @@ def test_the_coordinator_is_told_of_a_partition_once_whatever_comes_meanwhile():
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_abort_drops_what_was_not_sent_and_waits_for_what_was(protocol):
+def test_abort_drops_unsent_records_and_waits_for_records_in_flight(protocol):
     with scripted(protocol) as cluster:
         producer = yield connected(cluster)
         transaction = yield begun(producer)
         yield producer.produce("t", b"0")
         cluster.brokers[0].on("produce", [Late(0.1)])
-        on_its_way = producer.produce("t", b"1")
+        in_flight = producer.produce("t", b"1")
         yield until(lambda: len(cluster.seen("produce")) == 2)
-        waits = producer.produce("t", b"2")
+        unsent = producer.produce("t", b"2")
         yield transaction.abort()
-        assert on_its_way.result().offset == 1 and values_in(cluster.log("t")) == [b"0", b"1"]
-        assert isinstance((yield failure(waits)).cause, exc.TransactionAbortedError)
+        assert in_flight.result().offset == 1 and values_in(cluster.log("t")) == [b"0", b"1"]
+        assert isinstance((yield failure(unsent)).cause, exc.TransactionAbortedError)
         assert ended(cluster) == [("aborted", [b"0", b"1"])]
         yield sent(producer, b"3")
         assert ended(cluster)[1:] == [("committed", [b"3"])]
@@ -156,7 +156,7 @@ def test_abort_drops_what_was_not_sent_and_waits_for_what_was(protocol):
 
 
 @on_loop(timeout=10)
-def test_a_cluster_that_changes_its_protocol_is_followed_with_the_next_transaction():
+def test_producer_switches_to_kip_890_after_cluster_upgrade():
     with scripted(1) as cluster:
         producer = yield connected(cluster)
         yield sent(producer, b"1")
@@ -170,12 +170,12 @@ def test_a_cluster_that_changes_its_protocol_is_followed_with_the_next_transacti
         yield producer.close()
 
 
-# -- one producer a transactional id
+# -- one producer per transactional id
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_the_next_producer_with_the_id_aborts_what_is_open_and_the_one_before_is_over(protocol):
+def test_new_producer_aborts_open_transaction_and_fences_previous_producer(protocol):
     with scripted(protocol) as cluster:
         first = yield connected(cluster)
         transaction = yield begun(first)
@@ -198,8 +198,8 @@ def test_the_next_producer_with_the_id_aborts_what_is_open_and_the_one_before_is
 
 
 @gen.coroutine
-def with_input(cluster, *values):
-    """A consumer of the topic "in", which has these."""
+def input_consumer(cluster, *values):
+    """Return a consumer of the topic "in", which contains `values`."""
     cluster.topics["in"] = {0: 1, 1: 1}
     cluster.put_messages("in", 0, values)
     consumer = yield member_of(cluster, topics=["in"], autocommit=False, deserializer=bytes)
@@ -208,9 +208,9 @@ def with_input(cluster, *values):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_what_a_consumer_hands_out_is_committed_with_the_records(protocol):
+def test_consumed_offsets_are_committed_with_produced_records(protocol):
     with scripted(protocol) as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
         transaction = yield begun(producer, consumer)
         values = yield consumer.consume("in")
         yield [producer.produce("t", value.upper()) for value in values]
@@ -228,25 +228,25 @@ def test_what_a_consumer_hands_out_is_committed_with_the_records(protocol):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_what_a_consumer_has_handed_out_comes_again_after_an_abort(protocol):
+def test_abort_redelivers_batch(protocol):
     with scripted(protocol) as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
         transaction = yield begun(producer, consumer)
         first = yield consumer.consume("in")
-        again = []
+        redelivered = []
         yield transaction.abort()
         transaction = yield begun(producer, consumer)
-        while not again:
-            again = yield consumer.consume("in")
-        assert first == again == [b"a", b"b"]
+        while not redelivered:
+            redelivered = yield consumer.consume("in")
+        assert first == redelivered == [b"a", b"b"]
         yield transaction.commit()
         assert cluster.transactional("id").ended[-1] == ("committed", [], {("in", 0): 2})
         yield [consumer.close(), producer.close()]
 
 
 @gen.coroutine
-def one_by_one(consumer, count):
-    """So many records, each from a call of its own, which acknowledges the one before."""
+def consume_singly(consumer, count):
+    """Consume `count` records, one per call. Each call acknowledges the previous record."""
     values = []
     while len(values) < count:
         values += yield consumer.consume("in", max_records=1)
@@ -255,15 +255,15 @@ def one_by_one(consumer, count):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_all_batches_that_send_offsets_was_for_come_again_after_an_abort(protocol):
+def test_abort_redelivers_all_batches_covered_by_send_offsets(protocol):
     with scripted(protocol) as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b", b"c"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b", b"c"), connected(cluster)]
         transaction = yield begun(producer)
-        yield one_by_one(consumer, 2)
+        yield consume_singly(consumer, 2)
         yield transaction.send_offsets(consumer)
         yield transaction.abort()
         transaction = yield begun(producer)
-        assert (yield one_by_one(consumer, 3)) == [b"a", b"b", b"c"]
+        assert (yield consume_singly(consumer, 3)) == [b"a", b"b", b"c"]
         yield transaction.send_offsets(consumer)
         yield transaction.commit()
         assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 3})]
@@ -271,24 +271,24 @@ def test_all_batches_that_send_offsets_was_for_come_again_after_an_abort(protoco
 
 
 @on_loop(timeout=10)
-def test_they_do_so_as_well_where_another_transaction_was_aborted_in_between():
+def test_abort_redelivers_send_offsets_batches_after_an_earlier_abort():
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
-        yield one_by_one(consumer, 2)
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
+        yield consume_singly(consumer, 2)
         transaction = yield begun(producer, consumer)
         yield transaction.abort()
         transaction = yield begun(producer)
         yield transaction.send_offsets(consumer)
         yield transaction.abort()
-        assert (yield one_by_one(consumer, 2)) == [b"a", b"b"]
+        assert (yield consume_singly(consumer, 2)) == [b"a", b"b"]
         yield [consumer.close(), producer.close()]
 
 
-@pytest.mark.parametrize("committed, again", [(1, [b"b", b"c"]), (2, [b"c"])], ids=["in part", "all of it"])
+@pytest.mark.parametrize("committed, redelivered", [(1, [b"b", b"c"]), (2, [b"c"])], ids=["in part", "all of it"])
 @on_loop(timeout=10)
-def test_what_is_in_hand_and_committed_already_does_not_come_again_after_an_abort(committed, again):
+def test_abort_does_not_redeliver_committed_part_of_unacknowledged_batch(committed, redelivered):
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
         transaction = yield begun(producer)
         values = []
         while not values:
@@ -298,48 +298,48 @@ def test_what_is_in_hand_and_committed_already_does_not_come_again_after_an_abor
         transaction = yield begun(producer, consumer)
         yield transaction.abort()
         cluster.put_messages("in", 0, [b"c"])
-        assert values == [b"a", b"b"] and (yield one_by_one(consumer, len(again))) == again
+        assert values == [b"a", b"b"] and (yield consume_singly(consumer, len(redelivered))) == redelivered
         yield [consumer.close(), producer.close()]
 
 
-@pytest.mark.parametrize("way", ["by the consumer", "by a transaction", "with offsets"])
+@pytest.mark.parametrize("mode", ["by the consumer", "by a transaction", "with offsets"])
 @on_loop(timeout=10)
-def test_what_was_committed_before_does_not_come_again_after_an_abort(way):
+def test_abort_does_not_redeliver_previously_committed_records(mode):
     with scripted() as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b", b"c"), connected(cluster)]
-        yield one_by_one(consumer, 1)
-        if way == "by the consumer":
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b", b"c"), connected(cluster)]
+        yield consume_singly(consumer, 1)
+        if mode == "by the consumer":
             consumer.acknowledge()
             yield consumer.commit_offsets()
         else:
             transaction = yield begun(producer)
-            yield transaction.send_offsets(consumer, {"in": {0: 1}} if way == "with offsets" else None)
+            yield transaction.send_offsets(consumer, {"in": {0: 1}} if mode == "with offsets" else None)
             yield transaction.commit()
         transaction = yield begun(producer)
-        assert (yield one_by_one(consumer, 2)) == [b"b", b"c"]
+        assert (yield consume_singly(consumer, 2)) == [b"b", b"c"]
         yield transaction.send_offsets(consumer)
         yield transaction.abort()
-        assert (yield one_by_one(consumer, 2)) == [b"b", b"c"]
+        assert (yield consume_singly(consumer, 2)) == [b"b", b"c"]
         yield [consumer.close(), producer.close()]
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_send_offsets_fails_where_an_earlier_batch_is_of_a_partition_that_was_lost(protocol, logbook):
-    """Another member may have handled it since."""
+def test_send_offsets_fails_when_earlier_batch_is_from_lost_partition(protocol, logbook):
+    """Another member may have processed that batch in the meantime."""
     with scripted(protocol) as cluster:
-        consumer, producer = yield [with_input(cluster, b"a"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
         transaction = yield begun(producer)
-        yield one_by_one(consumer, 1)
+        yield consume_singly(consumer, 1)
         consumer.acknowledge()
         cluster.brokers[0].on("heartbeat", [Error(25)])  # UNKNOWN_MEMBER_ID
-        assert (yield one_by_one(consumer, 1)) == [b"a"]
+        assert (yield consume_singly(consumer, 1)) == [b"a"]
         logbook.expect("lost membership of generation")
         error = yield failure(transaction.send_offsets(consumer))
         assert isinstance(error, exc.TransactionAbortedError) and isinstance(error.cause, exc.CommitFailedError)
         yield transaction.abort()
         transaction = yield begun(producer)
-        assert (yield one_by_one(consumer, 1)) == [b"a"]
+        assert (yield consume_singly(consumer, 1)) == [b"a"]
         yield transaction.send_offsets(consumer)
         yield transaction.commit()
         assert cluster.transactional("id").ended == [("committed", [], {("in", 0): 1})]
@@ -348,9 +348,9 @@ def test_send_offsets_fails_where_an_earlier_batch_is_of_a_partition_that_was_lo
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_commit_waits_for_offsets_that_nobody_has_waited_for(protocol):
+def test_commit_waits_for_unawaited_send_offsets(protocol):
     with scripted(protocol) as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
         yield until(lambda: consumer.allocation)
         transaction = yield begun(producer)
         cluster.brokers[0].on("txn_offset_commit", [Error(14), Error(14)])  # COORDINATOR_LOAD_IN_PROGRESS
@@ -364,19 +364,19 @@ def test_commit_waits_for_offsets_that_nobody_has_waited_for(protocol):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_offsets_wait_until_their_consumer_is_certain_of_its_partitions(protocol):
-    """As a member of a group in ZooKeeper isn't that hasn't heard of that for a while."""
+def test_offset_commit_waits_while_consumer_assignment_is_in_doubt(protocol):
+    """This happens to a GroupedConsumer that has had no response from ZooKeeper for some time."""
 
     def committer():
-        asked.append(1)
-        if len(asked) < 3:
+        attempts.append(1)
+        if len(attempts) < 3:
             raise exc.DeadlineError("it isn't certain")
         return GroupMetadata(-1, "", None)
 
     with scripted(protocol) as cluster:
         cluster.topics["in"] = {0: 1}
         producer = yield connected(cluster)
-        asked = []
+        attempts = []
         transaction = yield begun(producer)
         yield producer._transactor.commit_offsets("g", committer, {("in", 0): Committed(5, -1, "")}, lambda _: False)
         yield transaction.commit()
@@ -388,9 +388,9 @@ def test_offsets_wait_until_their_consumer_is_certain_of_its_partitions(protocol
 
 
 @on_loop(timeout=10)
-def test_before_kafka_2_5_each_partition_takes_a_producer_of_its_own():
+def test_before_kafka_2_5_send_offsets_rejects_second_input_partition():
     with scripted(1, KAFKA_2_4) as cluster:
-        consumer, producer = yield [with_input(cluster, b"a", b"b"), connected(cluster)]
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
         transaction = yield begun(producer)
         yield consumer.consume("in")
         yield transaction.send_offsets(consumer, {"in": {0: 1}})
@@ -404,8 +404,8 @@ def test_before_kafka_2_5_each_partition_takes_a_producer_of_its_own():
 
 
 @on_loop(timeout=10)
-def test_before_kafka_2_5_a_producer_is_over_when_it_is_not_known_what_has_become_of_records(logbook):
-    """Its epoch can't be renewed without fencing a producer that may have come after it."""
+def test_before_kafka_2_5_unknown_produce_outcome_fences_producer(logbook):
+    """A new epoch could fence a newer producer with the same transactional id."""
     with scripted(1, KAFKA_2_4) as cluster:
         producer = yield connected(cluster, delivery_timeout_ms=300)
         transaction = yield begun(producer)
@@ -424,7 +424,7 @@ def test_before_kafka_2_5_a_producer_is_over_when_it_is_not_known_what_has_becom
 
 @pytest.mark.parametrize("code", [10, 29, 87], ids=["too large", "AUTHORIZATION_FAILED", "invalid"])
 @on_loop(timeout=10)
-def test_before_kafka_2_5_a_record_that_was_refused_does_not_end_the_producer(code, logbook):
+def test_before_kafka_2_5_rejected_record_leaves_producer_usable(code, logbook):
     with scripted(1, KAFKA_2_4) as cluster:
         producer = yield connected(cluster)
         transaction = yield begun(producer)
@@ -440,8 +440,8 @@ def test_before_kafka_2_5_a_record_that_was_refused_does_not_end_the_producer(co
 
 @pytest.mark.parametrize("is_open", [False, True], ids=["between transactions", "in one"])
 @on_loop(timeout=10)
-def test_a_topic_that_was_not_used_for_long_costs_no_epoch(is_open):
-    """Before Kafka 2.5 no other follows."""
+def test_idle_topic_expiry_keeps_epoch_and_sequence_numbers(is_open):
+    """Before Kafka 2.5, the producer cannot bump its epoch."""
     with scripted(1, KAFKA_2_4) as cluster:
         producer = yield connected(cluster, metadata_max_idle_ms=500, delivery_timeout_ms=500)
         transaction = yield begun(producer)

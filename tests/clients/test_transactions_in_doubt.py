@@ -1,4 +1,4 @@
-"""What becomes of a transaction, and of its consumer's records, where nobody hears whether it is committed."""
+"""The outcome of a transaction, and of its consumer's records, when the commit receives no response."""
 
 import pytest
 from tornado import gen
@@ -6,7 +6,7 @@ from tornado.concurrent import Future
 
 from kiel import exc
 from tests.clients.test_transaction_ends import lost_after
-from tests.clients.test_transactions import with_input
+from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import Never
 from tests.support.transactional import PROTOCOLS, begun, connected, ended, scripted
@@ -14,21 +14,21 @@ from tests.support.waiting import failure, until
 
 
 @gen.coroutine
-def in_doubt(cluster, answer, consumer=None):
-    """(a producer, its transaction of the consumer's records): `answer` is all that the coordinator says of its end."""
+def commit_in_doubt(cluster, response, consumer=None):
+    """Return (producer, transaction) after a commit to which the coordinator only ever sends `response`."""
     producer = yield connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
     transaction = yield begun(producer, consumer)
     if consumer is not None:
         assert (yield consumer.consume("in")) == [b"a"]
     yield producer.produce("t", b"x")
-    cluster.brokers[0].on("end_txn", answer)
+    cluster.brokers[0].on("end_txn", response)
     assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
     raise gen.Return((producer, transaction))
 
 
 @gen.coroutine
-def consumed_by_another(cluster, consumer):
-    """What the consumer gives next, in a transaction of another producer."""
+def consume_with_new_producer(cluster, consumer):
+    """Return the consumer's next values, consumed in a transaction of a new producer."""
     other = yield connected(cluster)
     values = []
     transaction = yield begun(other, consumer)
@@ -43,58 +43,60 @@ def consumed_by_another(cluster, consumer):
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("is_done", [False, True], ids=["not done", "done"])
+@pytest.mark.parametrize("is_applied", [False, True], ids=["not applied", "applied"])
 @on_loop(timeout=10)
-def test_close_finds_out_what_has_become_of_it(is_done, protocol):
+def test_close_resolves_commit_in_doubt(is_applied, protocol):
     with scripted(protocol) as cluster:
-        consumer = yield with_input(cluster, b"a")
-        answer = lost_after(cluster.brokers[0]) if is_done else Never()
-        producer, _ = yield in_doubt(cluster, answer, consumer)
+        consumer = yield input_consumer(cluster, b"a")
+        response = lost_after(cluster.brokers[0]) if is_applied else Never()
+        producer, _ = yield commit_in_doubt(cluster, response, consumer)
         cluster.brokers[0].on("end_txn", None)
         yield producer.close()
         assert ended(cluster) == [("committed", [b"x"])]
-        assert (yield consumed_by_another(cluster, consumer)) == [b"b"]
+        assert (yield consume_with_new_producer(cluster, consumer)) == [b"b"]
         assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 2})]
         yield consumer.close()
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-@pytest.mark.parametrize("is_done, again", [(False, [b"a", b"b"]), (True, [b"b"])], ids=["not done", "done"])
+@pytest.mark.parametrize(
+    "is_applied, expected", [(False, [b"a", b"b"]), (True, [b"b"])], ids=["not applied", "applied"]
+)
 @on_loop(timeout=10)
-def test_records_come_again_if_it_turns_out_that_it_was_not_committed(is_done, again, protocol, logbook):
+def test_records_are_redelivered_only_if_commit_in_doubt_did_not_succeed(is_applied, expected, protocol, logbook):
     with scripted(protocol) as cluster:
-        consumer = yield with_input(cluster, b"a")
-        answer = lost_after(cluster.brokers[0]) if is_done else Never()
-        producer, transaction = yield in_doubt(cluster, answer, consumer)
+        consumer = yield input_consumer(cluster, b"a")
+        response = lost_after(cluster.brokers[0]) if is_applied else Never()
+        producer, transaction = yield commit_in_doubt(cluster, response, consumer)
         started = producer.loop.time()
-        yield producer.close(timeout_ms=100 if is_done else 1000)
+        yield producer.close(timeout_ms=100 if is_applied else 1000)
         assert producer.loop.time() - started < 2 and not producer._tasks._running
         logbook.expect("last commit is unknown")
         assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
         cluster.brokers[0].on("end_txn", None)
-        assert (yield consumed_by_another(cluster, consumer)) == again
-        assert ended(cluster)[0] == ("committed" if is_done else "aborted", [b"x"])
+        assert (yield consume_with_new_producer(cluster, consumer)) == expected
+        assert ended(cluster)[0] == ("committed" if is_applied else "aborted", [b"x"])
         assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 2})]
         yield consumer.close()
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_loop(timeout=10)
-def test_who_is_fenced_after_the_commit_was_made_does_not_have_its_records_again(protocol):
+def test_fencing_after_successful_commit_does_not_redeliver_records(protocol):
     with scripted(protocol) as cluster:
-        (consumer, producer) = yield [with_input(cluster, b"a"), connected(cluster)]
-        asked_again = Future()
+        (consumer, producer) = yield [input_consumer(cluster, b"a"), connected(cluster)]
+        retry_response = Future()
         transaction = yield begun(producer, consumer)
         assert (yield consumer.consume("in")) == [b"a"]
         yield producer.produce("t", b"x")
-        cluster.brokers[0].on("end_txn", [lost_after(cluster.brokers[0]), lambda call: asked_again])
+        cluster.brokers[0].on("end_txn", [lost_after(cluster.brokers[0]), lambda call: retry_response])
         committing = transaction.commit()
         yield until(lambda: ended(cluster))
         for _ in range(2):
-            # (One epoch later an answer that was lost is still given again.)
+            # Two bumps are needed: after only one, the coordinator still repeats the lost response.
             yield (yield connected(cluster)).close()
-        asked_again.set_result(None)
+        retry_response.set_result(None)
         assert isinstance((yield failure(committing)), exc.FencedError)
         yield producer.close()
-        assert (yield consumed_by_another(cluster, consumer)) == [b"b"]
+        assert (yield consume_with_new_producer(cluster, consumer)) == [b"b"]
         yield consumer.close()

@@ -1,11 +1,11 @@
-"""Transactions with async with, and calls of them that are cancelled."""
+"""Transactions with ``async with``, and cancellation of their calls."""
 
 import asyncio
 
 import pytest
 
 from kiel import exc
-from tests.clients.test_transaction_ends import Unserializable, closed
+from tests.clients.test_transaction_ends import Unserializable, close_and_check
 from tests.support.clients import member_of
 from tests.support.scripted import Error, Late, Never
 from tests.support.transactional import PROTOCOLS, connected, ended, producer_of, scripted, sent
@@ -13,12 +13,12 @@ from tests.support.waiting import until
 
 
 def on_asyncio(test):
-    """Run a native coroutine, and see that it leaves no task behind."""
+    """Run a native coroutine test, and check that it leaks no task."""
 
     async def run(*args, **kwargs):
         await asyncio.wait_for(test(*args, **kwargs), 10)
-        left = asyncio.all_tasks() - {asyncio.current_task()}
-        assert not left
+        leaked = asyncio.all_tasks() - {asyncio.current_task()}
+        assert not leaked
 
     def begin(*args, **kwargs):
         asyncio.run(run(*args, **kwargs))
@@ -29,7 +29,7 @@ def on_asyncio(test):
 
 
 async def with_cancelled_commit(producer, seconds):
-    """A transaction of the record b"x" whose commit is cancelled after that time."""
+    """Return a transaction with the record b"x" whose commit() was cancelled after `seconds`."""
     transaction = producer.transaction()
     await transaction.begin()
     await producer.produce("t", b"x")
@@ -40,7 +40,7 @@ async def with_cancelled_commit(producer, seconds):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_asyncio
-async def test_a_transaction_is_committed_at_its_end_or_aborted_where_something_is_raised(protocol):
+async def test_block_commits_on_exit_and_aborts_on_exception(protocol):
     with scripted(protocol) as cluster:
         async with producer_of(cluster) as producer:
             async with producer.transaction():
@@ -64,7 +64,7 @@ async def test_a_transaction_is_committed_at_its_end_or_aborted_where_something_
 
 
 @on_asyncio
-async def test_a_record_that_fails_is_told_at_the_end_of_the_block(logbook):
+async def test_failed_record_raises_at_end_of_block(logbook):
     with scripted() as cluster:
         async with producer_of(cluster) as producer:
             with pytest.raises(exc.TransactionAbortedError) as caught:
@@ -78,13 +78,13 @@ async def test_a_record_that_fails_is_told_at_the_end_of_the_block(logbook):
 
 
 @on_asyncio
-async def test_connect_that_is_refused_in_async_with_gives_back_its_sockets():
+async def test_rejected_connect_in_async_with_closes_sockets():
     with scripted() as cluster:
         cluster.brokers[0].on("init_producer_id", [Error(53)])
         producer = producer_of(cluster)
         with pytest.raises(exc.AuthorizationError):
             async with producer:
-                raise AssertionError("it isn't connected")
+                raise AssertionError("connect() must have failed")
         await until(lambda: not cluster.brokers[0].open_connections)
         async with producer:
             await sent(producer, b"x")
@@ -93,32 +93,32 @@ async def test_connect_that_is_refused_in_async_with_gives_back_its_sockets():
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @on_asyncio
-async def test_a_commit_that_is_cancelled_goes_on_and_the_next_begin_waits_for_it(protocol):
+async def test_cancelled_commit_continues_and_next_begin_waits_for_it(protocol):
     with scripted(protocol) as cluster:
         producer = await connected(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.2)])
         await with_cancelled_commit(producer, 0.05)
         await sent(producer, b"y")
         assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
-@pytest.mark.parametrize("pause", [0, 0.2], ids=["at once", "later"])
+@pytest.mark.parametrize("delay", [0, 0.2], ids=["at once", "later"])
 @on_asyncio
-async def test_abort_after_a_commit_that_was_cancelled_says_that_it_was_made_all_the_same(pause):
+async def test_abort_after_cancelled_commit_raises_already_committed(delay):
     with scripted() as cluster:
         producer = await connected(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.1)])
         transaction = await with_cancelled_commit(producer, 0.01)
-        await asyncio.sleep(pause)
+        await asyncio.sleep(delay)
         with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
         assert ended(cluster) == [("committed", [b"x"])]
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 @on_asyncio
-async def test_abort_says_so_after_a_block_whose_end_was_cancelled_too():
+async def test_abort_after_cancelled_block_exit_raises_already_committed():
     with scripted() as cluster:
         producer = await connected(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.2)])
@@ -128,29 +128,29 @@ async def test_abort_says_so_after_a_block_whose_end_was_cancelled_too():
             async with transaction:
                 await producer.produce("t", b"x")
 
-        working = asyncio.ensure_future(work())
+        task = asyncio.ensure_future(work())
         await until(lambda: cluster.seen("end_txn"))
-        working.cancel()
-        await asyncio.wait([working])
+        task.cancel()
+        await asyncio.wait([task])
         await asyncio.sleep(0.3)
         with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 @on_asyncio
-async def test_who_is_cancelled_just_as_it_has_begun_leaves_the_producer_to_the_next_one():
+async def test_cancellation_just_after_begin_leaves_producer_usable():
     with scripted() as cluster:
         producer = await connected(cluster)
-        for rounds in range(6):
+        for iterations in range(6):
             beginning = asyncio.ensure_future(_begin(producer))
-            for _ in range(rounds):
+            for _ in range(iterations):
                 await asyncio.sleep(0)
             beginning.cancel()
             await asyncio.wait([beginning])
             await sent(producer, b"x")
         assert ended(cluster) == [("committed", [b"x"])] * 6
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 async def _begin(producer):
@@ -158,10 +158,10 @@ async def _begin(producer):
         await asyncio.sleep(60)
 
 
-@pytest.mark.parametrize("gives_up", ["by cancelling", "by abort()", "since it isn't known"])
+@pytest.mark.parametrize("reason", ["by cancelling", "by abort()", "since it isn't known"])
 @on_asyncio
-async def test_records_for_a_transaction_that_never_began_come_again(gives_up, logbook):
-    """... where it waited for the one before, whose commit takes its time or has no answer."""
+async def test_batch_is_redelivered_when_its_transaction_never_begins(reason, logbook):
+    """The transaction waits for the previous one, whose commit is slow or receives no response."""
     with scripted() as cluster:
         cluster.topics["in"] = {0: 1}
         cluster.put_messages("in", 0, [b"%d" % number for number in range(4)])
@@ -170,30 +170,30 @@ async def test_records_for_a_transaction_that_never_began_come_again(gives_up, l
         assert await consumer.consume("in", max_records=2) == [0, 1]
         first = producer.transaction(consumer)
         await first.begin()
-        cluster.brokers[0].on("end_txn", Never() if gives_up == "since it isn't known" else [Late(0.2)])
+        cluster.brokers[0].on("end_txn", Never() if reason == "since it isn't known" else [Late(0.2)])
         committing = first.commit()
-        if gives_up == "since it isn't known":
+        if reason == "since it isn't known":
             with pytest.raises(exc.UncertainError):
                 await committing
         assert await consumer.consume("in", max_records=2) == [2, 3]
         second = producer.transaction(consumer)
         beginning = second.begin()
-        if gives_up == "by cancelling":
+        if reason == "by cancelling":
             beginning.cancel()
-        elif gives_up == "by abort()":
+        elif reason == "by abort()":
             await second.abort()
         else:
             with pytest.raises(exc.UncertainError):
                 await beginning
-        again = []
-        while not again:
-            again = await consumer.consume("in", max_records=2)
-        assert again == [2, 3]
+        redelivered = []
+        while not redelivered:
+            redelivered = await consumer.consume("in", max_records=2)
+        assert redelivered == [2, 3]
         cluster.brokers[0].on("end_txn", None)
         async with producer.transaction(consumer):
             pass
         assert await consumer.committed("in") == {0: 4}
-        if gives_up == "by abort()":
+        if reason == "by abort()":
             with pytest.raises(exc.TransactionAbortedError):
                 await beginning
         await consumer.close()
@@ -201,7 +201,7 @@ async def test_records_for_a_transaction_that_never_began_come_again(gives_up, l
 
 
 @on_asyncio
-async def test_a_block_that_is_cancelled_while_it_is_committed_ends_as_cancelled():
+async def test_block_cancelled_during_commit_raises_cancelled_error_and_still_commits():
     async def work():
         async with producer.transaction() as transaction:
             await producer.produce("t", b"x")
@@ -212,18 +212,18 @@ async def test_a_block_that_is_cancelled_while_it_is_committed_ends_as_cancelled
         producer = await connected(cluster)
         committing = []
         cluster.brokers[0].on("end_txn", [Late(0.1)])
-        working = asyncio.ensure_future(work())
+        task = asyncio.ensure_future(work())
         await until(lambda: committing)
-        working.cancel()
+        task.cancel()
         with pytest.raises(asyncio.CancelledError):
-            await working
+            await task
         await sent(producer, b"y")
         assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 @on_asyncio
-async def test_a_commit_that_is_cancelled_and_has_no_answer_is_found_out_by_the_next_begin(logbook):
+async def test_next_begin_resolves_cancelled_unanswered_commit(logbook):
     with scripted() as cluster:
         producer = await connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
         cluster.brokers[0].on("end_txn", Never())
@@ -235,11 +235,11 @@ async def test_a_commit_that_is_cancelled_and_has_no_answer_is_found_out_by_the_
         with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
         assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 @on_asyncio
-async def test_a_commit_that_is_cancelled_and_fails_is_logged(logbook):
+async def test_failure_of_cancelled_commit_is_logged(logbook):
     with scripted() as cluster:
         producer = await connected(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.1, Error(120))])
@@ -247,11 +247,11 @@ async def test_a_commit_that_is_cancelled_and_fails_is_logged(logbook):
         await sent(producer, b"y")
         assert ended(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
         logbook.expect("caller was cancelled")
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 @on_asyncio
-async def test_a_block_that_is_cancelled_is_aborted():
+async def test_cancelled_block_aborts_transaction():
     async def work():
         async with producer.transaction():
             await producer.produce("t", b"x")
@@ -263,11 +263,11 @@ async def test_a_block_that_is_cancelled_is_aborted():
             await asyncio.wait_for(work(), 0.1)
         await sent(producer, b"y")
         assert ended(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
 @on_asyncio
-async def test_requests_that_take_turns_go_on_after_some_that_have_timed_out(logbook):
+async def test_transactions_under_a_lock_succeed_after_earlier_ones_time_out(logbook):
     async def request(value):
         async with lock, producer.transaction():
             await producer.produce("t", value)
@@ -275,7 +275,7 @@ async def test_requests_that_take_turns_go_on_after_some_that_have_timed_out(log
     with scripted(1) as cluster:
         producer = await connected(cluster)
         lock = asyncio.Lock()
-        # (One record fails, and its transaction takes a while to end.)
+        # One record fails, and its transaction is slow to abort.
         cluster.brokers[0].on("produce", [Error(-1)])
         cluster.brokers[0].on("end_txn", [Late(0.3)])
         for value in (b"0", b"1"):
@@ -285,19 +285,19 @@ async def test_requests_that_take_turns_go_on_after_some_that_have_timed_out(log
         for value in (b"2", b"3"):
             await request(value)
         assert ended(cluster)[1:] == [("committed", [b"2"]), ("committed", [b"3"])]
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
 
 
-@pytest.mark.parametrize("pause", [0, 0.3], ids=["at once", "later"])
+@pytest.mark.parametrize("delay", [0, 0.3], ids=["at once", "later"])
 @on_asyncio
-async def test_a_begin_that_is_cancelled_leaves_the_producer_to_the_next_one(pause, logbook):
+async def test_cancelled_begin_leaves_producer_usable(delay, logbook):
     async def work():
         async with producer.transaction():
-            raise AssertionError("it hasn't begun yet")
+            raise AssertionError("the transaction must not have begun")
 
     with scripted(1) as cluster:
         producer = await connected(cluster)
-        # (After an error that doesn't say what has become of a record the next transaction takes another epoch.)
+        # After an error that leaves a record's outcome unknown, the next transaction bumps the epoch.
         cluster.brokers[0].on("produce", [Error(-1)])
         with pytest.raises(exc.TransactionAbortedError):
             async with producer.transaction():
@@ -306,7 +306,7 @@ async def test_a_begin_that_is_cancelled_leaves_the_producer_to_the_next_one(pau
         cluster.brokers[0].on("init_producer_id", [Late(0.2)])
         with pytest.raises(asyncio.TimeoutError):
             await asyncio.wait_for(work(), 0.05)
-        await asyncio.sleep(pause)
+        await asyncio.sleep(delay)
         await sent(producer, b"y")
         assert ended(cluster)[-1] == ("committed", [b"y"])
-        await closed(producer, cluster)
+        await close_and_check(producer, cluster)
