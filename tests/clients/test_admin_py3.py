@@ -1,4 +1,4 @@
-"""Whom an Admin asks, what it tries again, and what it says of things that may have been done."""
+"""Admin's request routing and retries, and the errors that it raises when an outcome is unknown."""
 
 import asyncio
 import copy
@@ -31,7 +31,7 @@ def admin_of(cluster, **options):
 
 
 @on_loop()
-def test_topics_are_made_by_the_controller_and_shown():
+def test_create_topics_goes_to_controller_and_topics_can_be_listed_and_deleted():
     with ScriptedCluster(brokers=2) as cluster:
         admin = yield admin_of(cluster)
         yield admin.create_topics(
@@ -53,7 +53,7 @@ def test_topics_are_made_by_the_controller_and_shown():
 
 
 @on_loop()
-def test_the_controller_is_followed_when_it_moves():
+def test_create_topics_retries_after_not_controller():
     with ScriptedCluster(brokers=2) as cluster:
         admin = yield admin_of(cluster)
         cluster.brokers[0].on("create_topics", [Error(code("NOT_CONTROLLER"))] * 2)
@@ -62,12 +62,12 @@ def test_the_controller_is_followed_when_it_moves():
         yield admin.close()
 
 
-@pytest.mark.parametrize("trouble", [HangUp(), Never()], ids=["hangs up", "is silent"])
+@pytest.mark.parametrize("fault", [HangUp(), Never()], ids=["disconnects", "no response"])
 @on_loop()
-def test_what_may_have_been_done_is_not_done_again(trouble):
+def test_unanswered_create_topics_raises_uncertain_error_without_retry(fault):
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster, request_timeout_ms=200)
-        cluster.brokers[0].on("create_topics", [trouble])
+        cluster.brokers[0].on("create_topics", [fault])
         error = yield failure(admin.create_topics("a", partitions=1, replication=1))
         assert isinstance(error, kiel.UncertainError) and isinstance(error.cause, kiel.BrokerConnectionError)
         assert "outcome is unknown" in str(error)
@@ -76,7 +76,7 @@ def test_what_may_have_been_done_is_not_done_again(trouble):
 
 
 @on_loop()
-def test_a_broker_that_ran_out_of_time_may_have_done_it():
+def test_request_timed_out_raises_uncertain_error_without_retry():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
         cluster.brokers[0].on("create_topics", Error(code("REQUEST_TIMED_OUT")))
@@ -87,7 +87,7 @@ def test_a_broker_that_ran_out_of_time_may_have_done_it():
 
 
 @on_loop()
-def test_what_was_only_looked_up_is_asked_again():
+def test_list_topics_retries_after_disconnect():
     with ScriptedCluster() as cluster:
         cluster.topics = {"a": {0: 1}}
         admin = yield admin_of(cluster)
@@ -97,7 +97,7 @@ def test_what_was_only_looked_up_is_asked_again():
 
 
 @on_loop()
-def test_each_of_several_things_has_a_result():
+def test_partial_failure_raises_admin_error_with_result_per_topic():
     with ScriptedCluster() as cluster:
         cluster.topics = {"there": {0: 1}}
         admin = yield admin_of(cluster)
@@ -115,7 +115,7 @@ def test_each_of_several_things_has_a_result():
 
 
 @on_loop()
-def test_empty_list_selects_nothing():
+def test_empty_list_argument_selects_no_resources():
     with ScriptedCluster() as cluster:
         cluster.topics = {"a": {0: 1}}
         admin = yield admin_of(cluster)
@@ -140,7 +140,7 @@ def test_empty_list_selects_nothing():
     ],
 )
 @on_loop()
-def test_api_timeout_ends_call_to_silent_broker(api, call, kind):
+def test_api_timeout_fails_call_to_unresponsive_broker(api, call, kind):
     with ScriptedCluster() as cluster:
         cluster.topics = {"a": {0: 1, 1: 1}}
         admin = yield admin_of(cluster, api_timeout_ms=300, request_timeout_ms=3600000)
@@ -162,7 +162,7 @@ def test_api_timeout_ends_call_to_silent_broker(api, call, kind):
     ],
 )
 @on_loop()
-def test_close_ends_pending_call(api, call, kind):
+def test_close_fails_pending_call(api, call, kind):
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster, api_timeout_ms=3600000, request_timeout_ms=3600000)
         cluster.brokers[0].on(api, Never())
@@ -174,7 +174,7 @@ def test_close_ends_pending_call(api, call, kind):
 
 
 @on_loop()
-def test_offline_partition_leaves_results_for_the_others():
+def test_offline_partition_does_not_hide_results_of_other_partitions():
     with ScriptedCluster() as cluster:
         cluster.topics = {"a": {0: 1, 1: None}, "b": {0: 1}}
         admin = yield admin_of(cluster, api_timeout_ms=5000)
@@ -187,7 +187,7 @@ def test_offline_partition_leaves_results_for_the_others():
 
 
 @on_loop()
-def test_another_broker_may_know_a_topic():
+def test_describe_topics_retries_unknown_topic_before_raising():
     with ScriptedCluster(brokers=2) as cluster:
         cluster.topics = {"a": {0: 1}}
         admin = yield admin_of(cluster)
@@ -200,7 +200,7 @@ def test_another_broker_may_know_a_topic():
 
 
 @on_loop()
-def test_an_older_kafka_is_told_of():
+def test_unsupported_operation_error_names_required_kafka_version():
     with ScriptedCluster(versions=KAFKA_0_11) as cluster:
         admin = yield admin_of(cluster)
         error = yield failure(admin.create_topics("a"))
@@ -213,7 +213,7 @@ def test_an_older_kafka_is_told_of():
 
 
 @on_loop()
-def test_a_cluster_that_cannot_be_reached_any_more(logbook):
+def test_unreachable_cluster_raises_deadline_or_no_brokers_error(logbook):
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster, api_timeout_ms=1000)
         cluster.brokers[0].down()
@@ -226,11 +226,11 @@ def test_a_cluster_that_cannot_be_reached_any_more(logbook):
 
 
 @on_loop()
-def test_a_change_that_timed_out_as_a_whole_is_not_asked_for_again():
+def test_timed_out_leader_election_raises_uncertain_error_without_retry():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
-        late = ElectLeadersResponse(error_code=code("REQUEST_TIMED_OUT"))
-        cluster.brokers[0].on("elect_leaders", late)
+        timed_out = ElectLeadersResponse(error_code=code("REQUEST_TIMED_OUT"))
+        cluster.brokers[0].on("elect_leaders", timed_out)
         error = yield failure(admin.elect_leaders({"a": [0]}))
         assert isinstance(error, kiel.UncertainError)
         assert len(cluster.seen("elect_leaders")) == 1
@@ -238,31 +238,31 @@ def test_a_change_that_timed_out_as_a_whole_is_not_asked_for_again():
 
 
 @on_loop()
-def test_partitions_whose_brokers_are_down_have_no_other_leader():
+def test_elect_leaders_does_not_retry_preferred_leader_not_available():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
         part = PartitionResult(partition_id=0, error_code=code("PREFERRED_LEADER_NOT_AVAILABLE"))
-        told = [ReplicaElectionResult(topic="a", partition_result=[part])]
-        cluster.brokers[0].on("elect_leaders", ElectLeadersResponse(replica_election_results=told))
+        election_results = [ReplicaElectionResult(topic="a", partition_result=[part])]
+        cluster.brokers[0].on("elect_leaders", ElectLeadersResponse(replica_election_results=election_results))
         error = yield failure(admin.elect_leaders({"a": [0]}))
         assert error.name == "PREFERRED_LEADER_NOT_AVAILABLE" and len(cluster.seen("elect_leaders")) == 1
         yield admin.close()
 
 
 @on_loop()
-def test_a_silent_broker_is_not_the_only_one():
+def test_list_topics_succeeds_when_one_broker_does_not_respond():
     with ScriptedCluster(brokers=2) as cluster:
         cluster.topics = {"a": {0: 1}}
         admin = yield admin_of(cluster, request_timeout_ms=200, api_timeout_ms=5000)
         for _ in range(2):
-            # (Whichever is asked first.)
+            # Two calls cover either broker receiving the first request.
             cluster.brokers[0].on("metadata", [Never()])
             assert (yield admin.list_topics()) == ["a"]
         yield admin.close()
 
 
 @on_loop()
-def test_topics_with_errors_are_there_all_the_same():
+def test_topics_with_metadata_errors_are_still_listed_and_described():
     with ScriptedCluster() as cluster:
         cluster.topics = {"a": {0: None}, "b": {0: 1}}
         cluster.topic_errors = {"a": code("LEADER_NOT_AVAILABLE")}
@@ -273,7 +273,7 @@ def test_topics_with_errors_are_there_all_the_same():
 
 
 @on_loop()
-def test_offsets_of_many_topics_take_one_look_at_the_metadata():
+def test_offsets_for_times_sends_one_metadata_request_for_many_topics():
     with ScriptedCluster() as cluster:
         cluster.topics = {"t%d" % number: {0: 1} for number in range(50)}
         admin = yield admin_of(cluster)
@@ -284,7 +284,7 @@ def test_offsets_of_many_topics_take_one_look_at_the_metadata():
 
 
 @on_loop()
-def test_a_broker_that_there_is_not():
+def test_describe_configs_rejects_unknown_or_non_numeric_broker_id():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
         error = yield failure(admin.describe_configs("broker", 99))
@@ -329,7 +329,7 @@ def test_a_broker_that_there_is_not():
     ],
 )
 @on_loop()
-def test_arguments_that_cannot_be_right(call, text):
+def test_invalid_arguments_raise_configuration_error(call, text):
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
         error = yield failure(call(admin))
@@ -337,19 +337,19 @@ def test_arguments_that_cannot_be_right(call, text):
         yield admin.close()
 
 
-def test_the_command_line_needs_no_admin_that_is_connected():
+def test_unconnected_admin_raises_usage_error():
     admin = kiel.Admin("localhost")
     with pytest.raises(kiel.UsageError):
         admin.check_usable()
 
 
-@pytest.mark.parametrize("answer", [Never(), Error(code("TOPIC_AUTHORIZATION_FAILED"))])
+@pytest.mark.parametrize("response", [Never(), Error(code("TOPIC_AUTHORIZATION_FAILED"))])
 @on_loop()
-def test_undescribable_share_group_is_not_reported_as_empty(answer):
+def test_undescribable_share_group_is_not_reported_as_empty(response):
     with ScriptedCluster() as cluster:
         (broker,) = cluster.brokers
         broker.versions = dict(broker.versions, share_group_describe=(1, 1), describe_share_group_offsets=(0, 0))
-        broker.on("share_group_describe", answer)
+        broker.on("share_group_describe", response)
         broker.on("describe_share_group_offsets", Never())
         admin = yield admin_of(cluster, api_timeout_ms=500)
         assert isinstance((yield failure(admin.committed("workers"))), kiel.DeadlineError)

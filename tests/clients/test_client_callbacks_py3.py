@@ -1,4 +1,4 @@
-"""Awaitable results of response handlers, rebalance callbacks, assignors and allocators are awaited or refused."""
+"""Awaitable results of response handlers, rebalance callbacks, assignors and allocators are awaited or rejected."""
 
 import asyncio
 import concurrent.futures
@@ -118,7 +118,7 @@ def test_pre_rebalance_callback_finishes_before_revocation(wrap):
 
 @pytest.mark.parametrize("name", ["pre_rebalance_callback", "post_rebalance_callback"])
 @on_loop()
-def test_generator_rebalance_callback_is_refused(name, logbook):
+def test_generator_rebalance_callback_is_rejected(name, logbook):
     with scripted_group(brokers=1) as cluster:
         consumer = yield member_of(cluster, **{name: undecorated(lambda *arguments: None)})
         yield until(lambda: consumer.allocation)
@@ -131,7 +131,7 @@ def test_generator_rebalance_callback_is_refused(name, logbook):
 
 @pytest.mark.parametrize("method", ["metadata", "read_metadata", "assign", "write_assignment", "read_assignment"])
 @on_loop()
-def test_asynchronous_assignor_is_refused(method, logbook):
+def test_asynchronous_assignor_is_rejected(method, logbook):
     assignor = kiel.RangeProtocol()
     setattr(assignor, method, native(getattr(assignor, method)))
     with scripted_group(brokers=1) as cluster:
@@ -144,7 +144,7 @@ def test_asynchronous_assignor_is_refused(method, logbook):
 
 @each_awaitable
 @on_loop()
-def test_asynchronous_allocator_is_refused(wrap):
+def test_asynchronous_allocator_is_rejected(wrap):
     with pytest.raises(kiel.AllocationError, match="allocator_fn returned an awaitable"):
         finish(shares.share_out(wrap(kiel.naive_allocator), {"a": None}, {"t:0": ("t", 0)}))
 

@@ -1,4 +1,4 @@
-"""Members that start from what a group has committed, after a leader was elected that lacks records (KIP-320)."""
+"""Members that resume from committed offsets after an unclean leader election has truncated the log (KIP-320)."""
 
 import pytest
 from tornado import gen
@@ -17,8 +17,8 @@ T1 = ("t", 1)
 
 
 @gen.coroutine
-def taken(consumer, count, topic="t"):
-    """The next `count` records."""
+def consume_records(consumer, count, topic="t"):
+    """Return the next `count` records."""
     found = []
     while len(found) < count:
         found += yield consumer.consume_records(topic)
@@ -26,73 +26,73 @@ def taken(consumer, count, topic="t"):
 
 
 @gen.coroutine
-def left_off(cluster, **options):
-    """The group has handled all, and has no members."""
+def consume_and_commit_all(cluster, **options):
+    """Commit all records for the consumer group, and leave it without members."""
     consumer = yield member_of(cluster, **options)
-    yield taken(consumer, 5)
+    yield consume_records(consumer, 5)
     yield consumer.close(acknowledge=True)
 
 
-def lose(cluster, end, *others):
-    """Broker 2 leads t[0] from now on, and has `others` from offset `end` on."""
+def elect_truncated_leader(cluster, end, *values):
+    """Make broker 2 the leader of t[0], with a log that is truncated at offset `end` and continues with `values`."""
     cluster.log("t", 0).cut(end)
     cluster.move("t", 0, 2)
-    append(cluster, 0, *others)
+    append(cluster, 0, *values)
 
 
 @on_loop()
-def test_a_group_that_was_down_misses_nothing(logbook):
+def test_new_member_detects_truncation_and_resumes_at_divergent_offset(logbook):
     with scripted_group() as cluster:
-        yield left_off(cluster)
+        yield consume_and_commit_all(cluster)
         assert committed(cluster) == {0: 3, 1: 2} and cluster.group("g").epochs == {T0: 0, T1: 0}
-        lose(cluster, 1, 12, 13, 14, 15)
+        elect_truncated_leader(cluster, 1, 12, 13, 14, 15)
         consumer = yield member_of(cluster)
-        assert [record.value for record in (yield taken(consumer, 4))] == [12, 13, 14, 15]
+        assert [record.value for record in (yield consume_records(consumer, 4))] == [12, 13, 14, 15]
         logbook.expect("t[0]: the new leader lacks records that were read, from offset 1 to offset 2")
         (call,) = cluster.seen("offset_for_leader_epoch")
-        (asked,) = call.body.topics[0].partitions
-        assert (asked.partition, asked.current_leader_epoch, asked.leader_epoch) == (0, 1, 0)
+        (requested,) = call.body.topics[0].partitions
+        assert (requested.partition, requested.current_leader_epoch, requested.leader_epoch) == (0, 1, 0)
         yield consumer.close(acknowledge=True)
         assert committed(cluster) == {0: 5, 1: 2} and cluster.group("g").epochs == {T0: 1, T1: 0}
 
 
 @on_loop()
-def test_without_a_reset_it_is_an_error_until_a_seek():
+def test_truncation_with_reset_none_raises_until_seek():
     with scripted_group() as cluster:
-        yield left_off(cluster)
-        lose(cluster, 1, 12, 13, 14, 15)
+        yield consume_and_commit_all(cluster)
+        elect_truncated_leader(cluster, 1, 12, 13, 14, 15)
         consumer = yield member_of(cluster, auto_offset_reset="none")
-        error = yield failure(taken(consumer, 1))
+        error = yield failure(consume_records(consumer, 1))
         assert isinstance(error, NoOffsetsError) and "t[0]" in str(error) and "from offset 1" in str(error)
-        # Whoever seeks beyond what is lost means it.
+        # An explicit seek past the truncation point is respected.
         consumer.seek("t", 0, 3)
-        assert [record.value for record in (yield taken(consumer, 2))] == [14, 15]
+        assert [record.value for record in (yield consume_records(consumer, 2))] == [14, 15]
         yield consumer.close()
 
 
 @on_loop()
-def test_a_leader_that_took_the_last_record_itself_is_not_asked():
+def test_committed_offset_is_not_validated_when_leader_epoch_is_unchanged():
     with scripted_group() as cluster:
-        yield left_off(cluster)
+        yield consume_and_commit_all(cluster)
         append(cluster, 0, 6)
         consumer = yield member_of(cluster)
-        assert [record.value for record in (yield taken(consumer, 1))] == [6]
+        assert [record.value for record in (yield consume_records(consumer, 1))] == [6]
         assert cluster.seen("offset_for_leader_epoch") == []
         yield consumer.close()
 
 
 @on_loop()
-def test_commits_by_hand_have_the_epoch_of_what_was_handed_out():
+def test_manual_commit_carries_leader_epoch_of_delivered_record():
     with scripted_group() as cluster:
         cluster.move("t", 0, 2)
         append(cluster, 0, 6)
         consumer = yield member_of(cluster, autocommit=False)
-        yield taken(consumer, 6)
+        yield consume_records(consumer, 6)
         epochs = cluster.group("g").epochs
         for offset, epoch in [(1, 0), (3, 0), (4, 1), (99, -1), (0, 0)]:
             yield consumer.commit_offsets({"t": {0: offset}})
             assert (committed(cluster)[0], epochs[T0]) == (offset, epoch)
-        # As with a seek
+        # The same applies to a position that seek() has set.
         for offset, epoch in [(2, 0), (99, -1), (4, 1)]:
             consumer.seek("t", 0, offset)
             yield consumer.commit_offsets()
@@ -101,18 +101,18 @@ def test_commits_by_hand_have_the_epoch_of_what_was_handed_out():
 
 
 @on_loop()
-def test_an_offset_of_the_callbacks_is_taken_as_it_is():
+def test_offset_from_rebalance_callback_skips_epoch_validation():
     with scripted_group() as cluster:
-        yield left_off(cluster)
-        lose(cluster, 1, 12, 13, 14, 15)
+        yield consume_and_commit_all(cluster)
+        elect_truncated_leader(cluster, 1, 12, 13, 14, 15)
         consumer = yield member_of(cluster, post_rebalance_callback=lambda consumer, old, new: {T0: 3, T1: 2})
-        assert [record.value for record in (yield taken(consumer, 2))] == [14, 15]
+        assert [record.value for record in (yield consume_records(consumer, 2))] == [14, 15]
         assert cluster.seen("offset_for_leader_epoch") == []
         yield consumer.close()
 
 
 @on_loop()
-def test_the_end_at_which_a_group_began_has_an_epoch_too():
+def test_reset_to_latest_commits_current_leader_epoch():
     with scripted_group() as cluster:
         cluster.move("t", 0, 2)
         consumer = yield member_of(cluster, auto_offset_reset="latest")
@@ -124,72 +124,74 @@ def test_the_end_at_which_a_group_began_has_an_epoch_too():
 
 @pytest.mark.parametrize("versions", [scripted.KAFKA_2_0, scripted.KAFKA_0_10])
 @on_loop()
-def test_brokers_without_epochs_get_none(versions):
+def test_commit_has_no_leader_epoch_on_old_brokers(versions):
     with scripted_group(versions=versions) as cluster:
         cluster.topics["u"] = {0: 1}
         cluster.put_messages("u", 0, [b"1", b"2"])
         consumer = yield member_of(cluster, topics=["u"])
-        yield taken(consumer, 2, "u")
+        yield consume_records(consumer, 2, "u")
         yield consumer.close(acknowledge=True)
         assert cluster.group("g").epochs == {("u", 0): -1}
         cluster.move("u", 0, 2)
         cluster.put_messages("u", 0, [b"3"])
         consumer = yield member_of(cluster, topics=["u"])
-        assert [record.value for record in (yield taken(consumer, 1, "u"))] == [3]
+        assert [record.value for record in (yield consume_records(consumer, 1, "u"))] == [3]
         assert cluster.seen("offset_for_leader_epoch") == []
         yield consumer.close()
 
 
 @on_loop()
-def test_old_messages_have_none_on_new_brokers():
+def test_commit_has_no_leader_epoch_for_legacy_message_format():
     with scripted_group() as cluster:
         cluster.topics["u"] = {0: 1}
         cluster.put_messages("u", 0, [b"1"])
         consumer = yield member_of(cluster, topics=["u"])
-        yield taken(consumer, 1, "u")
+        yield consume_records(consumer, 1, "u")
         yield consumer.close(acknowledge=True)
         assert cluster.group("g").epochs == {("u", 0): -1}
 
 
 @on_loop()
-def test_metadata_of_a_leader_before_the_committed_offset_is_not_believed():
-    """It was cut off, say, and would answer that the offset is out of range."""
+def test_metadata_older_than_committed_leader_epoch_is_ignored():
+    """The former leader may be isolated from the cluster, and would report the offset as out of range."""
     with scripted_group() as cluster:
         cluster.move("t", 0, 2)
         append(cluster, 0, 6)
-        yield left_off_at(cluster, {T0: (4, 1)})
-        now = cluster.topics["t"]
-        before = {0: 1, 1: 2}
-        late = clock.now() + 1
+        yield set_committed(cluster, {T0: (4, 1)})
+        current_leaders = cluster.topics["t"]
+        stale_leaders = {0: 1, 1: 2}
+        stale_until = clock.now() + 1
 
-        def old_view(call):
-            cluster.topics["t"], cluster.epochs[T0] = (before, 0) if clock.now() < late else (now, 1)
+        def stale_metadata(call):
+            cluster.topics["t"], cluster.epochs[T0] = (
+                (stale_leaders, 0) if clock.now() < stale_until else (current_leaders, 1)
+            )
 
         for broker in cluster.brokers:
-            broker.on("metadata", old_view)
+            broker.on("metadata", stale_metadata)
         consumer = yield member_of(cluster)
         append(cluster, 0, 7)
-        values = yield taken(consumer, 3)
+        values = yield consume_records(consumer, 3)
         assert sorted(record.value for record in values) == [4, 5, 7]
-        assert clock.now() >= late
+        assert clock.now() >= stale_until
         yield consumer.close()
 
 
 @gen.coroutine
-def left_off_at(cluster, offsets):
-    """As if another member had committed {place: (offset, epoch)}."""
-    for place, (offset, epoch) in offsets.items():
-        cluster.group("g").offsets[place] = (offset, "other")
-        cluster.group("g").epochs[place] = epoch
+def set_committed(cluster, offsets):
+    """Store {(topic, partition): (offset, epoch)} as if another member had committed it."""
+    for topic_partition, (offset, epoch) in offsets.items():
+        cluster.group("g").offsets[topic_partition] = (offset, "other")
+        cluster.group("g").epochs[topic_partition] = epoch
 
 
 @on_loop()
-def test_who_may_not_ask_goes_on_where_the_group_was():
+def test_unauthorized_epoch_validation_resumes_from_committed_offset():
     with scripted_group() as cluster:
-        yield left_off(cluster)
+        yield consume_and_commit_all(cluster)
         cluster.move("t", 0, 2)
         append(cluster, 0, 6)
         cluster.brokers[1].on("offset_for_leader_epoch", Error(code("TOPIC_AUTHORIZATION_FAILED")))
         consumer = yield member_of(cluster)
-        assert [record.value for record in (yield taken(consumer, 1))] == [6]
+        assert [record.value for record in (yield consume_records(consumer, 1))] == [6]
         yield consumer.close()

@@ -45,7 +45,7 @@ def test_cancelled_gather_neither_loses_nor_repeats_records(call, return_excepti
                     await asyncio.sleep(0)
                 task.cancel()
                 await asyncio.wait([task])
-            assert not task.cancelled(), "the last round must come after the result"
+            assert not task.cancelled(), "the last cancellation must come after the result"
             assert seen == list(range(len(seen)))
             await consumer.close()
 
@@ -114,7 +114,7 @@ def test_iterator_awaits_each_record_once_and_in_order():
 
 @pytest.mark.parametrize("action", ["cancel", "close"])
 @pytest.mark.parametrize("callback", ["deserializer", "on_error"])
-def test_interrupting_a_callback_leaves_the_record_and_no_task(callback, action):
+def test_interrupted_callback_keeps_record_undelivered_and_leaks_no_task(callback, action):
     async def main():
         started = asyncio.Event()
         release = asyncio.Event()
@@ -151,7 +151,7 @@ def test_cancelled_determine_offsets_does_not_seek():
         with scripted_group(1) as cluster:
             consumer = await single(cluster)
             assert consumer.determine_offsets("t", consumer.END).cancel()
-            # Responses arrive in order, so the cancelled lookup is over after these.
+            # Responses arrive in order, so the cancelled lookup has finished once these have.
             for _ in range(2):
                 await consumer.offsets_for_times({"t": {0: 0}})
             assert consumer.offsets == {"t": {0: 0, 1: 0}}

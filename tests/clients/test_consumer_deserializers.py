@@ -55,7 +55,7 @@ def consume_until(consumer, condition):
 
 
 def reach_hold(consumer):
-    """Consume all of the scripted topic but the values 2 and 3."""
+    """Consume every value of the scripted topic except 2 and 3."""
     return consume_until(consumer, lambda values: sorted(values) == [1, 4, 5] and held(consumer))
 
 
@@ -81,7 +81,7 @@ class Registry(object):
 
 @pytest.mark.parametrize("style", ["plain", "coroutine"])
 @on_loop()
-def test_outage_holds_only_its_partition(connect, style, logbook):
+def test_deserializer_outage_holds_only_affected_partition(connect, style, logbook):
     with scripted_group(1) as cluster:
         registry = Registry()
         consumer = yield connect(cluster, deserializer=getattr(registry, style))
@@ -101,7 +101,7 @@ def test_outage_holds_only_its_partition(connect, style, logbook):
 
 
 @on_loop()
-def test_pending_result_holds_only_its_partition(connect):
+def test_pending_deserializer_future_holds_only_its_partition(connect):
     with scripted_group(1) as cluster:
         schema = Future()
         seen = []
@@ -118,7 +118,7 @@ def test_pending_result_holds_only_its_partition(connect):
 
 
 @on_loop()
-def test_executor_results_tombstones_and_invalid_values(logbook):
+def test_executor_deserializer_passes_tombstones_and_skips_invalid_values(logbook):
     with scripted_group(1) as cluster, concurrent.futures.ThreadPoolExecutor(2) as pool:
         cluster.append("t", 0, batch([None, b"invalid", b"6"]))
         consumer = yield single(cluster, partitions={"t": [0]}, deserializer=lambda data: pool.submit(int, data))
@@ -130,7 +130,7 @@ def test_executor_results_tombstones_and_invalid_values(logbook):
 
 @pytest.mark.parametrize("error", [REFUSED, socket.timeout(), gen.TimeoutError(), Retry(after_ms=150)])
 @on_loop()
-def test_raise_keeps_the_record_and_backs_off(error, logbook):
+def test_transient_error_with_on_error_raise_retries_record_after_backoff(error, logbook):
     with scripted_group(1) as cluster:
         registry = Registry(error)
         consumer = yield single(cluster, partitions={"t": [0]}, deserializer=registry.plain, on_error="raise")
@@ -145,7 +145,7 @@ def test_raise_keeps_the_record_and_backs_off(error, logbook):
 
 
 @on_loop()
-def test_on_error_callback_decides_about_transient_errors():
+def test_on_error_callback_receives_transient_error_and_record_is_skipped():
     with scripted_group(1) as cluster:
         causes = []
         consumer = yield single(
@@ -157,7 +157,7 @@ def test_on_error_callback_decides_about_transient_errors():
 
 
 @on_loop()
-def test_generator_as_on_error_keeps_the_record(logbook):
+def test_generator_as_on_error_is_rejected_without_skipping_record(logbook):
     def undecorated(record, error):
         yield gen.moment
 
@@ -170,7 +170,7 @@ def test_generator_as_on_error_keeps_the_record(logbook):
 
 
 @on_loop()
-def test_seek_ends_a_hold_but_resume_does_not(logbook):
+def test_seek_releases_held_partition_but_resume_does_not(logbook):
     with scripted_group(1) as cluster:
         registry = Registry(Retry(after_ms=3600000))
         consumer = yield single(cluster, deserializer=registry.plain)
@@ -185,7 +185,7 @@ def test_seek_ends_a_hold_but_resume_does_not(logbook):
 
 
 @on_loop()
-def test_revocation_ends_a_hold():
+def test_revocation_releases_held_partition_to_other_member():
     with scripted_group(1) as cluster:
         stalled = Bearing((yield member_of(cluster, deserializer=lambda data: Future())))
         yield until(lambda: len(held(stalled.consumer)) == 2)
@@ -197,7 +197,7 @@ def test_revocation_ends_a_hold():
 
 
 @on_loop()
-def test_call_for_any_topic_does_not_wait_for_a_held_one(logbook):
+def test_consume_without_topic_is_not_blocked_by_held_partition(logbook):
     with scripted_group(2) as cluster:
         cluster.topics = {"t": {0: 1}, "u": {0: 2}}
         deserializer = Registry().plain

@@ -22,7 +22,7 @@ def consumer_with_records(broker, count, **options):
 
 
 @on_loop()
-def test_empty_call_takes_max_wait_time():
+def test_consume_without_records_returns_after_max_wait_time():
     with ScriptedBroker() as broker:
         consumer = yield consumer_with_records(broker, 0, max_wait_time=300)
         yield consumer.consume("t")
@@ -38,7 +38,7 @@ def test_empty_call_takes_max_wait_time():
 
 
 @on_loop()
-def test_resume_and_close_wake_a_waiting_call():
+def test_resume_and_close_wake_waiting_consume():
     with ScriptedBroker() as broker:
         consumer = yield consumer_with_records(broker, 2, max_wait_time=5000)
         yield consumer.consume("t", start=SingleConsumer.BEGINNING, max_records=1)

@@ -25,10 +25,10 @@ async def ignore(record):
     ],
 )
 @pytest.mark.parametrize("leads", [True, False])
-def test_default_member_shares_a_group(kiel_cluster, options, chosen, leads):
+def test_default_assignors_are_compatible_with_range_and_roundrobin_members(kiel_cluster, options, chosen, leads):
     kiel_cluster.create_topic("orders", 2)
 
-    async def scene():
+    async def main():
         first, second = [member(kiel_cluster), member(kiel_cluster, **options)][:: 1 if leads else -1]
         async with first, kiel.Admin(kiel_cluster.brokers) as admin:
             first.process(ignore, on_failure="raise")
@@ -38,13 +38,13 @@ def test_default_member_shares_a_group(kiel_cluster, options, chosen, leads):
                 await until(lambda: [len(each.allocation.get("orders", ())) for each in (first, second)] == [1, 1])
                 assert (await admin.describe_groups("billing"))["billing"].protocol == chosen
 
-    asyncio.run(scene())
+    asyncio.run(main())
 
 
-def test_assignor_conflict_names_the_remedy(kiel_cluster):
+def test_assignor_conflict_error_suggests_membership_protocol(kiel_cluster):
     kiel_cluster.create_topic("orders", 2)
 
-    async def scene():
+    async def main():
         async with member(kiel_cluster, membership_protocol=kiel.CooperativeStickyProtocol) as first:
             first.process(ignore, on_failure="raise")
             await until(lambda: first.allocation.get("orders"))
@@ -53,4 +53,4 @@ def test_assignor_conflict_names_the_remedy(kiel_cluster):
                     async for _ in second.records("orders"):
                         pass
 
-    asyncio.run(scene())
+    asyncio.run(main())

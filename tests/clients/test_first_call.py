@@ -1,4 +1,4 @@
-"""The first call for a topic gives its records, however long it takes to find where they are; and ends all the same."""
+"""A topic's first consume() waits beyond max_wait_time for its start offsets and first fetch, but not forever."""
 
 import pytest
 from tornado import gen
@@ -14,7 +14,7 @@ BEGINNING = SingleConsumer.BEGINNING
 
 @gen.coroutine
 def timed(consumer, topic):
-    """(what a call gives, after how many seconds)"""
+    """Return the result of consume() and its duration in seconds."""
     began = clock.now()
     values = yield consumer.consume(topic)
     raise gen.Return((values, clock.now() - began))
@@ -22,7 +22,7 @@ def timed(consumer, topic):
 
 @pytest.mark.parametrize("api", ["metadata", "offset", "fetch"])
 @on_loop()
-def test_a_single_consumer_that_waits_long_for_an_answer(api):
+def test_first_consume_of_single_consumer_waits_for_slow_responses(api):
     with scripted_group(brokers=1) as cluster:
         consumer = yield consumer_of(cluster, max_wait_time=50, deserializer=int)
         cluster.brokers[0].on(api, [Late(0.4)])
@@ -32,20 +32,20 @@ def test_a_single_consumer_that_waits_long_for_an_answer(api):
 
 
 @pytest.mark.parametrize("api", ["group_coordinator", "join_group", "sync_group", "offset_fetch", "offset", "fetch"])
-@pytest.mark.parametrize("of_any", [False, True])
+@pytest.mark.parametrize("any_topic", [False, True])
 @on_loop()
-def test_a_member_that_waits_long_for_an_answer(api, of_any):
+def test_first_consume_of_group_member_waits_for_slow_responses(api, any_topic):
     with scripted_group(brokers=1) as cluster:
         cluster.brokers[0].on(api, [Late(0.4)])
         consumer = yield member_of(cluster, max_wait_time=50)
-        values = yield consumer.consume_records() if of_any else consumer.consume("t")
+        values = yield consumer.consume_records() if any_topic else consumer.consume("t")
         assert values
         yield consumer.close()
 
 
 @on_loop()
-def test_a_topic_without_records():
-    """Later calls have their usual time, and so has the first one once it is known that there is nothing."""
+def test_empty_topic_returns_empty_batch_after_max_wait_time():
+    """max_wait_time applies to later calls, and to the first call once the topic is known to be empty."""
     with scripted_group(brokers=1) as cluster:
         cluster.topics["empty"] = {0: 1, 1: 1}
         single = yield consumer_of(cluster, max_wait_time=200, deserializer=int)
@@ -60,21 +60,21 @@ def test_a_topic_without_records():
 
 
 @on_loop()
-def test_what_comes_up_while_the_first_call_waits():
+def test_first_consume_returns_record_produced_while_it_waits():
     with scripted_group(brokers=1) as cluster:
         cluster.topics["empty"] = {0: 1}
         consumer = yield consumer_of(cluster, max_wait_time=1000, deserializer=int)
         cluster.brokers[0].on("offset", [Late(0.9)])
-        asked = consumer.consume("empty")
+        pending = consumer.consume("empty")
         yield gen.sleep(1.6)
         append(cluster, 0, 7, topic="empty")
-        assert (yield asked) == [7]
+        assert (yield pending) == [7]
         yield consumer.close()
 
 
 @on_loop()
-def test_a_member_that_gets_nothing_of_the_topic():
-    """A group with more members than partitions: the first call ends when that is known."""
+def test_first_consume_returns_for_member_without_assignment():
+    """With more members than partitions, the first call returns once the assignment is known."""
     with scripted_group(brokers=1) as cluster:
         cluster.topics["one"] = {0: 1}
         consumers = yield [member_of(cluster, topics=["one"], max_wait_time=300) for _ in range(2)]
@@ -83,13 +83,13 @@ def test_a_member_that_gets_nothing_of_the_topic():
         yield [consumer.close() for consumer in consumers]
 
 
-@pytest.mark.parametrize("answer", [Never(), Error(5)])
+@pytest.mark.parametrize("response", [Never(), Error(5)])
 @on_loop()
-def test_brokers_that_never_say_so(answer, logbook):
+def test_first_consume_returns_empty_when_fetches_hang_or_fail(response, logbook):
     with scripted_group(brokers=1) as cluster:
         consumer = yield consumer_of(cluster, max_wait_time=100, request_timeout_ms=20000, deserializer=int)
         yield consumer.determine_offsets("t", BEGINNING)
-        cluster.brokers[0].on("fetch", answer)
+        cluster.brokers[0].on("fetch", response)
         values, seconds = yield timed(consumer, "t")
         assert values == [] and seconds < 6
         values, seconds = yield timed(consumer, "t")

@@ -1,4 +1,4 @@
-"""An application's tests may freeze the time: then no timer of the loop ends, and calls have to all the same."""
+"""An application's tests may freeze time. Event-loop timers then never fire, but calls must still return."""
 
 import asyncio
 import time
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.real_time
 
 
 async def frozen(monkeypatch, work):
-    """What freezegun does, as far as the loop is concerned."""
+    """Run `work` with the clocks frozen, as freezegun would freeze them for the event loop."""
     moment = time.monotonic()
     with monkeypatch.context() as frozen_time:
         frozen_time.setattr(time, "monotonic", lambda: moment)
@@ -21,14 +21,14 @@ async def frozen(monkeypatch, work):
 
 
 @pytest.mark.parametrize("is_member", [False, True])
-def test_a_call_without_records_ends(cluster, monkeypatch, is_member):
+def test_consume_without_records_returns_while_time_is_frozen(cluster, monkeypatch, is_member):
     async def main():
         if is_member:
             consumer = ManagedConsumer(cluster.brokers, "g", ["events"], max_wait_time=200)
         else:
             consumer = SingleConsumer(cluster.brokers, max_wait_time=200)
         async with consumer:
-            # (A member has to have joined.)
+            # A member must join its consumer group first.
             while not consumer.offsets.get("events"):
                 await consumer.consume("events")
 
@@ -43,7 +43,7 @@ def test_a_call_without_records_ends(cluster, monkeypatch, is_member):
     asyncio.run(main())
 
 
-def test_what_is_produced_arrives_and_is_read(cluster, monkeypatch):
+def test_produce_and_consume_work_while_time_is_frozen(cluster, monkeypatch):
     async def main():
         async with Producer(cluster.brokers) as producer, SingleConsumer(cluster.brokers) as consumer:
 

@@ -1,4 +1,4 @@
-"""give_back(): a handler has failed, and the rest of its batch comes again, with every kind of consumer."""
+"""give_back() redelivers the rest of a batch after a handler has failed, with every consumer class."""
 
 import pytest
 from tornado import gen
@@ -15,7 +15,7 @@ BEGINNING = SingleConsumer.BEGINNING
 
 @gen.coroutine
 def batch_of(consumer, count, **options):
-    """A batch of so many values: all that there is."""
+    """Return one batch of `count` values, which are all the records of the topic."""
     while True:
         values = yield consumer.consume("t", **options)
         if len(values) == count:
@@ -25,21 +25,21 @@ def batch_of(consumer, count, **options):
 
 @pytest.mark.parametrize("handled", range(6))
 @on_loop()
-def test_what_was_not_handled_comes_again(handled):
+def test_give_back_redelivers_unhandled_records(handled):
     with scripted_group(brokers=1) as cluster:
         consumer = yield consumer_of(cluster, deserializer=int)
         values = yield batch_of(consumer, 5, start=BEGINNING)
         consumer.give_back("t", handled)
-        again = []
-        while len(again) < 5 - handled:
-            again += yield consumer.consume("t")
-        assert sorted(values[:handled] + again) == [1, 2, 3, 4, 5]
-        assert sorted(again) == sorted(values[handled:]) and (yield consumer.consume("t")) == []
+        redelivered = []
+        while len(redelivered) < 5 - handled:
+            redelivered += yield consumer.consume("t")
+        assert sorted(values[:handled] + redelivered) == [1, 2, 3, 4, 5]
+        assert sorted(redelivered) == sorted(values[handled:]) and (yield consumer.consume("t")) == []
         yield consumer.close()
 
 
 @on_loop()
-def test_what_was_handled_is_committed_and_no_more():
+def test_give_back_commits_only_handled_records():
     with scripted_group(brokers=1) as cluster:
         consumer = yield member_of(cluster)
         values = yield batch_of(consumer, 5)
@@ -48,29 +48,29 @@ def test_what_was_handled_is_committed_and_no_more():
         yield consumer.close()
         assert sum(committed(cluster).values()) == 4
         another = yield member_of(cluster)
-        again = []
-        while not again:
-            again = yield another.consume("t")
-        assert again == values[4:]
+        redelivered = []
+        while not redelivered:
+            redelivered = yield another.consume("t")
+        assert redelivered == values[4:]
         yield another.close()
 
 
 @on_loop()
-def test_in_a_group_of_zookeepers(zookeeper):
+def test_give_back_redelivers_in_zookeeper_group(zookeeper):
     with scripted_group(brokers=1) as cluster:
         consumer = yield grouped_member_of(cluster, zookeeper, "g-gives-back")
         values = yield batch_of(consumer, 5)
         consumer.give_back("t", 2)
-        again = []
-        while len(again) < 3:
-            again += yield consumer.consume("t")
-        assert sorted(again) == sorted(values[2:])
+        redelivered = []
+        while len(redelivered) < 3:
+            redelivered += yield consumer.consume("t")
+        assert sorted(redelivered) == sorted(values[2:])
         yield consumer.close(acknowledge=True)
         assert committed(cluster, "g-gives-back") == {0: 3, 1: 2}
 
 
 @on_loop()
-def test_a_batch_of_any_topic():
+def test_give_back_without_topic_redelivers_rest_of_batch():
     with scripted_group(brokers=1) as cluster:
         consumer = yield member_of(cluster, topics=["t"])
         batch = []
@@ -78,15 +78,15 @@ def test_a_batch_of_any_topic():
             consumer.give_back()
             batch = yield consumer.consume_records()
         consumer.give_back(handled=1)
-        again = []
-        while len(again) < len(batch) - 1:
-            again += yield consumer.consume_records()
-        assert [record.value for record in again] == [record.value for record in batch[1:]]
+        redelivered = []
+        while len(redelivered) < len(batch) - 1:
+            redelivered += yield consumer.consume_records()
+        assert [record.value for record in redelivered] == [record.value for record in batch[1:]]
         yield consumer.close()
 
 
 @on_loop()
-def test_records_one_by_one():
+def test_give_back_redelivers_single_record_batch():
     with scripted_group(brokers=1) as cluster:
         consumer = yield consumer_of(cluster, deserializer=int)
         found = []
@@ -100,24 +100,24 @@ def test_records_one_by_one():
 
 
 @on_loop()
-def test_who_has_moved_since_stays_there():
+def test_give_back_does_not_undo_seek():
     with scripted_group(brokers=1) as cluster:
         consumer = yield consumer_of(cluster, deserializer=int)
         yield batch_of(consumer, 5, start=BEGINNING)
         consumer.seek("t", 0, 2)
         consumer.give_back("t")
-        # (The second time there is nothing in hand.)
+        # The second call finds no unacknowledged batch.
         consumer.give_back("t")
         assert [consumer.position("t", number) for number in (0, 1)] == [2, 0]
-        again = []
-        while len(again) < 3:
-            again += yield consumer.consume("t")
-        assert sorted(again) == [3, 4, 5]
+        redelivered = []
+        while len(redelivered) < 3:
+            redelivered += yield consumer.consume("t")
+        assert sorted(redelivered) == [3, 4, 5]
         yield consumer.close()
 
 
 @on_loop()
-def test_of_several_topics_one_has_to_be_named():
+def test_give_back_count_requires_topic_when_several_have_batches():
     with scripted_group(brokers=1) as cluster:
         cluster.topics["u"] = {0: 1}
         append(cluster, 0, 1, topic="u")

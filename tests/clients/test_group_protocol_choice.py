@@ -22,7 +22,7 @@ HEARTBEAT = "consumer_group_heartbeat"
         (dict(group_protocol="consumer", membership_protocol=kiel.StickyProtocol), "use server_assignor"),
     ],
 )
-def test_conflicting_settings_are_rejected(options, message):
+def test_conflicting_protocol_and_assignor_settings_are_rejected(options, message):
     with pytest.raises(kiel.ConfigurationError, match=message):
         kiel.ManagedConsumer(["localhost"], "g", ["t"], **options)
 
@@ -36,7 +36,7 @@ def test_consumer_protocol_accepts_default_assignors(assignors):
 
 
 @pytest.mark.parametrize(
-    "versions, level, lacking",
+    "versions, level, missing_feature",
     [
         (KAFKA_2_0, 0, "ConsumerGroupHeartbeat"),
         (dict(KAFKA_4_4, consumer_group_heartbeat=(0, 0)), 1, "ConsumerGroupHeartbeat"),
@@ -45,11 +45,11 @@ def test_consumer_protocol_accepts_default_assignors(assignors):
     ],
 )
 @on_loop()
-def test_unsupported_broker_raises_or_selects_classic(versions, level, lacking):
+def test_unsupported_broker_raises_or_selects_classic(versions, level, missing_feature):
     with scripted_group(1, versions=versions) as cluster:
         cluster.features["group.version"] = level
         error = yield failure(member_of(cluster, group_protocol="consumer"))
-        assert isinstance(error, kiel.UnsupportedVersionError) and lacking in str(error)
+        assert isinstance(error, kiel.UnsupportedVersionError) and missing_feature in str(error)
         yield until(lambda: not cluster.brokers[0].open_connections)
         app = Bearing((yield member_of(cluster, group_protocol="auto")))
         assert app.consumer.health()["group_protocol"] == "classic"
@@ -59,7 +59,7 @@ def test_unsupported_broker_raises_or_selects_classic(versions, level, lacking):
 
 
 @pytest.mark.parametrize(
-    "answers, expected, raised",
+    "responses, expected, raised",
     [
         ([], "consumer", []),
         ([Never()] * 6, "consumer", ["RebalanceError"]),
@@ -67,9 +67,9 @@ def test_unsupported_broker_raises_or_selects_classic(versions, level, lacking):
     ],
 )
 @on_loop(timeout=60)
-def test_auto_falls_back_only_when_refused(answers, expected, raised):
+def test_auto_falls_back_to_classic_only_on_unsupported_version(responses, expected, raised):
     with scripted_group(1) as cluster:
-        cluster.brokers[0].on(HEARTBEAT, answers)
+        cluster.brokers[0].on(HEARTBEAT, responses)
         app = Bearing((yield member_of(cluster, group_protocol="auto", membership_protocol=kiel.StickyProtocol)))
         yield until(lambda: len(app.values) == 5)
         assert (app.consumer.health()["group_protocol"], app.names) == (expected, raised)

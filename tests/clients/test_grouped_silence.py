@@ -1,4 +1,4 @@
-"""GroupedConsumer while ZooKeeper is silent for longer than the session's time-out: all is kept, and stands still."""
+"""A GroupedConsumer keeps its state but stalls while ZooKeeper is unresponsive beyond the session timeout."""
 
 import itertools
 import time
@@ -29,11 +29,11 @@ def group():
     return next(groups)
 
 
-class Valve(Relay):
-    """A relay before ZooKeeper; while it is shut, whoever comes this way hears nothing."""
+class BlockableRelay(Relay):
+    """A relay in front of ZooKeeper. While it is shut, its clients receive no responses."""
 
     def __init__(self, port):
-        super(Valve, self).__init__(port)
+        super(BlockableRelay, self).__init__(port)
         self.address = "127.0.0.1:%d" % self.port
         self._is_shut = False
         self._streams = set()
@@ -41,7 +41,7 @@ class Valve(Relay):
     def handle_stream(self, stream, address):
         self._streams.add(stream)
         if not self._is_shut:
-            return super(Valve, self).handle_stream(stream, address)
+            return super(BlockableRelay, self).handle_stream(stream, address)
 
     def shut(self):
         self.close()
@@ -52,7 +52,7 @@ class Valve(Relay):
         self._is_shut = False
 
     def close(self):
-        """End all connections."""
+        """Close all connections."""
         while self._streams:
             self._streams.pop().close()
 
@@ -63,7 +63,7 @@ def commits_after(cluster, moment):
 
 @pytest.mark.parametrize("how", ["stands still", "is killed"])
 @on_loop(timeout=60)
-def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, logbook, how):
+def test_consumer_stalls_during_long_zookeeper_outage_and_loses_no_records(zookeeper, group, logbook, how):
     calls = []
     with scripted_group(brokers=1) as cluster:
         session_ms = SESSION_MS if how == "stands still" else LONG_SESSION_MS
@@ -72,7 +72,7 @@ def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, 
         link = app.consumer.allocator.link
         numbers = iter(range(10, 10**6))
         began = clock.now()
-        joined = link.session_id
+        session_id = link.session_id
         zookeeper.pause() if how == "stands still" else zookeeper.kill()
         if how == "is killed":
             yield until(lambda: link.session.state == "suspended")
@@ -85,7 +85,7 @@ def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, 
             feed(cluster, [next(numbers)])
             yield gen.sleep(0.05)
         logbook.expect(SILENT)
-        # A commit that was sent just before the silence may still be in flight.
+        # A commit that was sent just before the outage may still be in flight.
         for _ in range(20):
             yield gen.moment
         stopped = time.time()
@@ -104,17 +104,17 @@ def test_a_zookeeper_that_is_away_for_longer_than_the_session(zookeeper, group, 
         everything = [1, 2, 3, 4, 5] + list(range(10, last + 1))
         assert committed(cluster, group) == {number: cluster.log("t", number).end for number in (0, 1)}
         if how == "is killed":
-            # Each session has its whole time-out anew when ZooKeeper is started.
-            assert link.session_id == joined and len(calls) == 1
+            # A restart of ZooKeeper resets the timeout of every session.
+            assert link.session_id == session_id and len(calls) == 1
         else:
-            # It looks at its clock when it goes on, and may find the session over before it hears of this member.
+            # When ZooKeeper resumes, it may expire the session before it receives this member's heartbeat.
             logbook.allow(OVER)
         assert sorted(set(app.values)) == everything
         assert len(calls) > 1 or len(app.values) == len(everything)
 
 
 @on_loop()
-def test_a_topic_that_is_back_before_zookeeper_has_heard_that_it_was_gone(zookeeper, group, logbook):
+def test_consumer_resumes_when_topic_vanishes_and_returns_during_zookeeper_pause(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
         app = yield an_app_at_work(cluster, zookeeper, group)
         zookeeper.pause()
@@ -133,33 +133,33 @@ def test_a_topic_that_is_back_before_zookeeper_has_heard_that_it_was_gone(zookee
 
 
 @gen.coroutine
-def an_app_in_silence(cluster, zookeeper, group, logbook):
-    """ZooKeeper stands still, and the app counts on less of its session than there is: that survives."""
+def app_with_paused_zookeeper(cluster, zookeeper, group, logbook):
+    """Pause ZooKeeper. The consumer assumes a shorter timeout than its session has, so the session survives."""
     app = yield an_app_at_work(cluster, zookeeper, group)
-    fall_silent(app.consumer, zookeeper)
+    pause_zookeeper(app.consumer, zookeeper)
     yield until(lambda: app.consumer.allocator.link.session.state == "silent")
     logbook.expect(SILENT)
     raise gen.Return(app)
 
 
-def fall_silent(consumer, zookeeper):
+def pause_zookeeper(consumer, zookeeper):
     count_on_less(consumer.allocator.link)
     zookeeper.pause()
 
 
-def end_silence(consumer, zookeeper):
+def resume_zookeeper(consumer, zookeeper):
     restore_timeout(consumer.allocator.link)
     zookeeper.resume()
 
 
 @on_loop()
-def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing(zookeeper, group, logbook):
+def test_pending_consume_delivers_nothing_while_session_is_in_doubt(zookeeper, group, logbook):
     paused = []
 
     def read(value):
         if int(value) == 1010 and not paused:
             paused.append(True)
-            fall_silent(consumer, zookeeper)
+            pause_zookeeper(consumer, zookeeper)
             time.sleep(0.6)
         return int(value)
 
@@ -177,7 +177,7 @@ def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing
         yield until(lambda: sum(reader.buffered for reader in consumer._fetcher.readers["t"].values()) > 0)
         assert (yield consumer.consume_records()) == []
         logbook.expect(SILENT)
-        end_silence(consumer, zookeeper)
+        resume_zookeeper(consumer, zookeeper)
         while len(values) < 1005:
             values += yield consumer.consume("t")
         assert sorted(values[5:]) == list(range(1000, 2000))
@@ -185,13 +185,13 @@ def test_a_call_that_is_under_way_when_the_session_may_be_over_hands_out_nothing
 
 
 @on_loop()
-def test_who_takes_over_from_a_silent_member_has_the_partitions_alone(zookeeper, group, logbook):
+def test_disconnected_member_stops_consuming_when_its_partitions_are_reassigned(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        with closing(Valve(zookeeper.port)) as valve:
-            first = yield an_app_at_work(cluster, valve, group, zk_session_timeout_ms=SESSION_MS)
+        with closing(BlockableRelay(zookeeper.port)) as relay:
+            first = yield an_app_at_work(cluster, relay, group, zk_session_timeout_ms=SESSION_MS)
             feed(cluster, range(10, 20))
             yield until(lambda: len(first.values) == 15)
-            valve.shut()
+            relay.shut()
             second = Bearing((yield grouped_member_of(cluster, zookeeper, group)))
             yield until(lambda: are_shared(second))
             logbook.expect(SILENT)
@@ -199,34 +199,34 @@ def test_who_takes_over_from_a_silent_member_has_the_partitions_alone(zookeeper,
             yield until(lambda: set(range(20, 30)) <= set(second.values))
             yield gen.sleep(0.3)
             assert len(first.values) == 15 and are_shared(first)
-            valve.open()
+            relay.open()
             yield until(lambda: len(owned(first)) == len(owned(second)) == 1)
             logbook.expect(OVER)
             feed(cluster, range(30, 40))
             yield until(lambda: set(range(30, 40)) <= set(first.values + second.values))
             yield [first.stop(), second.stop()]
-        # What the first one had committed isn't handled again, and what was committed since isn't overwritten.
+        # Records that the first member committed are not redelivered, and later commits are not overwritten.
         assert committed(cluster, group) == {0: 18, 1: 17}
         assert sorted(first.values[15:] + second.values)[-20:] == list(range(20, 40))
 
 
-@pytest.mark.parametrize("comes_back", [True, False])
+@pytest.mark.parametrize("recovers", [True, False])
 @on_loop()
-def test_who_closes_in_a_silence_waits_for_its_end_for_a_while(zookeeper, group, logbook, comes_back):
+def test_close_waits_for_zookeeper_until_timeout_before_final_commit(zookeeper, group, logbook, recovers):
     with scripted_group(brokers=1) as cluster:
         consumer = yield grouped_member_of(cluster, zookeeper, group, autocommit=True)
         batch = []
         while len(batch) < 5:
             batch += yield consumer.consume("t", max_records=5 - len(batch))
-        fall_silent(consumer, zookeeper)
+        pause_zookeeper(consumer, zookeeper)
         yield until(lambda: consumer.allocator.link.session.state == "silent")
         logbook.expect(SILENT)
-        ended = consumer.close(acknowledge=True, timeout_ms=600000 if comes_back else 2000)
-        if comes_back:
+        ended = consumer.close(acknowledge=True, timeout_ms=600000 if recovers else 2000)
+        if recovers:
             yield gen.sleep(0.5)
-            end_silence(consumer, zookeeper)
+            resume_zookeeper(consumer, zookeeper)
         yield ended
-        if comes_back:
+        if recovers:
             assert committed(cluster, group) == {0: 3, 1: 2}
         else:
             (line,) = logbook.expect("commit failed before partitions were revoked")
@@ -234,20 +234,20 @@ def test_who_closes_in_a_silence_waits_for_its_end_for_a_while(zookeeper, group,
 
 
 @on_loop()
-def test_commits_that_are_asked_for_wait_while_the_session_is_in_doubt(zookeeper, group, logbook):
+def test_manual_commit_waits_while_session_is_in_doubt(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_in_silence(cluster, zookeeper, group, logbook)
+        app = yield app_with_paused_zookeeper(cluster, zookeeper, group, logbook)
         committing = app.consumer.commit_offsets({"t": {0: 2}})
         yield gen.sleep(0.5)
         assert committed(cluster, group) == {0: 3, 1: 2} and not committing.done()
-        end_silence(app.consumer, zookeeper)
+        resume_zookeeper(app.consumer, zookeeper)
         yield committing
         assert committed(cluster, group) == {0: 2, 1: 2} and are_shared(app) and app.told == []
         yield app.stop()
 
 
 @on_loop()
-def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_be_over(zookeeper, group, logbook):
+def test_commit_waiting_for_connection_is_not_sent_while_session_is_in_doubt(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
         options = dict(connect_timeout_ms=30000, request_timeout_ms=30000)
         consumer = yield grouped_member_of(cluster, zookeeper, group, **options)
@@ -260,7 +260,7 @@ def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_b
         cluster.brokers[0].on("connect", accepted)
         cluster.brokers[0].disconnect()
         yield gen.sleep(0.05)
-        fall_silent(consumer, zookeeper)
+        pause_zookeeper(consumer, zookeeper)
         consumer.acknowledge()
         yield until(lambda: consumer.allocator.link.session.state == "silent")
         accepted.set_result(None)
@@ -269,15 +269,15 @@ def test_a_commit_that_waits_for_a_connection_is_not_sent_when_the_session_may_b
         assert cluster.brokers[0].open_connections and committed(cluster, group) == before
         logbook.expect(SILENT)
         cluster.brokers[0].on("connect", None)
-        end_silence(consumer, zookeeper)
+        resume_zookeeper(consumer, zookeeper)
         yield until(lambda: committed(cluster, group) == {0: 3, 1: 2})
         yield consumer.close()
 
 
 @on_loop()
-def test_commits_that_are_asked_for_end_in_time_if_the_silence_does_not(zookeeper, group, logbook):
+def test_manual_commit_times_out_while_zookeeper_is_unresponsive(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
-        app = yield an_app_in_silence(cluster, zookeeper, group, logbook)
+        app = yield app_with_paused_zookeeper(cluster, zookeeper, group, logbook)
         app.consumer.api_timeout_ms = 500
         error = yield failure(app.consumer.commit_offsets({"t": {0: 2}}))
         assert isinstance(error, DeadlineError) and "ZooKeeper" in str(error)

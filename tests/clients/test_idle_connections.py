@@ -1,4 +1,4 @@
-"""Connections that are closed for being idle are opened again when they are needed, and nobody notices."""
+"""Connections that were closed for being idle are reopened on demand, transparently to the application."""
 
 from tornado import gen
 
@@ -9,12 +9,12 @@ from tests.support.managing import App
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
 
-# Shorter than the time between two heartbeats, and than a fetch that waits
+# Shorter than the heartbeat interval and than the wait time of a fetch.
 MAX_IDLE_MS = 100
 
 
 @on_loop()
-def test_a_member_and_a_producer_whose_connections_are_always_idle_too_long(logbook):
+def test_idle_connections_reopen_without_record_loss_or_rebalance(logbook):
     with ScriptedCluster(brokers=2) as cluster:
         cluster.topics = {"t": {0: 1, 1: 2}}
         consumer = yield member_of(cluster, connections_max_idle_ms=MAX_IDLE_MS)

@@ -1,4 +1,4 @@
-"""The life of a client under asyncio: connected again, on another loop, by ``async with``, or never closed."""
+"""Client lifecycle under asyncio: reconnecting, other event loops, ``async with``, and a missing close()."""
 
 import asyncio
 import contextlib
@@ -22,15 +22,17 @@ from tests.support.clients import REAL
 from tests.support.consuming import open_files
 from tests.support.scripted import Late, Never, ScriptedCluster
 
-TIMES = {name: value for name, value in REAL.items() if name != "max_wait_time"}
+TIMEOUTS = {name: value for name, value in REAL.items() if name != "max_wait_time"}
 
-# An embedded cluster (the fixture) lives in a thread of its own, a scripted one on the loop of the test.
-KINDS = [
-    lambda brokers: Producer(brokers, **TIMES),
+# The embedded cluster (the fixture) runs in its own thread. A scripted cluster runs on the test's event loop.
+CLIENT_FACTORIES = [
+    lambda brokers: Producer(brokers, **TIMEOUTS),
     lambda brokers: SingleConsumer(brokers, **REAL),
     lambda brokers: ManagedConsumer(brokers, "g", ["events"], auto_offset_reset="earliest", **REAL),
 ]
-of_each_kind = pytest.mark.parametrize("make", KINDS, ids=["Producer", "SingleConsumer", "ManagedConsumer"])
+each_client = pytest.mark.parametrize(
+    "create_client", CLIENT_FACTORIES, ids=["Producer", "SingleConsumer", "ManagedConsumer"]
+)
 
 
 def scripted():
@@ -45,27 +47,27 @@ async def use(client):
     return await client.consume("events")
 
 
-def is_given_back(before):
-    """Whether no more files are open than before. (Those of the cluster's side are closed a moment later.)"""
+def files_are_closed(before):
+    """Return whether at most `before` files are open, after waiting for the cluster to close its own sockets."""
     end = time.time() + 30
     while open_files() > before and time.time() < end:
         time.sleep(0.01)
     return open_files() <= before
 
 
-@of_each_kind
-def test_async_with(cluster, make):
+@each_client
+def test_async_with_closes_client_and_its_sockets(cluster, create_client):
     async def main():
-        async with make(cluster.brokers) as client:
+        async with create_client(cluster.brokers) as client:
             await use(client)
         assert client.closing
 
     before = open_files()
     asyncio.run(main())
-    assert is_given_back(before)
+    assert files_are_closed(before)
 
 
-def test_what_async_with_has_produced_arrives(cluster):
+def test_async_with_flushes_lingering_records_on_exit(cluster):
     async def main():
         async with Producer(cluster.brokers, linger_ms=10000) as producer:
             for number in range(10):
@@ -75,11 +77,11 @@ def test_what_async_with_has_produced_arrives(cluster):
     assert cluster.values("events") == list(range(10))
 
 
-@of_each_kind
-def test_a_connect_that_was_cancelled_can_be_made_again(make):
+@each_client
+def test_connect_can_be_retried_after_cancellation(create_client):
     async def main():
         with scripted() as cluster:
-            client = make(cluster.addresses)
+            client = create_client(cluster.addresses)
             cluster.brokers[0].on("connect", Never())
             for _ in range(2):
                 with pytest.raises(asyncio.TimeoutError):
@@ -94,10 +96,10 @@ def test_a_connect_that_was_cancelled_can_be_made_again(make):
     asyncio.run(main())
 
 
-def test_a_connect_that_failed_can_be_made_again(logbook):
+def test_connect_can_be_retried_after_failure_but_not_after_close(logbook):
     async def main():
         with scripted() as cluster:
-            client = Producer(cluster.addresses, **TIMES)
+            client = Producer(cluster.addresses, **TIMEOUTS)
             cluster.brokers[0].down()
             with pytest.raises(NoBrokersError):
                 await client.connect()
@@ -111,12 +113,12 @@ def test_a_connect_that_failed_can_be_made_again(logbook):
     logbook.expect("no broker could be reached")
 
 
-def test_who_has_waited_too_long_finds_it_connected():
-    """gen.with_timeout() cancels nothing, so the attempt goes on."""
+def test_connect_after_caller_timeout_shares_pending_attempt():
+    """gen.with_timeout() cancels nothing, so the connection attempt continues."""
 
     async def main():
         with scripted() as cluster:
-            client = Producer(cluster.addresses, **TIMES)
+            client = Producer(cluster.addresses, **TIMEOUTS)
             cluster.brokers[0].on("connect", Late(0.3))
             with pytest.raises(gen.TimeoutError):
                 await gen.with_timeout(datetime.timedelta(seconds=0.1), client.connect())
@@ -130,7 +132,7 @@ def test_who_has_waited_too_long_finds_it_connected():
     asyncio.run(main())
 
 
-def test_a_client_that_connects_before_its_loop_runs(cluster):
+def test_connect_can_be_called_before_event_loop_runs(cluster):
     async def main():
         await connecting
         await use(client)
@@ -139,7 +141,7 @@ def test_a_client_that_connects_before_its_loop_runs(cluster):
     loop = asyncio.new_event_loop()
     asyncio.set_event_loop(loop)
     try:
-        client = Producer(cluster.brokers, **TIMES)
+        client = Producer(cluster.brokers, **TIMEOUTS)
         connecting = client.connect()
         loop.run_until_complete(main())
     finally:
@@ -147,14 +149,14 @@ def test_a_client_that_connects_before_its_loop_runs(cluster):
         loop.close()
 
 
-def test_in_a_forked_child_it_is_closed_without_a_word(cluster):
-    """What is the parent's stays as it is."""
+def test_close_in_forked_child_succeeds_and_does_not_affect_parent(cluster):
+    """The parent's connections and buffered records stay intact."""
 
     async def main():
-        async with Producer(cluster.brokers, linger_ms=300, **TIMES) as producer:
+        async with Producer(cluster.brokers, linger_ms=300, **TIMEOUTS) as producer:
             sent = producer.produce("events", 1)
             with warnings.catch_warnings():
-                # (The embedded cluster has threads in this process, and in the child no loop runs.)
+                # The embedded cluster has threads in this process, and no event loop runs in the child.
                 warnings.simplefilter("ignore", DeprecationWarning)
                 child = os.fork()
                 if not child:
@@ -171,9 +173,9 @@ def test_in_a_forked_child_it_is_closed_without_a_word(cluster):
     assert cluster.values("events") == [1]
 
 
-@of_each_kind
-def test_on_another_loop_it_says_so_and_gives_its_sockets_back(cluster, make):
-    client = make(cluster.brokers)
+@each_client
+def test_use_on_another_event_loop_raises_and_close_releases_sockets(cluster, create_client):
+    client = create_client(cluster.brokers)
     before = open_files()
 
     async def first():
@@ -190,16 +192,16 @@ def test_on_another_loop_it_says_so_and_gives_its_sockets_back(cluster, make):
 
     asyncio.run(first())
     asyncio.run(second())
-    assert is_given_back(before)
+    assert files_are_closed(before)
 
 
-@of_each_kind
-def test_in_another_thread_it_is_closed_where_it_lives(cluster, make):
-    client = make(cluster.brokers)
+@each_client
+def test_use_from_another_thread_raises_but_close_succeeds(cluster, create_client):
+    client = create_client(cluster.brokers)
     ready = threading.Event()
     end = []
 
-    def live():
+    def run_loop():
         async def main():
             end.append((asyncio.get_running_loop(), asyncio.Event()))
             await client.connect()
@@ -209,11 +211,11 @@ def test_in_another_thread_it_is_closed_where_it_lives(cluster, make):
 
         asyncio.run(main())
 
-    thread = threading.Thread(target=live)
+    thread = threading.Thread(target=run_loop)
     thread.start()
     assert ready.wait(60)
 
-    async def elsewhere():
+    async def use_from_other_thread():
         with pytest.raises(UsageError, match="another event loop"):
             await use(client)
         await client.close()
@@ -222,13 +224,13 @@ def test_in_another_thread_it_is_closed_where_it_lives(cluster, make):
     try:
         with pytest.raises(UsageError, match="another event loop"):
             client.check_usable()
-        asyncio.run(elsewhere())
+        asyncio.run(use_from_other_thread())
     finally:
         end[0][0].call_soon_threadsafe(end[0][1].set)
         thread.join(60)
 
 
-def test_what_was_produced_on_a_loop_that_has_ended_is_said_to_be_lost(cluster, logbook):
+def test_close_warns_about_records_left_on_closed_event_loop(cluster, logbook):
     producer = Producer(cluster.brokers, linger_ms=10000)
 
     async def main():
@@ -239,7 +241,7 @@ def test_what_was_produced_on_a_loop_that_has_ended_is_said_to_be_lost(cluster, 
     async def later():
         await producer.close()
 
-    # (asyncio.run would have them sent.)
+    # asyncio.run() would flush the records.
     loop = asyncio.new_event_loop()
     loop.run_until_complete(main())
     loop.close()
@@ -266,39 +268,39 @@ else:
 """
 
 
-def end_without_close(cluster, *arguments):
-    """What such a program says; it has produced ten records."""
+def run_without_close(cluster, *arguments):
+    """Run a program that produces ten records and exits without close(). Return its output."""
     command = [sys.executable, "-c", PROGRAM, cluster.bootstrap] + list(arguments)
-    ended = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=30)
-    assert ended.returncode == 0
-    return ended.stdout
+    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=30)
+    assert result.returncode == 0
+    return result.stdout
 
 
 @pytest.mark.parametrize("arguments", [[], ["flush"], ["flush", "tornado"]])
-def test_a_program_that_ends_without_close(cluster, arguments):
-    assert end_without_close(cluster, *arguments) == ""
+def test_program_that_exits_without_close_delivers_its_records(cluster, arguments):
+    assert run_without_close(cluster, *arguments) == ""
     assert len(cluster.values("events")) == 10
 
 
-def test_a_loop_of_tornado_can_not_be_held_up(cluster):
+def test_run_sync_exit_without_flush_warns_about_lost_records(cluster):
     # Tornado 5 configures logging when its loop starts.
     prefix = "WARNING:kiel.clients.producer:" if tornado.version_info < (6,) else ""
-    assert end_without_close(cluster, "tornado").startswith(prefix + "10 unacknowledged records may be lost")
+    assert run_without_close(cluster, "tornado").startswith(prefix + "10 unacknowledged records may be lost")
     assert cluster.values("events") == []
 
 
 @pytest.mark.slow
-def test_a_program_ends_though_its_records_are_not_taken(cluster):
+def test_program_exits_with_warning_when_records_are_never_acknowledged(cluster):
     cluster.push_errors("produce", ["REQUEST_TIMED_OUT"] * 1000)
-    assert end_without_close(cluster).startswith("10 unacknowledged records may be lost")
+    assert run_without_close(cluster).startswith("10 unacknowledged records may be lost")
 
 
-def test_a_client_that_was_dropped_open_is_warned_of(cluster):
+def test_garbage_collected_open_client_emits_resource_warning(cluster):
     async def main():
         await Producer(cluster.brokers).connect()
 
     async def later():
-        """Tornado has kept the loop before until there is another one."""
+        """Tornado keeps a reference to the previous event loop until another one is created."""
         IOLoop.current()
 
     with warnings.catch_warnings(record=True) as caught:
@@ -312,9 +314,9 @@ def test_a_client_that_was_dropped_open_is_warned_of(cluster):
 
 
 @pytest.mark.skipif(tornado.version_info < (6,), reason="Tornado 5 does not replace an event loop that was unset")
-def test_connect_before_any_event_loop_exists(cluster):
+def test_connect_succeeds_before_any_event_loop_exists(cluster):
     asyncio.set_event_loop(None)
-    client = Producer(cluster.brokers, **TIMES)
+    client = Producer(cluster.brokers, **TIMEOUTS)
     connecting = client.connect()
     with contextlib.closing(ioloop.IOLoop.current()) as loop:
         loop.run_sync(lambda: connecting)

@@ -1,4 +1,4 @@
-"""ManagedConsumer on scripted brokers: where it begins, and topics that are refused, deleted or made again."""
+"""ManagedConsumer on scripted brokers: start offsets, and unauthorized, invalid, deleted or recreated topics."""
 
 import time
 
@@ -16,13 +16,13 @@ UNKNOWN_TOPIC_OR_PARTITION = 3
 
 
 @pytest.mark.parametrize("reset, values", [("earliest", [1, 2, 3, 4, 5, 6, 7]), ("latest", [6, 7])])
-@pytest.mark.parametrize("told", [None, Error(UNKNOWN_TOPIC_OR_PARTITION)])
+@pytest.mark.parametrize("response", [None, Error(UNKNOWN_TOPIC_OR_PARTITION)])
 @pytest.mark.parametrize("versions", [KAFKA_4_4, KAFKA_0_11], ids=["4.4", "0.11"])
 @on_loop()
-def test_a_group_that_has_committed_nothing_starts_where_it_is_told(versions, told, reset, values):
-    """-1, or as Kafka 0.8 said it: UNKNOWN_TOPIC_OR_PARTITION."""
+def test_group_without_committed_offsets_follows_auto_offset_reset(versions, response, reset, values):
+    """The broker reports a missing offset as -1 or, in Kafka 0.8, as UNKNOWN_TOPIC_OR_PARTITION."""
     with scripted_group(brokers=1, versions=versions) as cluster:
-        cluster.brokers[0].on("offset_fetch", told)
+        cluster.brokers[0].on("offset_fetch", response)
         app = Bearing((yield member_of(cluster, auto_offset_reset=reset)))
         yield until(lambda: set(app.consumer.offsets.get("t", ())) == {0, 1}, 3)
         append(cluster, 0, 6)
@@ -38,7 +38,7 @@ def test_a_group_that_has_committed_nothing_starts_where_it_is_told(versions, to
 @pytest.mark.parametrize("error, kind", [(17, InvalidTopicError), (29, AuthorizationError)])
 @pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
-def test_a_topic_that_is_refused_fails_in_time_and_alone(error, kind):
+def test_invalid_or_unauthorized_topic_raises_without_affecting_other_topics(error, kind):
     with scripted_group(brokers=1) as cluster:
         cluster.topic_errors = {"bad": error}
         began = time.time()
@@ -49,7 +49,7 @@ def test_a_topic_that_is_refused_fails_in_time_and_alone(error, kind):
         assert time.time() - began < 5 and len(cluster.seen("metadata")) <= 1 + 3
         assert type(bad.told[0]) is kind and bad.told[0].code == error and "bad" in str(bad.told[0])
         yield until(lambda: len(good.values) == 5, 2)
-        # It may be allowed one day: that is looked for without haste.
+        # Access may be granted later, so the consumer keeps refreshing metadata at a low rate.
         yield until(lambda: len(cluster.seen("metadata")) >= 4, 5)
         assert most_in_a_second(cluster.seen("metadata")[1:]) <= 2
         assert set(map(type, bad.told)) == {kind} and good.told == []
@@ -64,43 +64,43 @@ def test_a_topic_that_is_refused_fails_in_time_and_alone(error, kind):
 
 @pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
-def test_a_topic_is_deleted_while_others_flow_and_then_made_again(logbook):
+def test_deleted_topic_raises_once_and_is_consumed_again_when_recreated(logbook):
     with scripted_group(brokers=1) as cluster:
         cluster.auto_create = 1
         cluster.topics["u"] = {0: 1}
         append(cluster, 0, 8, 9, topic="u")
-        kept, gone = [
+        kept, deleted = [
             Bearing(consumer, topic)
             for consumer in [(yield member_of(cluster, topics=["t", "u"]))]
             for topic in ("t", "u")
         ]
-        yield until(lambda: len(kept.values) == 5 and len(gone.values) == 2 and len(cluster.group("g").offsets) == 3)
+        yield until(lambda: len(kept.values) == 5 and len(deleted.values) == 2 and len(cluster.group("g").offsets) == 3)
         cluster.delete("u")
-        # So does Kafka.
+        # Kafka also deletes the committed offsets of a deleted topic.
         cluster.group("g").offsets.pop(("u", 0))
-        yield until(lambda: gone.told, 3)
+        yield until(lambda: deleted.told, 3)
         append(cluster, 0, 6)
         yield until(lambda: 6 in kept.values, 2)
         yield gen.sleep(1.2)
-        (told,) = gone.told
-        assert isinstance(told, UnknownTopicError) and "u" in str(told) and kept.told == []
+        (error,) = deleted.told
+        assert isinstance(error, UnknownTopicError) and "u" in str(error) and kept.told == []
         assert set(cluster.topics) == {"t"}
         cluster.topics["u"] = {0: 1}
         append(cluster, 0, *range(10, 20), topic="u")
-        yield until(lambda: len(gone.values) == 12, 5)
-        assert gone.values == [8, 9] + list(range(10, 20))
+        yield until(lambda: len(deleted.values) == 12, 5)
+        assert deleted.values == [8, 9] + list(range(10, 20))
         logbook.allow("topic u does not exist")
         kept._running = False
         yield kept.ended
-        yield gone.stop()
+        yield deleted.stop()
         assert cluster.group("g").offsets["u", 0][0] == 10
 
 
-@pytest.mark.parametrize("hears", [True, False])
+@pytest.mark.parametrize("refreshes", [True, False])
 @pytest.mark.usefixtures("both_group_protocols")
 @on_loop()
-def test_the_next_member_reads_a_topic_that_was_made_again_from_its_beginning(hears):
-    """Before Kafka 4.1 commits go by names: an offset of the old topic counts for the new one."""
+def test_next_member_reads_recreated_topic_from_beginning(refreshes):
+    """Before Kafka 4.1, commits identify topics by name, so an offset of the old topic would apply to the new one."""
     with ScriptedCluster(versions=dict(KAFKA_4_4, offset_commit=(2, 9))) as cluster:
         cluster.topics = {"t": {0: 1, 1: 1}}
         append(cluster, 0, 1, 2, 3)
@@ -111,11 +111,11 @@ def test_the_next_member_reads_a_topic_that_was_made_again_from_its_beginning(he
         cluster.delete("t")
         cluster.topics = {"t": {0: 1}}
         append(cluster, 0, 4, 5, 6, 7)
-        if hears:
+        if refreshes:
             yield consumer.cluster.refresh()
         began = time.time()
         yield consumer.close()
-        # Nothing of the partition that has gone is waited for.
+        # close() does not wait for the deleted partition.
         assert time.time() - began < 3
         consumer = yield member_of(cluster)
         assert (yield consumer.consume("t")) == [4, 5, 6, 7]

@@ -1,4 +1,4 @@
-"""ManagedConsumer on scripted brokers: commits of partitions that the coordinator doesn't know, yet or any more."""
+"""ManagedConsumer on scripted brokers: commits for new or deleted partitions that the coordinator does not know."""
 
 import pytest
 from tornado import gen
@@ -15,39 +15,39 @@ UNKNOWN = Error(code("UNKNOWN_TOPIC_OR_PARTITION"))
 
 
 @gen.coroutine
-def handled(consumer, count, topic="t"):
+def consume_values(consumer, count, topic="t"):
     values = []
     while len(values) < count:
         values += yield consumer.consume(topic)
     raise gen.Return(values)
 
 
-def for_a_while(cluster, seconds, answer):
-    """Commits are answered so for some time, and then as usual."""
+def fail_commits_for(cluster, seconds, response):
+    """Send `response` to every commit for `seconds`, and then respond normally."""
     end = clock.now() + seconds
-    cluster.brokers[0].on("offset_commit", lambda call: answer if clock.now() < end else None)
+    cluster.brokers[0].on("offset_commit", lambda call: response if clock.now() < end else None)
 
 
 @pytest.mark.parametrize("error", ["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID"])
 @on_loop()
-def test_an_orderly_close_waits_until_the_coordinator_has_heard_of_the_topic(error):
+def test_close_retries_commit_until_coordinator_knows_topic(error):
     with scripted_group(brokers=1) as cluster:
         consumer = yield member_of(cluster)
-        yield handled(consumer, 5)
-        for_a_while(cluster, 0.4, Error(code(error)))
+        yield consume_values(consumer, 5)
+        fail_commits_for(cluster, 0.4, Error(code(error)))
         yield consumer.close(acknowledge=True)
         assert committed(cluster) == {0: 3, 1: 2}
         check_rates(cluster)
 
 
 @on_loop()
-def test_a_rebalance_waits_for_it_too():
+def test_rebalance_retries_commit_until_coordinator_knows_topic():
     with scripted_group(brokers=1) as cluster:
         app = Bearing((yield member_of(cluster, auto_commit_interval_ms=60000)))
         yield until(lambda: len(app.values) == 5)
         append(cluster, 0, 6)
         yield until(lambda: len(app.values) == 6)
-        for_a_while(cluster, 0.4, UNKNOWN)
+        fail_commits_for(cluster, 0.4, UNKNOWN)
         cluster.group("g").rebalance()
         yield until(lambda: cluster.group("g").generation == 2 and app.is_member, 5)
         assert committed(cluster) == {0: 4, 1: 2}
@@ -56,7 +56,7 @@ def test_a_rebalance_waits_for_it_too():
 
 
 @on_loop()
-def test_others_are_committed_meanwhile():
+def test_unknown_partition_does_not_delay_commits_of_other_partitions():
     with scripted_group(brokers=1) as cluster:
         cluster.brokers[0].on("offset_commit", Error(code("UNKNOWN_TOPIC_OR_PARTITION"), [("t", 1)]))
         app = Bearing((yield member_of(cluster, retry_backoff_ms=5000, retry_backoff_max_ms=5000)))
@@ -71,12 +71,12 @@ def test_others_are_committed_meanwhile():
 
 
 @on_loop()
-def test_a_commit_by_hand_is_tried_until_its_deadline():
+def test_manual_commit_retries_unknown_partition_until_deadline():
     with scripted_group(brokers=1) as cluster:
         consumer = yield member_of(cluster, autocommit=False)
-        yield handled(consumer, 5)
+        yield consume_values(consumer, 5)
         consumer.acknowledge()
-        for_a_while(cluster, 0.4, UNKNOWN)
+        fail_commits_for(cluster, 0.4, UNKNOWN)
         yield consumer.commit_offsets()
         assert committed(cluster) == {0: 3, 1: 2}
         cluster.brokers[0].on("offset_commit", Error(code("UNKNOWN_TOPIC_OR_PARTITION"), [("t", 1)]))
@@ -88,13 +88,13 @@ def test_a_commit_by_hand_is_tried_until_its_deadline():
 
 
 @gen.coroutine
-def with_a_deleted_topic(cluster, **options):
-    """A member that has handled all of "t" and "u", after "u" was deleted."""
+def member_with_deleted_topic(cluster, **options):
+    """Return a member that consumed all records of "t" and "u" before "u" was deleted."""
     cluster.topics["u"] = {0: 1}
     append(cluster, 0, 9, topic="u")
     consumer = yield member_of(cluster, topics=["t", "u"], session_timeout_ms=20000, **options)
-    yield handled(consumer, 5)
-    yield handled(consumer, 1, "u")
+    yield consume_values(consumer, 5)
+    yield consume_values(consumer, 1, "u")
     cluster.delete("u")
     cluster.topic_errors["u"] = code("UNKNOWN_TOPIC_OR_PARTITION")
     cluster.brokers[0].on("offset_commit", Error(code("UNKNOWN_TOPIC_OR_PARTITION"), ["u"]))
@@ -102,9 +102,9 @@ def with_a_deleted_topic(cluster, **options):
 
 
 @on_loop()
-def test_a_deleted_topic_does_not_hold_up_the_end(logbook):
+def test_deleted_topic_does_not_delay_close(logbook):
     with scripted_group(brokers=1) as cluster:
-        consumer = yield with_a_deleted_topic(cluster, auto_commit_interval_ms=60000)
+        consumer = yield member_with_deleted_topic(cluster, auto_commit_interval_ms=60000)
         began = clock.now()
         yield consumer.close(acknowledge=True)
         assert clock.now() - began < 4 and committed(cluster) == {0: 3, 1: 2}
@@ -113,9 +113,9 @@ def test_a_deleted_topic_does_not_hold_up_the_end(logbook):
 
 
 @on_loop()
-def test_a_commit_by_hand_says_that_the_topic_is_deleted(logbook):
+def test_manual_commit_for_deleted_topic_raises_unknown_topic_error(logbook):
     with scripted_group(brokers=1) as cluster:
-        consumer = yield with_a_deleted_topic(cluster, autocommit=False, api_timeout_ms=20000)
+        consumer = yield member_with_deleted_topic(cluster, autocommit=False, api_timeout_ms=20000)
         consumer.acknowledge()
         began = clock.now()
         error = yield failure(consumer.commit_offsets())

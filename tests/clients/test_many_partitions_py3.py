@@ -18,8 +18,8 @@ async def read_all(partitions):
         cluster.topics = {"t": dict.fromkeys(range(partitions), 1)}
         for partition in range(partitions):
             cluster.append("t", partition, batch([b"1"]))
-        patient = dict.fromkeys(("api_timeout_ms", "request_timeout_ms", "session_timeout_ms"), 60000)
-        consumer = await member_of(cluster, **patient)
+        long_timeouts = dict.fromkeys(("api_timeout_ms", "request_timeout_ms", "session_timeout_ms"), 60000)
+        consumer = await member_of(cluster, **long_timeouts)
         seen = set()
         while len(seen) < partitions:
             seen.update(record.partition for record in await consumer.consume_records(max_records=10))

@@ -1,4 +1,4 @@
-"""The steps that a group member's subclass overrides, offsets loaded by a callback, and idle members."""
+"""The methods that a group member's subclass overrides, offsets loaded by a callback, and idle members."""
 
 import pytest
 from tornado import autoreload, gen
@@ -21,7 +21,7 @@ Managed = kiel.ManagedConsumer
 
 @pytest.fixture
 def member(monkeypatch):
-    """Connects a ManagedConsumer whose class has these overrides."""
+    """Return a function that connects a ManagedConsumer subclass with the given overrides."""
 
     def connect(cluster, overrides=(), **options):
         monkeypatch.setattr(clients, "ManagedConsumer", type("Custom", (Managed,), dict(overrides)))
@@ -50,7 +50,7 @@ def next_batch(consumer):
 
 @pytest.mark.parametrize("order", ["before", "after", "instead of"])
 @on_loop()
-def test_assigned_offset_combines_with_committed_offsets(member, order):
+def test_offset_set_by_override_combines_with_committed_offsets(member, order):
     @gen.coroutine
     def determine_offsets(self, topic, start=None):
         if order == "after":
@@ -70,7 +70,7 @@ def test_assigned_offset_combines_with_committed_offsets(member, order):
 
 @pytest.mark.parametrize("error", [exc.KielError("down"), exc.NoOffsetsError("not yet")])
 @on_loop()
-def test_failed_determine_offsets_holds_the_partitions(member, error, logbook):
+def test_failed_determine_offsets_is_retried_before_partitions_are_fetched(member, error, logbook):
     failures = [error] * 3
 
     def determine_offsets(self, topic, start=None):
@@ -121,7 +121,7 @@ def test_offset_loaded_before_a_reassignment_is_not_used_after_it(member):
 
 
 @on_loop()
-def test_running_partitions_are_not_rewound(member):
+def test_determine_offsets_override_does_not_rewind_retained_partitions(member):
     def determine_offsets(self, topic, start=None):
         self.offsets[topic] = dict.fromkeys(self.allocation[topic], 0)
 
@@ -139,7 +139,7 @@ def test_running_partitions_are_not_rewound(member):
 
 
 @on_loop()
-def test_revocation_during_a_sliced_start_does_not_stall_the_other_partitions(member, monkeypatch):
+def test_revocation_while_partitions_start_does_not_stall_the_others(member, monkeypatch):
     begin = ownership.Ownership._begin_reading
 
     def revoke_first(self, adopted):
@@ -155,7 +155,7 @@ def test_revocation_during_a_sliced_start_does_not_stall_the_other_partitions(me
 
 
 @on_loop()
-def test_failed_callback_holds_the_partitions_and_sees_them_again(member, logbook):
+def test_failed_rebalance_callback_is_retried_before_partitions_are_fetched(member, logbook):
     calls = []
 
     def load(consumer, old, new):
@@ -172,7 +172,7 @@ def test_failed_callback_holds_the_partitions_and_sees_them_again(member, logboo
 
 
 @on_loop()
-def test_callback_cannot_move_a_running_partition(member):
+def test_rebalance_callback_cannot_seek_retained_partition(member):
     def load(consumer, old, new):
         return dict.fromkeys(new, 0)
 
@@ -195,7 +195,7 @@ def test_callback_cannot_move_a_running_partition(member):
 
 
 @on_loop()
-def test_automatic_commits_go_through_the_override(member):
+def test_autocommit_calls_commit_offsets_override(member):
     @gen.coroutine
     def commit_offsets(self, metadata=None):
         assert self.topics_to_commit == {"t"}
@@ -207,7 +207,7 @@ def test_automatic_commits_go_through_the_override(member):
 
 
 @on_loop()
-def test_override_stores_only_acknowledged_offsets_and_is_retried(member, logbook):
+def test_commit_override_sees_only_acknowledged_offsets_and_is_retried(member, logbook):
     stored = {}
     failures = [IOError("down")]
 
@@ -299,7 +299,7 @@ def test_transaction_warns_once_about_a_commit_override(member, logbook):
 
 @pytest.mark.parametrize("behaviour", ["inherited", "assigns", "returns", "raises", "hangs"])
 @on_loop()
-def test_coordinator_step_runs_on_connect_and_after_a_move(member, behaviour, logbook):
+def test_determine_coordinator_runs_on_connect_and_after_coordinator_moves(member, behaviour, logbook):
     calls = []
 
     def determine_coordinator(self):
@@ -328,7 +328,7 @@ def test_coordinator_step_runs_on_connect_and_after_a_move(member, behaviour, lo
 
 
 @on_loop()
-def test_check_topic_may_wait_for_the_assignment(member):
+def test_check_topic_override_can_wait_for_assignment_without_deadlock(member):
     def check_topic(self, topic):
         return Managed.determine_offsets(self, topic)
 
@@ -342,7 +342,7 @@ def test_check_topic_may_wait_for_the_assignment(member):
 
 
 @on_loop()
-def test_original_style_handler_sees_the_group_error_for_each_partition(member):
+def test_legacy_offset_fetch_handler_sees_group_error_on_each_partition(member):
     codes = []
 
     def handle_offset_fetch_response(self, response):
@@ -392,7 +392,7 @@ def test_idle_member_does_not_delay_a_rebalance(member):
 
 @pytest.mark.parametrize("autocommit, reason", [(True, "an unacknowledged batch"), (False, "uncommitted offsets")])
 @on_loop()
-def test_rebalance_waits_for_unfinished_work_and_logs_that(member, autocommit, reason, logbook):
+def test_rebalance_waits_for_unacknowledged_or_uncommitted_records_and_logs_why(member, autocommit, reason, logbook):
     with scripted_group(1) as cluster:
         busy = yield member(cluster, autocommit=autocommit, rebalance_drain_ms=1000)
         yield next_batch(busy)
@@ -408,7 +408,7 @@ def test_rebalance_waits_for_unfinished_work_and_logs_that(member, autocommit, r
 
 
 @on_loop()
-def test_member_leaves_before_autoreload(member):
+def test_member_leaves_group_before_autoreload(member):
     with scripted_group(1) as cluster:
         consumer = yield member(cluster, heartbeat_interval_ms=2000)
         yield next_batch(consumer)

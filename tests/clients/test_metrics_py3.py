@@ -1,4 +1,4 @@
-"""metrics(): what clients have counted is what has happened."""
+"""The counters of metrics() match what the clients did."""
 
 import asyncio
 import json
@@ -15,15 +15,15 @@ from tests.support.handling import TIMES, member, until
 pytestmark = pytest.mark.embedded
 
 
-def sums(told, name):
-    """{topic: the sum over its partitions}"""
-    return {topic: sum(each[name] for each in partitions.values()) for topic, partitions in told.items()}
+def sums(metrics, name):
+    """Return {topic: the sum of the metric `name` over its partitions}."""
+    return {topic: sum(each[name] for each in partitions.values()) for topic, partitions in metrics.items()}
 
 
-def test_a_producer_counts_records_batches_and_tries(kiel_cluster, logbook):
+def test_producer_counts_records_batches_retries_and_errors(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", 3)
 
-    async def scene():
+    async def main():
         async with kiel.Producer(kiel_cluster.brokers, retry_backoff_ms=20) as producer:
             assert producer.metrics()["produced"] == {}
             await producer.produce_many("orders", range(1000))
@@ -31,75 +31,79 @@ def test_a_producer_counts_records_batches_and_tries(kiel_cluster, logbook):
             assert sums(before, "records") == {"orders": 1000}
             kiel_cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS"])
             await producer.produce("orders", "once more", partition=2)
-            now = producer.metrics()["produced"]
-            assert now["orders"][2]["records"] == before["orders"].get(2, {"records": 0})["records"] + 1
-            assert sums(now, "retries") == {"orders": 2}
-            assert sums(now, "bytes")["orders"] > sums(before, "bytes")["orders"]
+            after = producer.metrics()["produced"]
+            assert after["orders"][2]["records"] == before["orders"].get(2, {"records": 0})["records"] + 1
+            assert sums(after, "retries") == {"orders": 2}
+            assert sums(after, "bytes")["orders"] > sums(before, "bytes")["orders"]
             kiel_cluster.push_errors("produce", ["INVALID_RECORD"])
             with pytest.raises(kiel.ProduceError):
                 await producer.produce("orders", "refused", partition=0)
             with pytest.raises(kiel.ProduceError):
                 await producer.produce("orders", {1, 2})
-            told = producer.metrics()
-            assert told["produced"]["orders"][0]["errors"] == {"INVALID_RECORD": 1}
-            assert (told["refused"], told["unsent_records"], told["buffered_bytes"]) == ({"TypeError": 1}, 0, 0)
-            times = told["requests"][1]["produce"]["duration"]
-            assert times["count"] == sums(told["produced"], "batches")["orders"] + 2
-            json.dumps(told)
+            metrics = producer.metrics()
+            assert metrics["produced"]["orders"][0]["errors"] == {"INVALID_RECORD": 1}
+            assert (metrics["refused"], metrics["unsent_records"], metrics["buffered_bytes"]) == (
+                {"TypeError": 1},
+                0,
+                0,
+            )
+            duration = metrics["requests"][1]["produce"]["duration"]
+            assert duration["count"] == sums(metrics["produced"], "batches")["orders"] + 2
+            json.dumps(metrics)
         logbook.expect("were not acknowledged")
         logbook.expect("cannot be sent")
-        # What was counted can be read after the end.
-        assert producer.metrics()["produced"] == told["produced"]
+        # The metrics remain readable after close().
+        assert producer.metrics()["produced"] == metrics["produced"]
 
-    asyncio.run(scene())
+    asyncio.run(main())
 
 
-def test_a_broker_that_is_away_shows_in_the_errors(kiel_cluster, logbook):
+def test_disconnect_is_counted_as_request_error(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", 1)
 
-    async def scene():
+    async def main():
         async with kiel.SingleConsumer(kiel_cluster.brokers, **QUICK) as consumer:
             await consumer.consume("orders", start=consumer.BEGINNING)
             kiel_cluster.push_errors("fetch", [kiel_cluster.DISCONNECT])
             await until(lambda: "BrokerConnectionError" in consumer.metrics()["requests"][1]["fetch"]["errors"])
 
-    asyncio.run(scene())
+    asyncio.run(main())
 
 
 @pytest.mark.kiel_cluster(brokers=2)
-def test_a_batch_that_has_waited_for_its_broker_was_sent_once(kiel_cluster):
+def test_waiting_for_unavailable_broker_counts_as_queue_time_not_retry(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
     kiel_cluster.set_leader("orders", 0, 2)
 
-    async def scene():
+    async def main():
         async with kiel.Producer(kiel_cluster.brokers, reconnect_backoff_max_ms=50, retry_backoff_ms=20) as producer:
             kiel_cluster.broker_down(2)
             sent = producer.produce("orders", 1)
             await asyncio.sleep(0.3)
             kiel_cluster.broker_up(2)
             await sent
-            told = producer.metrics()["produced"]["orders"][0]
-            assert (told["records"], told["batches"], told["retries"]) == (1, 1, 0)
-            assert told["queued_seconds"] >= 0.3
+            metrics = producer.metrics()["produced"]["orders"][0]
+            assert (metrics["records"], metrics["batches"], metrics["retries"]) == (1, 1, 0)
+            assert metrics["queued_seconds"] >= 0.3
 
-    asyncio.run(scene())
+    asyncio.run(main())
 
 
-def test_what_a_client_gives_up_as_it_closes_is_no_failure(kiel_cluster):
+def test_fetch_cancelled_by_close_is_not_counted_as_error(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
 
-    async def scene():
+    async def main():
         async with kiel.SingleConsumer(kiel_cluster.brokers, **QUICK) as consumer:
             assert await consumer.consume("orders", start=consumer.BEGINNING) == []
             await asyncio.sleep(0.05)
-        # A fetch was waiting for news.
+        # A fetch was still waiting for records when the consumer closed.
         assert consumer.metrics()["requests"][1]["fetch"]["errors"] == {}
 
-    asyncio.run(scene())
+    asyncio.run(main())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_what_members_count_adds_up_over_a_rebalance(kiel_cluster, logbook):
+def test_consumed_counts_of_members_add_up_across_rebalance(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", 4)
     brokers = kiel_cluster.brokers
 
@@ -110,7 +114,7 @@ def test_what_members_count_adds_up_over_a_rebalance(kiel_cluster, logbook):
             except kiel.ClosedError:
                 return
 
-    async def scene():
+    async def main():
         found = []
         one = member(brokers)
         other = member(brokers)
@@ -124,23 +128,23 @@ def test_what_members_count_adds_up_over_a_rebalance(kiel_cluster, logbook):
             await until(lambda: len(other.allocation.get("orders", ())) == 2)
             await producer.produce_many("orders", range(400))
             await until(lambda: len(found) == 800)
-        told = [each.metrics() for each in (one, other)]
-        assert sum(sums(each["consumed"], "records")["orders"] for each in told) == 800
-        assert [each["group"]["is_member"] for each in told] == [True, True]
-        assert told[0]["group"]["rebalances"] > 1 and told[1]["group"]["rebalances"] > 0
-        # Two of the partitions are the other's now: there is no lag of these.
-        assert sum("lag" in each for each in told[0]["consumed"]["orders"].values()) == 2
+        metrics = [each.metrics() for each in (one, other)]
+        assert sum(sums(each["consumed"], "records")["orders"] for each in metrics) == 800
+        assert [each["group"]["is_member"] for each in metrics] == [True, True]
+        assert metrics[0]["group"]["rebalances"] > 1 and metrics[1]["group"]["rebalances"] > 0
+        # Two partitions have moved to the other member, so this member reports no lag for them.
+        assert sum("lag" in each for each in metrics[0]["consumed"]["orders"].values()) == 2
         await one.close()
         await other.close()
         await asyncio.gather(*reading)
         assert one.metrics()["group"]["commits"]["duration"]["count"] > 0
 
-    asyncio.run(scene())
-    # On a busy machine one may be late for the rebalance.
+    asyncio.run(main())
+    # On a busy machine, a member may miss the rebalance.
     logbook.allow("lost membership of generation")
 
 
-def test_handlers_are_timed_by_their_errors(kiel_cluster, logbook):
+def test_handler_durations_are_recorded_separately_for_success_and_errors(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", 1)
     brokers = kiel_cluster.brokers
 
@@ -149,26 +153,26 @@ def test_handlers_are_timed_by_their_errors(kiel_cluster, logbook):
         if record.value == 3:
             raise kiel.Reject("no such order")
 
-    async def scene():
+    async def main():
         consumer = member(brokers)
         processing = asyncio.ensure_future(consumer.process(handle, on_failure="skip"))
         async with kiel.Producer(brokers) as producer:
             await producer.produce_many("orders", range(10))
         await until(lambda: consumer.metrics()["processing"]["events"]["skipped"])
         await until(lambda: consumer.metrics()["processing"]["events"]["done"] == 9)
-        told = consumer.metrics()["processing"]
-        assert (told["running"], told["events"]["done"], told["events"]["skipped"]) == (0, 9, 1)
-        orders = told["handlers"]["orders"]
+        metrics = consumer.metrics()["processing"]
+        assert (metrics["running"], metrics["events"]["done"], metrics["events"]["skipped"]) == (0, 9, 1)
+        orders = metrics["handlers"]["orders"]
         assert orders["duration"]["count"] == 9 and orders["duration"]["seconds"] >= 9 * 0.02
         assert {name: each["count"] for name, each in orders["errors"].items()} == {"Reject": 1}
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(main())
     logbook.expect("skipped")
 
 
-def test_a_handler_of_many_records_is_timed_once(kiel_cluster, logbook):
+def test_batch_handler_is_timed_once_per_batch(kiel_cluster, logbook):
     for topic in "orders", "bills":
         kiel_cluster.create_topic(topic, 1)
     brokers = kiel_cluster.brokers
@@ -180,7 +184,7 @@ def test_a_handler_of_many_records_is_timed_once(kiel_cluster, logbook):
         if {"orders"} == runs[-1] and len(records) > 1:
             raise ValueError("not so many")
 
-    async def scene():
+    async def main():
         async with kiel.Producer(brokers) as producer:
             await producer.produce_many("orders", range(10))
             consumer = kiel.ManagedConsumer(brokers, "billing", ["orders", "bills"], **TIMES)
@@ -190,73 +194,73 @@ def test_a_handler_of_many_records_is_timed_once(kiel_cluster, logbook):
             await until(lambda: consumer.metrics()["processing"]["events"]["done"] == 12)
         await consumer.close()
         await processing
-        told = consumer.metrics()["processing"]["handlers"]
-        assert told["orders"]["duration"]["count"] == runs.count({"orders"}) - 1 == 10
-        assert told["orders"]["errors"]["ValueError"]["count"] == 1
-        # Where the records of a list are of several topics, it is none of these.
-        assert told[""]["duration"]["count"] == runs.count({"orders", "bills"}) == 1
-        assert "bills" not in told
+        metrics = consumer.metrics()["processing"]["handlers"]
+        assert metrics["orders"]["duration"]["count"] == runs.count({"orders"}) - 1 == 10
+        assert metrics["orders"]["errors"]["ValueError"]["count"] == 1
+        # A batch with records of several topics is attributed to none of them.
+        assert metrics[""]["duration"]["count"] == runs.count({"orders", "bills"}) == 1
+        assert "bills" not in metrics
 
-    asyncio.run(scene())
+    asyncio.run(main())
     logbook.expect("one by one")
 
 
-def test_a_loop_that_is_held_shows(kiel_cluster):
-    async def scene():
+def test_blocked_event_loop_shows_in_loop_delay(kiel_cluster):
+    async def main():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             assert producer.metrics()["loop_delay"]["count"] == 0
             await asyncio.sleep(2.5 * loop_delay.LOOK_SECONDS)
             loop = asyncio.get_running_loop()
-            loop.call_soon(hold, loop.time() + 0.3)
+            loop.call_soon(block_loop, loop.time() + 0.3)
             await until(lambda: producer.metrics()["loop_delay"]["seconds"] > 0.15)
-            told = producer.metrics()["loop_delay"]
-            assert told["count"] >= 3 and told["buckets"][0.1] < told["count"]
+            metrics = producer.metrics()["loop_delay"]
+            assert metrics["count"] >= 3 and metrics["buckets"][0.1] < metrics["count"]
 
-    def hold(until_then):
-        while asyncio.get_running_loop().time() < until_then:
+    def block_loop(deadline):
+        while asyncio.get_running_loop().time() < deadline:
             pass
 
-    asyncio.run(scene())
+    asyncio.run(main())
 
 
-def test_what_never_gets_into_a_batch_is_counted(kiel_cluster, logbook):
-    async def scene():
+def test_records_that_fail_before_batching_are_counted(kiel_cluster, logbook):
+    async def main():
         async with kiel.Producer(kiel_cluster.brokers, delivery_timeout_ms=300, buffer_bytes=100000) as producer:
             kiel_cluster.create_topic("orders", 1)
             kiel_cluster.topic_error("secrets", "TOPIC_AUTHORIZATION_FAILED")
-            refused = [producer.produce("secrets", 1) for _ in range(3)]
-            await asyncio.wait(refused)
+            unauthorized = [producer.produce("secrets", 1) for _ in range(3)]
+            await asyncio.wait(unauthorized)
             kiel_cluster.broker_down()
-            late = [producer.produce("orders", "x" * 1000) for _ in range(200)]
-            await asyncio.wait(late)
-            told = producer.metrics()
+            expired = [producer.produce("orders", "x" * 1000) for _ in range(200)]
+            await asyncio.wait(expired)
+            metrics = producer.metrics()
             kiel_cluster.broker_up()
-            assert told["refused"]["TOPIC_AUTHORIZATION_FAILED"] == 3
-            in_batches = sum(sum(each["errors"].values()) for each in told["produced"].get("orders", {}).values())
-            assert sum(told["refused"].values()) + in_batches == 203
-        assert all(each.exception() for each in refused + late)
+            assert metrics["refused"]["TOPIC_AUTHORIZATION_FAILED"] == 3
+            in_batches = sum(sum(each["errors"].values()) for each in metrics["produced"].get("orders", {}).values())
+            assert sum(metrics["refused"].values()) + in_batches == 203
+        assert all(each.exception() for each in unauthorized + expired)
 
-    asyncio.run(scene())
+    asyncio.run(main())
     logbook.expect("were not acknowledged")
     logbook.allow("no broker could be reached")
 
 
 @pytest.mark.kiel_cluster(brokers=3)
-def test_the_address_of_a_broker_that_is_away_is_known(kiel_cluster):
-    async def scene():
+def test_broker_address_is_still_reported_after_it_leaves_metadata(kiel_cluster):
+    async def main():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             before = producer.metrics()["brokers"]
             assert sorted(before.values()) == sorted(settings.addresses("brokers", kiel_cluster.brokers))
             producer.cluster.brokers.pop(2)
             assert producer.metrics()["brokers"] == before
 
-    asyncio.run(scene())
+    asyncio.run(main())
 
 
-def test_what_was_counted_can_be_read_after_the_loop(kiel_cluster):
+def test_metrics_are_readable_after_event_loop_closes(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
 
-    async def scene():
+    async def main():
         producer = kiel.Producer(kiel_cluster.brokers)
         consumer = kiel.SingleConsumer(kiel_cluster.brokers, **QUICK)
         async with producer, consumer:
@@ -264,15 +268,15 @@ def test_what_was_counted_can_be_read_after_the_loop(kiel_cluster):
             assert await consumer.consume("orders", start=consumer.BEGINNING) == [1]
         return producer, consumer
 
-    producer, consumer = asyncio.run(scene())
+    producer, consumer = asyncio.run(main())
     assert producer.metrics()["produced"]["orders"][0]["records"] == 1
     assert consumer.metrics()["consumed"] == {"orders": {0: {"records": 1, "bytes": ANY, "fetches": 1}}}
 
 
-def test_a_second_call_of_process_goes_on_counting(kiel_cluster):
+def test_processing_counters_accumulate_across_process_calls(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
 
-    async def scene():
+    async def main():
         async with member(kiel_cluster.brokers) as consumer, kiel.Producer(kiel_cluster.brokers) as producer:
             assert "processing" not in consumer.metrics()
             for total in 5, 10:
@@ -283,4 +287,4 @@ def test_a_second_call_of_process_goes_on_counting(kiel_cluster):
                 await asyncio.wait([processing])
                 assert consumer.metrics()["processing"]["events"]["done"] == total
 
-    asyncio.run(scene())
+    asyncio.run(main())

@@ -1,4 +1,4 @@
-"""What is committed stays, though no records come: on brokers that would forget it under the consumer that has it."""
+"""A consumer recommits the offsets of idle partitions on brokers that would otherwise expire them."""
 
 import pytest
 from tornado import gen
@@ -12,22 +12,22 @@ from tests.support.waiting import until
 
 T0 = ("t", 0)
 T1 = ("t", 1)
-OTHERS = {T0: (3, "by another"), T1: (2, "")}
+EXISTING_OFFSETS = {T0: (3, "by another"), T1: (2, "")}
 
 
-def left(cluster, group=GROUP, epoch=-1):
-    """As if somebody had handled all there is, some time ago."""
-    kept = cluster.group(group)
-    kept.offsets.update(OTHERS)
-    kept.epochs.update(dict.fromkeys(OTHERS, epoch))
-    return kept
+def commit_all(cluster, group=GROUP, epoch=-1):
+    """Store offsets as if another member had committed all records earlier."""
+    state = cluster.group(group)
+    state.offsets.update(EXISTING_OFFSETS)
+    state.epochs.update(dict.fromkeys(EXISTING_OFFSETS, epoch))
+    return state
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
 @on_loop()
-def test_a_member_that_kafka_does_not_know_of(zookeeper, autocommit):
+def test_zookeeper_group_member_recommits_idle_offsets_unchanged(zookeeper, autocommit):
     with scripted_group(brokers=1) as cluster:
-        kept = left(cluster, "refreshed-%s" % autocommit, epoch=0)
+        state = commit_all(cluster, "refreshed-%s" % autocommit, epoch=0)
         app = Bearing(
             (
                 yield grouped_member_of(
@@ -35,14 +35,18 @@ def test_a_member_that_kafka_does_not_know_of(zookeeper, autocommit):
                 )
             )
         )
-        yield until(lambda: len(kept.commits) >= 4)
-        assert all({T0: 3, T1: 2}[place] == offset for each in kept.commits for place, offset in each.items())
-        assert kept.offsets == OTHERS and kept.epochs == {T0: 0, T1: 0}
+        yield until(lambda: len(state.commits) >= 4)
+        assert all(
+            {T0: 3, T1: 2}[topic_partition] == offset
+            for each in state.commits
+            for topic_partition, offset in each.items()
+        )
+        assert state.offsets == EXISTING_OFFSETS and state.epochs == {T0: 0, T1: 0}
         yield app.stop()
 
 
 @on_loop()
-def test_a_member_before_kafka_2_1():
+def test_member_recommits_idle_offsets_before_kafka_2_1():
     with scripted_group(brokers=1, versions=scripted.KAFKA_2_0) as cluster:
         app = Bearing((yield member_of(cluster, offset_refresh_ms=1000)))
         yield until(lambda: committed(cluster) == {0: 3, 1: 2})
@@ -50,14 +54,16 @@ def test_a_member_before_kafka_2_1():
         yield until(lambda: len(cluster.group("g").commits) >= 3, 4)
         second = cluster.seen("offset_commit")[-1]
         assert second.time - first.time > 0.45 and committed(cluster) == {0: 3, 1: 2}
-        assert {text for _, text in cluster.group("g").offsets.values()} == {"committed by %s" % app.consumer.name}
+        assert {metadata for _, metadata in cluster.group("g").offsets.values()} == {
+            "committed by %s" % app.consumer.name
+        }
         yield app.stop()
 
 
 @on_loop()
-def test_since_then_kafka_keeps_the_offsets_of_its_members():
+def test_member_does_not_recommit_idle_offsets_since_kafka_2_1():
     with scripted_group(brokers=1) as cluster:
-        left(cluster)
+        commit_all(cluster)
         app = Bearing((yield member_of(cluster, offset_refresh_ms=1000)))
         yield gen.sleep(1.5)
         assert cluster.seen("offset_commit") == [] and len(cluster.seen("offset_fetch")) == 1
@@ -65,7 +71,7 @@ def test_since_then_kafka_keeps_the_offsets_of_its_members():
 
 
 @on_loop()
-def test_what_is_only_acknowledged_is_not_committed():
+def test_refresh_does_not_commit_acknowledged_but_uncommitted_offsets():
     with scripted_group(brokers=1, versions=scripted.KAFKA_2_0) as cluster:
         cluster.group("g").offsets[T0] = (1, "by another")
         consumer = yield member_of(cluster, offset_refresh_ms=1000, autocommit=False)
@@ -83,7 +89,7 @@ def test_what_is_only_acknowledged_is_not_committed():
 
 
 @on_loop()
-def test_what_somebody_has_reset_stays_so():
+def test_refresh_does_not_overwrite_external_offset_reset():
     with scripted_group(brokers=1, versions=scripted.KAFKA_2_0) as cluster:
         app = Bearing((yield member_of(cluster, offset_refresh_ms=1000)))
         yield until(lambda: committed(cluster) == {0: 3, 1: 2})
@@ -97,14 +103,14 @@ def test_what_somebody_has_reset_stays_so():
 
 
 @on_loop()
-def test_one_that_is_refused_is_said_once_and_tried_again(logbook):
+def test_rejected_refresh_is_logged_once_and_retried(logbook):
     with scripted_group(brokers=1, versions=scripted.KAFKA_2_0) as cluster:
-        left(cluster)
+        commit_all(cluster)
         cluster.brokers[0].on("offset_commit", Error(code("TOPIC_AUTHORIZATION_FAILED"), [T0]))
         app = Bearing((yield member_of(cluster, offset_refresh_ms=1000)))
         yield until(lambda: len(cluster.seen("offset_commit")) >= 4, 4)
-        (text,) = logbook.expect("cannot refresh a committed offset")
-        assert "group g" in text and "t[0]" in text and app.told == []
+        (line,) = logbook.expect("cannot refresh a committed offset")
+        assert "group g" in line and "t[0]" in line and app.told == []
         cluster.brokers[0].on("offset_commit", None)
         yield until(lambda: any(T0 in each for each in cluster.group("g").commits))
         yield app.stop()

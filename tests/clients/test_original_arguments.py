@@ -38,7 +38,7 @@ def one_topic(partitions=1):
     ],
 )
 @on_loop()
-def test_stored_key_and_partitioner_argument(key, stored, passed):
+def test_key_is_stored_as_bytes_and_passed_to_custom_partitioner(key, stored, passed):
     seen = []
     with one_topic() as cluster:
         options = dict(key_maker=lambda _: key, partitioner=lambda given, _: seen.append(given) or 0)
@@ -90,7 +90,7 @@ def test_commit_offsets_takes_a_string_as_metadata():
     assert (committed.committed_offset, committed.committed_metadata) == (1, "some text")
 
 
-def test_allocator_cannot_be_given_under_both_names():
+def test_allocator_fn_and_partition_allocator_are_mutually_exclusive():
     both = dict.fromkeys(["allocator_fn", "partition_allocator"], kiel.naive_allocator)
     with pytest.raises(exc.ConfigurationError, match="allocator_fn.*partition_allocator"):
         kiel.GroupedConsumer("localhost", "g", "localhost", **both)
@@ -103,7 +103,7 @@ def test_connection_error_has_host_and_port(address, expected):
 
 
 @on_loop()
-def test_overridden_handler_example():
+def test_documented_fetch_handler_override_sees_throttle_time():
     @gen.coroutine
     def throttle(call):
         response = yield cluster.broker(1).usual(call)
@@ -121,7 +121,7 @@ def test_overridden_handler_example():
         yield consumer.close()
 
 
-def test_every_handler_is_documented():
+def test_every_response_handler_is_documented():
     clients = [kiel.Producer, kiel.GroupedConsumer, kiel.ManagedConsumer]
     clients += [kiel.Admin, kiel.ShareConsumer] if six.PY3 else []
     apis = {name[7:-9] for client in clients for name in dir(client) if name.startswith("handle_")}

@@ -17,7 +17,7 @@ from tests.support.transactional import producer_of, scripted
 )
 @pytest.mark.parametrize("name", ["serializer", "key_maker", "partitioner", "key"])
 @on_asyncio
-async def test_awaitable_result_is_refused(name, awaitable, logbook):
+async def test_awaitable_callback_result_fails_record(name, awaitable, logbook):
     callback = {name: lambda *_: awaitable()}
     with scripted() as cluster:
         async with producer_of(cluster, transactional_id=None, **({} if name == "key" else callback)) as producer:

@@ -31,7 +31,7 @@ def create(cluster, *names):
 
 
 def fill(producer, topic):
-    """Call try_produce() until it refuses. Return the accepted records' Futures and the error."""
+    """Call try_produce() until the buffer is full. Return the accepted records' Futures and the error."""
     accepted = []
     with pytest.raises(exc.BufferFullError) as caught:
         for _ in range(1000):
@@ -81,7 +81,7 @@ def test_missing_topic_leaves_the_buffer_to_known_and_new_topics():
 
 
 @on_loop()
-def test_series_of_missing_topics_is_bounded_and_spares_known_topics():
+def test_several_missing_topics_use_bounded_memory_and_do_not_block_known_topics():
     with cluster_with("known") as cluster:
         producer = yield connected(cluster, buffer_bytes=BUFFER)
         yield producer.produce("known", VALUE)
@@ -98,7 +98,7 @@ def test_series_of_missing_topics_is_bounded_and_spares_known_topics():
 
 
 @on_loop()
-def test_deleted_topic_frees_the_buffer_and_keeps_its_order(logbook):
+def test_deleted_topic_frees_buffer_for_others_and_keeps_record_order(logbook):
     with cluster_with("known", "deleted") as cluster:
         producer = yield connected(cluster, buffer_bytes=BUFFER, batch_size=4)
         yield [producer.produce("known", VALUE), producer.produce("deleted", VALUE)]
@@ -186,7 +186,7 @@ def test_auto_created_topic_is_not_reported():
 
 
 @on_loop()
-def test_each_new_topic_costs_one_request_for_itself():
+def test_each_new_topic_sends_one_metadata_request_for_that_topic_only():
     names = ["topic%d" % number for number in range(30)]
     with cluster_with(*names) as cluster:
         producer = yield connected(cluster)
@@ -197,7 +197,7 @@ def test_each_new_topic_costs_one_request_for_itself():
 
 
 @on_loop()
-def test_concurrent_new_topics_share_a_request():
+def test_concurrent_new_topics_share_one_metadata_request():
     names = ["topic%d" % number for number in range(200)]
     with cluster_with(*names) as cluster:
         producer = yield connected(cluster)
@@ -243,7 +243,7 @@ def test_no_record_fails_before_its_delivery_timeout(fault, key, linger_ms, logb
 
 
 @on_loop(timeout=120)
-def test_expiring_records_do_not_reset_the_lookup_backoff(logbook):
+def test_expiring_records_do_not_reset_metadata_backoff(logbook):
     with cluster_with() as cluster:
         producer = yield connected(cluster, delivery_timeout_ms=20000)
         failures = []

@@ -14,12 +14,12 @@ VALUES = [b"%0100d" % number for number in range(200)]
 
 
 def small_producer(cluster, transactional_id=None):
-    """Its buffer holds a fraction of VALUES, and it sends only when that is full or flushed."""
+    """Connect a producer whose buffer holds a fraction of VALUES. It sends only when the buffer is full or flushed."""
     return connected(cluster, transactional_id=transactional_id, buffer_bytes=4096, linger_ms=60000)
 
 
 class Endless(object):
-    """Reports the given length; len() raises TypeError for None."""
+    """An endless iterable that reports the given length. If that is None, len() raises TypeError."""
 
     def __init__(self, length):
         self.length = length
@@ -33,7 +33,7 @@ class Endless(object):
 
 @pytest.mark.parametrize("method", ["flush", "close"])
 @on_loop()
-def test_waits_for_collection(method):
+def test_flush_and_close_wait_for_produce_many_of_sized_collection(method):
     with scripted() as cluster:
         producer = yield small_producer(cluster)
         count = producer.produce_many("t", VALUES)
@@ -44,7 +44,7 @@ def test_waits_for_collection(method):
 
 @pytest.mark.parametrize("messages", [itertools.cycle(VALUES), Endless(None)], ids=["iterator", "broken len"])
 @on_loop()
-def test_does_not_wait_for_unsized_iterable(messages):
+def test_flush_does_not_wait_for_unsized_iterable(messages):
     with scripted() as cluster:
         producer = yield small_producer(cluster)
         count = producer.produce_many("t", messages)
@@ -55,7 +55,7 @@ def test_does_not_wait_for_unsized_iterable(messages):
 
 
 @on_loop()
-def test_timeouts_cover_reading(logbook):
+def test_flush_and_close_time_out_while_iterable_is_still_being_read(logbook):
     with scripted() as cluster:
         producer = yield small_producer(cluster)
         count = producer.produce_many("t", Endless(10**9))
@@ -68,7 +68,7 @@ def test_timeouts_cover_reading(logbook):
 
 
 @on_loop()
-def test_closing_producer_rejects_new_collection():
+def test_closing_producer_rejects_new_produce_many():
     with scripted() as cluster:
         producer = yield small_producer(cluster)
         producer.produce_many("t", VALUES)

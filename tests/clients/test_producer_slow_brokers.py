@@ -1,4 +1,4 @@
-"""Records without a key, where some brokers are slow or hang: the others take them."""
+"""The producer routes records without a key away from slow or unresponsive brokers."""
 
 import collections
 
@@ -16,9 +16,9 @@ from tests.support.waiting import until
 def producer_for(cluster, **options):
     for name in ("retry_backoff_ms", "reconnect_backoff_ms"):
         options.setdefault(name, 10)
-    made = Producer(cluster.addresses, serializer=bytes, **options)
-    yield made.connect()
-    raise gen.Return(made)
+    producer = Producer(cluster.addresses, serializer=bytes, **options)
+    yield producer.connect()
+    raise gen.Return(producer)
 
 
 def three_brokers(partitions=6):
@@ -28,30 +28,30 @@ def three_brokers(partitions=6):
 
 
 @gen.coroutine
-def catch(producer, broker, answer):
-    """Have the broker answer so from now on, and find that out with a record."""
-    broker.on("produce", answer)
-    caught = producer.produce("t", b"caught", partition=broker.node_id - 1)
+def stall_broker(producer, broker, response):
+    """Make the broker send `response` from now on, and produce one record so that the producer notices."""
+    broker.on("produce", response)
+    stalled = producer.produce("t", b"caught", partition=broker.node_id - 1)
     yield gen.sleep(0.25)
-    raise gen.Return(caught)
+    raise gen.Return(stalled)
 
 
 @on_loop(timeout=10)
-def test_what_a_broker_hangs_on_delays_nothing_that_comes_later():
+def test_unkeyed_records_avoid_hung_broker_until_it_recovers():
     with three_brokers() as cluster:
         producer = yield producer_for(cluster)
         yield producer.produce_many("t", [b"x"] * 10)
-        caught = yield catch(producer, cluster.brokers[0], Never())
-        one_by_one = []
+        stalled = yield stall_broker(producer, cluster.brokers[0], Never())
+        sequential = []
         for _ in range(20):
-            one_by_one.append((yield producer.produce("t", b"x")))
-        together = yield [producer.produce("t", b"x") for _ in range(1000)]
-        assert {each.partition % 3 for each in one_by_one + together} == {1, 2}
+            sequential.append((yield producer.produce("t", b"x")))
+        concurrent = yield [producer.produce("t", b"x") for _ in range(1000)]
+        assert {each.partition % 3 for each in sequential + concurrent} == {1, 2}
         assert (yield producer.produce_many("t", (b"x" for _ in range(50000)))) == 50000
-        assert not caught.done()
+        assert not stalled.done()
         cluster.brokers[0].on("produce", None)
         cluster.brokers[0].disconnect()
-        yield caught
+        yield stalled
         used = set()
         for _ in range(30):
             used.add((yield producer.produce("t", b"x")).partition % 3)
@@ -60,7 +60,7 @@ def test_what_a_broker_hangs_on_delays_nothing_that_comes_later():
 
 
 @on_loop(timeout=10)
-def test_records_that_follow_one_another_leave_a_broker_that_begins_to_hang():
+def test_steady_stream_moves_away_from_broker_that_starts_to_hang():
     with three_brokers(partitions=3) as cluster:
         producer = yield producer_for(cluster)
         yield producer.produce("t", b"x")
@@ -78,27 +78,27 @@ def test_records_that_follow_one_another_leave_a_broker_that_begins_to_hang():
 
 
 @on_loop(timeout=10)
-def test_a_broker_that_hangs_on_is_left_out_over_time_outs():
+def test_hung_broker_stays_excluded_across_request_timeouts():
     with three_brokers() as cluster:
         producer = yield producer_for(cluster, request_timeout_ms=200)
-        caught = yield catch(producer, cluster.brokers[0], Never())
+        stalled = yield stall_broker(producer, cluster.brokers[0], Never())
         used = set()
         for _ in range(100):
             used.add((yield producer.produce("t", b"x")).partition % 3)
             yield gen.sleep(0.01)
         assert used == {1, 2} and len(cluster.brokers[0].seen("produce")) > 2
         cluster.brokers[0].on("produce", None)
-        yield caught
+        yield stalled
         yield producer.close()
 
 
 @on_loop(timeout=10)
-def test_a_broker_that_is_back_gets_records_though_none_waited_for_it(logbook):
+def test_recovered_broker_is_used_again_after_its_records_expired(logbook):
     with three_brokers() as cluster:
         producer = yield producer_for(cluster, delivery_timeout_ms=400, connect_timeout_ms=200)
-        caught = yield catch(producer, cluster.brokers[0], Never())
+        stalled = yield stall_broker(producer, cluster.brokers[0], Never())
         cluster.brokers[0].down()
-        yield until(caught.done)
+        yield until(stalled.done)
         logbook.expect("t[0]")
         logbook.allow("out of reach")
         used = set()
@@ -122,11 +122,11 @@ def test_a_broker_that_is_back_gets_records_though_none_waited_for_it(logbook):
     ],
 )
 @on_loop(timeout=10)
-def test_where_all_are_slow_or_none_is_left_out_all_are_used(options, seconds):
+def test_all_brokers_are_used_when_all_are_slow_or_avoidance_is_disabled(options, seconds):
     with three_brokers() as cluster:
         producer = yield producer_for(cluster, **options)
-        for broker, late in zip(cluster.brokers, seconds):
-            broker.on("produce", Late(late))
+        for broker, delay in zip(cluster.brokers, seconds):
+            broker.on("produce", Late(delay))
         sent = []
         for _ in range(60):
             sent.append(producer.produce("t", b"x" * 100))
@@ -137,11 +137,11 @@ def test_where_all_are_slow_or_none_is_left_out_all_are_used(options, seconds):
 
 
 @on_loop(timeout=20)
-def test_healthy_brokers_get_as_many_bytes_each():
+def test_healthy_brokers_receive_similar_byte_counts():
     with three_brokers(partitions=3) as cluster:
         producer = yield producer_for(cluster)
-        for broker, late in zip(cluster.brokers, (0.001, 0.02, 0.001)):
-            broker.on("produce", Late(late))
+        for broker, delay in zip(cluster.brokers, (0.001, 0.02, 0.001)):
+            broker.on("produce", Late(delay))
         sent = []
         for number in range(3000):
             sent.append(producer.produce("t", b"x" * (5000 if number % 3 else 10)))

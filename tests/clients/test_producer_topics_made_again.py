@@ -1,4 +1,4 @@
-"""A producer whose topics are deleted, and made again with other partitions, while it is in use."""
+"""A running producer whose topics are deleted and recreated with a different partition count."""
 
 import pytest
 from tornado import gen
@@ -16,9 +16,9 @@ UNKNOWN_TOPIC_OR_PARTITION = 3
 
 @gen.coroutine
 def connected(cluster, **options):
-    made = Producer(cluster.addresses, serializer=bytes, **options)
-    yield made.connect()
-    raise gen.Return(made)
+    producer = Producer(cluster.addresses, serializer=bytes, **options)
+    yield producer.connect()
+    raise gen.Return(producer)
 
 
 def with_topics(*names):
@@ -28,11 +28,11 @@ def with_topics(*names):
     return cluster
 
 
-# Topics that are created by asking for them
+# Automatic topic creation
 
 
 @on_loop(timeout=10)
-def test_a_deleted_topic_comes_back_only_if_something_is_produced_to_it(logbook):
+def test_deleted_topic_is_auto_created_only_by_producing_to_it(logbook):
     with with_topics("kept", "gone") as cluster:
         producer = yield connected(cluster)
         yield [producer.produce(topic, b"1") for topic in ("kept", "gone")]
@@ -48,7 +48,7 @@ def test_a_deleted_topic_comes_back_only_if_something_is_produced_to_it(logbook)
 
 
 @on_loop(timeout=10)
-def test_a_topic_that_an_application_asks_for_is_created():
+def test_explicit_topic_lookup_auto_creates_topic():
     with with_topics() as cluster:
         producer = yield connected(cluster)
         assert set((yield producer.cluster.topic("new", 2000))) == {0}
@@ -56,7 +56,7 @@ def test_a_topic_that_an_application_asks_for_is_created():
 
 
 @on_loop(timeout=10)
-def test_another_topic_that_is_created_brings_no_deleted_one_back():
+def test_auto_creating_one_topic_does_not_recreate_deleted_topic():
     with with_topics("gone") as cluster:
         producer = yield connected(cluster)
         yield producer.produce("gone", b"1")
@@ -69,14 +69,14 @@ def test_another_topic_that_is_created_brings_no_deleted_one_back():
 # Fewer partitions than before
 
 
-def made_again(cluster, topic, partitions):
+def recreate(cluster, topic, partitions):
     cluster.delete(topic)
     cluster.topics[topic] = {partition: 1 for partition in range(partitions)}
 
 
 @gen.coroutine
-def check_gone(failing, partition):
-    """It has failed, long before delivery_timeout_ms, by what the topic has now."""
+def check_missing_partition_error(failing, partition):
+    """Check that the record fails long before delivery_timeout_ms, and that the error lists the current partitions."""
     error = yield failure(failing)
     assert isinstance(error.cause, UnknownTopicError)
     assert "t[%d]: " % partition in str(error) and "the topic's partitions are [0, 1]" in str(error)
@@ -84,17 +84,17 @@ def check_gone(failing, partition):
 
 @pytest.mark.parametrize("versions", [KAFKA_2_0, KAFKA_4_4], ids=["2.0", "4.4"])
 @on_loop(timeout=10)
-def test_records_for_a_partition_that_is_gone_fail_at_once(logbook, versions):
-    """Kafka 2.0 tells no ids, but the only broker of a cluster knows what there is."""
+def test_records_for_removed_partition_fail_immediately(logbook, versions):
+    """Kafka 2.0 has no topic ids, but the metadata of a cluster's only broker is authoritative."""
     with ScriptedCluster(versions=versions) as cluster:
         cluster.topics = {"t": {partition: 1 for partition in range(4)}}
         producer = yield connected(cluster)
         yield [producer.produce("t", b"old", partition=partition) for partition in range(4)]
-        made_again(cluster, "t", 2)
+        recreate(cluster, "t", 2)
         futures = [producer.produce("t", b"new", partition=partition) for partition in range(4)]
         yield futures[:2]
-        yield [check_gone(futures[partition], partition) for partition in (2, 3)]
-        # From then on the producer goes by what there is.
+        yield [check_missing_partition_error(futures[partition], partition) for partition in (2, 3)]
+        # From now on, the producer uses only the remaining partitions.
         assert (yield producer.produce_many("t", [b"more"] * 100)) == 100
         keyed = yield [producer.produce("t", b"x", key="%d" % key) for key in range(20)]
         assert {each.partition for each in keyed} == {0, 1}
@@ -105,8 +105,8 @@ def test_records_for_a_partition_that_is_gone_fail_at_once(logbook, versions):
 
 
 @on_loop(timeout=10)
-def test_a_broker_that_is_behind_fails_no_record():
-    """Without ids nothing tells whether a partition has gone, or this broker hasn't heard of it yet."""
+def test_stale_broker_metadata_does_not_fail_records():
+    """Without topic ids, a removed partition is indistinguishable from one that this broker does not know yet."""
     with ScriptedCluster(brokers=2, versions=KAFKA_2_0) as cluster:
         cluster.topics = {"t": {0: 1, 1: 1}}
         producer = yield connected(cluster)
@@ -121,14 +121,14 @@ def test_a_broker_that_is_behind_fails_no_record():
 
 
 @on_loop(timeout=10)
-def test_a_transaction_fails_at_once_for_a_partition_that_is_gone(logbook):
-    """The coordinator knows nothing of it, so nothing is sent, and no other answer tells."""
+def test_transaction_aborts_immediately_for_removed_partition(logbook):
+    """The coordinator rejects the partition, so no Produce request is sent whose response could reveal the change."""
     with scripted(protocol=1, partitions=4) as cluster:
         producer = yield transactional.connected(cluster)
         transaction = yield begun(producer)
         yield [producer.produce("t", b"old", partition=partition) for partition in (2, 3)]
         yield transaction.commit()
-        made_again(cluster, "t", 2)
+        recreate(cluster, "t", 2)
         cluster.brokers[0].on("add_partitions_to_txn", Error(UNKNOWN_TOPIC_OR_PARTITION, {("t", 2), ("t", 3)}))
         transaction = yield begun(producer)
         for partition in range(4):

@@ -43,7 +43,7 @@ async def take(iterator, count):
 
 
 @async_test
-async def test_most_records_need_no_call(monkeypatch):
+async def test_iterator_serves_most_records_without_a_consume_call(monkeypatch):
     calls = []
     start = consume_call.ConsumeCall.start
     monkeypatch.setattr(consume_call.ConsumeCall, "start", lambda *args: calls.append(start(*args)))
@@ -52,7 +52,7 @@ async def test_most_records_need_no_call(monkeypatch):
 
 
 @async_test
-async def test_offsets_follow_every_record():
+async def test_position_and_acknowledged_offset_advance_with_each_record():
     async with iterating(100) as (_, consumer, iterator):
         for offset in range(100, 200):
             assert await take(iterator, 1) == [offset]
@@ -70,7 +70,7 @@ async def test_handled_records_are_committed_while_the_loop_body_waits():
 
 @pytest.mark.parametrize("acknowledge", [False, True])
 @async_test
-async def test_close_commits_up_to_the_last_record(acknowledge):
+async def test_close_commits_last_record_only_if_acknowledged(acknowledge):
     async with iterating(100) as (cluster, consumer, iterator):
         await consumer.close(acknowledge)
         assert committed(cluster) == {0: 99 + acknowledge}
@@ -79,7 +79,7 @@ async def test_close_commits_up_to_the_last_record(acknowledge):
 
 
 @async_test
-async def test_consume_continues_without_deserializing_again():
+async def test_consume_after_iteration_does_not_deserialize_records_again():
     seen = []
     async with iterating(100, deserializer=lambda raw: seen.append(int(raw)) or seen[-1]) as (_, consumer, iterator):
         assert len(seen) > 100
@@ -105,7 +105,7 @@ async def test_change_in_the_loop_body_applies_to_the_next_record(change, follow
 
 
 @async_test
-async def test_pause_stops_the_next_record():
+async def test_pause_blocks_next_record_until_resume():
     async with iterating(100) as (_, consumer, iterator):
         consumer.pause("t")
         waiting = iterator.__anext__()
@@ -116,7 +116,7 @@ async def test_pause_stops_the_next_record():
 
 
 @async_test
-async def test_cancelled_gather_returns_its_record():
+async def test_cancelled_gather_redelivers_its_record():
     async with iterating(100) as (_, consumer, iterator):
         both = asyncio.gather(iterator.__anext__(), asyncio.sleep(5))
         both.cancel()
@@ -127,7 +127,7 @@ async def test_cancelled_gather_returns_its_record():
 
 
 @async_test
-async def test_error_ahead_is_raised_at_its_record():
+async def test_read_ahead_deserialization_error_is_raised_at_its_record():
     def deserializer(raw):
         return int(raw) if raw != b"110" else int("x")
 

@@ -6,7 +6,7 @@ from kiel import ConfigurationError, SingleConsumer
 
 
 @pytest.mark.parametrize("numbers", [1, [], ["0"], [-1]])
-def test_rejected_partitions_do_not_reveal_keys(numbers):
+def test_invalid_partitions_error_does_not_reveal_dict_keys(numbers):
     with pytest.raises(ConfigurationError, match="partitions") as raised:
         SingleConsumer(["localhost"], partitions={"misplaced secret": numbers})
     assert "secret" not in str(raised.value)

@@ -1,4 +1,4 @@
-"""The steps and attributes through which a subclass steers a consumer without a group."""
+"""The methods and attributes through which a subclass customizes a consumer without a consumer group."""
 
 import copy
 import json
@@ -47,12 +47,12 @@ def shard_of(cluster, store, shard=0, count=1, **options):
     return connected(kind(cluster.addresses, store, shard, count, **dict(SCRIPTED, **options)))
 
 
-def single(cluster, **members):
+def custom_consumer(cluster, **members):
     return connected(type("Custom", (kiel.SingleConsumer,), members)(cluster.addresses, **SCRIPTED))
 
 
 @gen.coroutine
-def values(consumer, count, start=None):
+def consume_exactly(consumer, count, start=None):
     """Return the next `count` values, sorted, and check that no more follow."""
     found = yield gathered(consumer, "t", count, start=start)
     raise gen.Return(sorted(found + (yield consumer.consume("t"))))
@@ -68,18 +68,18 @@ def test_direct_subclass_reads_its_allocation_and_resumes_from_its_store():
         yield first.close()
         for shard, expected in (0, [3]), (1, [4, 5]):
             consumer = yield shard_of(cluster, store, shard, 2)
-            assert (yield values(consumer, len(expected))) == expected
+            assert (yield consume_exactly(consumer, len(expected))) == expected
             yield consumer.close()
 
 
 @on_loop()
-def test_failed_determine_offsets_holds_the_partitions_and_is_retried():
+def test_failed_determine_offsets_is_retried_before_partitions_are_fetched():
     with scripted_group(1) as cluster:
         store = Store({("t", 0): 2, ("t", 1): 1}, [IOError("down")])
         consumer = yield shard_of(cluster, store, auto_offset_reset="latest")
         assert isinstance((yield failure(consumer.consume("t"))), IOError)
         assert consumer.health()["starting"] == {"t": [0, 1]} and not cluster.seen("fetch")
-        assert (yield values(consumer, 2)) == [3, 5]
+        assert (yield consume_exactly(consumer, 2)) == [3, 5]
         assert consumer.starting_partitions == set()
         yield consumer.close()
 
@@ -89,13 +89,13 @@ def test_added_partition_starts_from_the_store_without_rewinding_the_others(logb
     with scripted_group(1) as cluster:
         store = Store({("t", 0): 0, ("t", 1): 0, ("t", 2): 1})
         consumer = yield shard_of(cluster, store)
-        assert (yield values(consumer, 5)) == [1, 2, 3, 4, 5]
+        assert (yield consume_exactly(consumer, 5)) == [1, 2, 3, 4, 5]
         store.errors.append(IOError("down"))
         cluster.topics = {"t": {0: 1, 1: 1, 2: 1}}
         append(cluster, 2, 6, 7)
         yield consumer.cluster.refresh()
         yield until(lambda: consumer.position("t", 2) is not None and not consumer.starting_partitions)
-        assert (yield values(consumer, 1)) == [7]
+        assert (yield consume_exactly(consumer, 1)) == [7]
         logbook.expect("determine_offsets() failed for t")
         yield consumer.close()
 
@@ -121,18 +121,18 @@ class Loading(BaseConsumer):
 
 
 @on_loop()
-def test_unassigned_partition_with_reset_none_raises():
+def test_partition_without_stored_offset_raises_with_reset_none():
     with scripted_group(1) as cluster:
         consumer = yield shard_of(cluster, Store({("t", 1): 2}), auto_offset_reset="none")
         assert isinstance((yield failure(consumer.consume("t"))), exc.NoOffsetsError)
         consumer.seek("t", 0, 2)
-        assert (yield values(consumer, 1)) == [3]
+        assert (yield consume_exactly(consumer, 1)) == [3]
         yield consumer.close()
 
 
 @pytest.mark.parametrize("order", ["before", "after", "instead of"])
 @on_loop()
-def test_assigned_offset_combines_with_the_inherited_step(order):
+def test_offset_set_by_override_combines_with_inherited_determine_offsets(order):
     @gen.coroutine
     def determine_offsets(self, topic, start=None):
         if order == "after":
@@ -143,25 +143,25 @@ def test_assigned_offset_combines_with_the_inherited_step(order):
             yield kiel.SingleConsumer.determine_offsets(self, topic, start)
 
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, determine_offsets=determine_offsets)
-        assert (yield values(consumer, 3, BEGINNING)) == [3, 4, 5]
+        consumer = yield custom_consumer(cluster, determine_offsets=determine_offsets)
+        assert (yield consume_exactly(consumer, 3, BEGINNING)) == [3, 4, 5]
         yield consumer.close()
 
 
 @on_loop()
-def test_allocation_is_followed_when_it_changes():
-    wanted = [1]
+def test_consumer_follows_changes_of_allocation_override():
+    selected = [1]
 
     def allocation(self):
         inherited = kiel.SingleConsumer.allocation.fget(self)
-        return {topic: [each for each in inherited[topic] if each in wanted] for topic in inherited}
+        return {topic: [each for each in inherited[topic] if each in selected] for topic in inherited}
 
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, allocation=property(allocation))
-        assert (yield values(consumer, 2, BEGINNING)) == [4, 5]
-        wanted[:] = [0]
+        consumer = yield custom_consumer(cluster, allocation=property(allocation))
+        assert (yield consume_exactly(consumer, 2, BEGINNING)) == [4, 5]
+        selected[:] = [0]
         append(cluster, 1, 6)
-        assert (yield values(consumer, 3)) == [1, 2, 3]
+        assert (yield consume_exactly(consumer, 3)) == [1, 2, 3]
         assert consumer.acknowledged == {"t": {0: 3}}
         yield consumer.close()
 
@@ -182,7 +182,7 @@ def test_offsets_follow_deliveries_while_another_topic_starts():
         return Future() if topic == "u" else kiel.SingleConsumer.determine_offsets(self, topic, start)
 
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, determine_offsets=determine_offsets)
+        consumer = yield custom_consumer(cluster, determine_offsets=determine_offsets)
         starting = failure(consumer.consume("u"))
         yield until(lambda: consumer._assignment.starting.steps)
         for count in range(1, 6):
@@ -195,17 +195,17 @@ def test_offsets_follow_deliveries_while_another_topic_starts():
 @on_loop()
 def test_deserializer_is_a_plain_attribute():
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, deserializer=None)
+        consumer = yield custom_consumer(cluster, deserializer=None)
         assert "deserializer" in vars(consumer)
         consumer.deserializer = bytes
-        assert (yield values(consumer, 5, BEGINNING)) == [b"1", b"2", b"3", b"4", b"5"]
+        assert (yield consume_exactly(consumer, 5, BEGINNING)) == [b"1", b"2", b"3", b"4", b"5"]
         yield consumer.close()
 
 
 @on_loop()
-def test_close_does_not_wait_for_a_hung_step():
+def test_close_does_not_wait_for_hung_determine_offsets():
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, determine_offsets=lambda *_: Future())
+        consumer = yield custom_consumer(cluster, determine_offsets=lambda *_: Future())
         call = consumer.consume("t")
         yield until(lambda: consumer.starting_partitions)
         yield consumer.close()
@@ -214,13 +214,13 @@ def test_close_does_not_wait_for_a_hung_step():
 
 @on_loop()
 def test_check_topic_coroutine_is_awaited_before_delivery():
-    verdict = Future()
+    check_result = Future()
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, check_topic=lambda self, topic: verdict)
+        consumer = yield custom_consumer(cluster, check_topic=lambda self, topic: check_result)
         call = consumer.consume("t", BEGINNING)
         yield consumer.offsets_for_times({"t": {0: 0}})
         assert not call.done()
-        verdict.set_exception(KeyError("t"))
+        check_result.set_exception(KeyError("t"))
         assert isinstance((yield failure(call)), KeyError)
         yield consumer.close()
 
@@ -235,7 +235,7 @@ def test_position_set_before_the_first_call_overrides_start(how):
         else:
             consumer.offsets["t"][0] = 1
         assert consumer.position("t", 0) == 1 and consumer.offsets == {"t": {0: 1}}
-        assert (yield values(consumer, 2)) == [2, 3]
+        assert (yield consume_exactly(consumer, 2)) == [2, 3]
         with pytest.raises(exc.UsageError):
             consumer.seek("t", 7, 0)
         yield consumer.close()
@@ -251,10 +251,10 @@ def test_position_set_before_the_first_call_overrides_start(how):
     ],
 )
 @on_loop()
-def test_change_without_effect_is_logged_once(change, replacement, logbook):
+def test_ineffective_attribute_mutation_is_logged_once(change, replacement, logbook):
     with scripted_group(1) as cluster:
         consumer = yield consumer_of(cluster)
-        yield values(consumer, 5, BEGINNING)
+        yield consume_exactly(consumer, 5, BEGINNING)
         change(consumer)
         change(consumer)
         assert len(logbook.expect(replacement)) == 1
@@ -263,12 +263,12 @@ def test_change_without_effect_is_logged_once(change, replacement, logbook):
 
 
 @on_loop()
-def test_attributes_behave_like_plain_containers():
+def test_offsets_and_allocation_serialize_and_copy_like_plain_containers():
     with scripted_group(1) as cluster:
         consumer = yield consumer_of(cluster)
         assert (consumer.allocation["t"], consumer.offsets["t"][0]) == ([], 0)
         assert (consumer.allocation, consumer.offsets) == ({}, {})
-        yield values(consumer, 5, BEGINNING)
+        yield consume_exactly(consumer, 5, BEGINNING)
         serialized = json.dumps([consumer.offsets, consumer.allocation])
         assert json.loads(serialized) == [{"t": {"0": 3, "1": 2}}, {"t": [0, 1]}]
         for value in consumer.offsets, consumer.allocation, consumer.synced_offsets:
@@ -281,23 +281,23 @@ def test_attributes_behave_like_plain_containers():
 def test_close_releases_a_consumer_whose_closing_flag_was_assigned():
     with scripted_group(1) as cluster:
         consumer = yield consumer_of(cluster)
-        yield values(consumer, 5, BEGINNING)
+        yield consume_exactly(consumer, 5, BEGINNING)
         consumer.closing = True
         yield consumer.close()
         yield until(lambda: not cluster.brokers[0].open_connections)
 
 
 @on_loop()
-def test_fetch_handler_that_skips_the_inherited_one_is_reported():
+def test_fetch_handler_that_skips_inherited_handler_raises_usage_error():
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, handle_fetch_response=lambda self, response: [])
+        consumer = yield custom_consumer(cluster, handle_fetch_response=lambda self, response: [])
         error = yield failure(gathered(consumer, "t", 1))
         assert isinstance(error, exc.UsageError) and "inherited handler" in str(error)
         yield consumer.close()
 
 
 @on_loop()
-def test_original_positional_arguments_and_zero_waits():
+def test_original_positional_arguments_and_zero_wait_time_are_accepted():
     with scripted_group(1) as cluster:
         consumer = kiel.SingleConsumer(cluster.addresses, bytes, 0, 0, 32 * 2**20, auto_offset_reset="none")
         assert (consumer.max_wait_time, consumer.prefetch_bytes, consumer.auto_offset_reset) == (0, 32 * 2**20, "none")
@@ -314,7 +314,7 @@ def test_original_positional_arguments_and_zero_waits():
 
 
 @on_loop()
-def test_close_refuses_a_timeout_as_its_first_argument():
+def test_close_rejects_timeout_as_first_argument():
     with scripted_group(1) as cluster:
         consumer = yield consumer_of(cluster)
         yield gathered(consumer, "t", 1)

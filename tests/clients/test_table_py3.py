@@ -21,7 +21,7 @@ def problems(table):
     return [each.text for each in health.problems(table)]
 
 
-def test_loads_then_follows_and_reports_changes(cluster):
+def test_table_loads_topic_then_applies_and_reports_changes(cluster):
     async def main():
         changes = []
         write(cluster, "parts", tea=1, coffee=2, milk=3)
@@ -66,7 +66,7 @@ def test_load_and_catch_up_wait_behind_an_open_transaction(cluster):
     run(main())
 
 
-def test_catch_up_reaches_a_trailing_marker_within_one_call(cluster):
+def test_catch_up_passes_trailing_transaction_marker_without_waiting(cluster):
     async def main():
         async with kiel.Table(cluster.brokers, "events", max_wait_time=200000) as table:
             async with kiel.Producer(cluster.brokers, transactional_id="id") as producer:
@@ -93,7 +93,7 @@ def test_catch_up_finds_new_partitions():
     run(main())
 
 
-def test_catch_up_with_all_records_deleted(cluster):
+def test_catch_up_returns_when_all_records_are_deleted(cluster):
     async def main():
         write(cluster, tea=1)
         cluster.delete_records("events", 0, 1)
@@ -105,7 +105,7 @@ def test_catch_up_with_all_records_deleted(cluster):
 
 
 @pytest.mark.parametrize("count", [1, 3000])
-def test_recreated_topic_replaces_the_contents_in_one_step(cluster, count):
+def test_recreated_topic_replaces_contents_atomically(cluster, count):
     async def main():
         changes = []
         states = set()
@@ -202,7 +202,7 @@ def test_invalid_records_are_skipped_counted_and_logged(cluster, logbook):
         logbook.expect(text)
 
 
-def test_async_deserializers_and_failing_callback(cluster, logbook):
+def test_async_deserializers_work_and_on_change_failure_is_logged(cluster, logbook):
     async def number(data):
         await asyncio.sleep(0)
         return int(data)
@@ -220,7 +220,7 @@ def test_async_deserializers_and_failing_callback(cluster, logbook):
     logbook.expect("on_change for topic events failed")
 
 
-def test_run_until_stopped_closes_it(cluster):
+def test_run_until_stopped_closes_table(cluster):
     async def main():
         table = kiel.Table(cluster.brokers, "events")
         await table.connect()
@@ -236,7 +236,7 @@ def test_run_until_stopped_closes_it(cluster):
     run(main())
 
 
-def test_misuse_is_explained(cluster):
+def test_invalid_settings_and_arguments_raise_descriptive_errors(cluster):
     async def main():
         with pytest.raises(kiel.ConfigurationError, match="remove partitions"):
             kiel.Table(cluster.brokers, "events", partitions={"events": [0]})

@@ -1,4 +1,4 @@
-"""A producer whose connection is throttled for longer than a request may take (KIP-219)."""
+"""A producer whose connection is throttled for longer than the request timeout (KIP-219)."""
 
 import time
 
@@ -12,26 +12,26 @@ THROTTLE_MS = 1500
 
 
 @on_loop()
-def test_no_record_is_written_twice_for_a_throttle():
+def test_throttle_longer_than_request_timeout_causes_no_duplicates():
     with ScriptedBroker() as broker:
         broker.topics = {"t": {0: 1, 1: 1}}
         producer = Producer(broker.address, request_timeout_ms=700, required_acks=1)
         yield producer.connect()
         yield [producer.produce("t", "first", partition=partition) for partition in (0, 1)]
-        unread = {}
+        muted = {}
 
-        def answer(call):
-            """What comes after the first answer lies in the socket for as long as that says."""
-            if not unread:
-                unread["until"] = time.time() + THROTTLE_MS / 1000.0
+        def respond(call):
+            """After the first response, requests stay unread in the socket for the throttle time that it reports."""
+            if not muted:
+                muted["until"] = time.time() + THROTTLE_MS / 1000.0
                 broker.throttle_ms = THROTTLE_MS
                 return Late(0.1)
-            return Late(max(0, unread["until"] - time.time()), done)
+            return Late(max(0, muted["until"] - time.time()), end_throttle)
 
-        def done(call):
+        def end_throttle(call):
             broker.throttle_ms = 0
 
-        broker.on("produce", answer)
+        broker.on("produce", respond)
         first = producer.produce("t", "a", partition=0)
         yield gen.sleep(0.02)
         yield [first, producer.produce("t", "b", partition=1)]

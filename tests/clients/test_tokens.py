@@ -1,4 +1,4 @@
-"""OAUTHBEARER: a token that a broker refuses is followed by the next one, unless it is clear that none helps."""
+"""OAUTHBEARER: the client retries a rejected token with a new one, unless the error is permanent."""
 
 import pytest
 from tornado import gen
@@ -13,63 +13,65 @@ from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker
 from tests.support.waiting import failure, until
 
-REFUSED = 58
+SASL_AUTHENTICATION_FAILED = 58
 
 
-class Guard(object):
-    """Has a broker want tokens, and refuse the next so many of them."""
+class Authenticator(object):
+    """Makes a broker require OAUTHBEARER and reject the next `refusals` tokens."""
 
     def __init__(self, broker):
         self.refusals = 0
         self.status = "invalid_token"
         broker.topics = {"t": {0: 1}}
         broker.on("sasl_handshake", lambda call: SaslHandshakeResponse(mechanisms=["OAUTHBEARER"]))
-        broker.on("sasl_authenticate", self.answer)
+        broker.on("sasl_authenticate", self.respond)
 
-    def answer(self, call):
+    def respond(self, call):
         if not self.refusals:
             return SaslAuthenticateResponse()
         self.refusals -= 1
-        return SaslAuthenticateResponse(error_code=REFUSED, error_message='{"status":"%s"}' % self.status)
+        return SaslAuthenticateResponse(
+            error_code=SASL_AUTHENTICATION_FAILED, error_message='{"status":"%s"}' % self.status
+        )
 
 
-def provider(given):
-    """Gives "token1", "token2" and so on, and keeps them in `given`."""
+def provider(issued):
+    """Return a token provider that returns "token1", "token2" and so on, and appends each to `issued`."""
 
     def token():
-        given.append("token%d" % (len(given) + 1))
-        return given[-1]
+        issued.append("token%d" % (len(issued) + 1))
+        return issued[-1]
 
     return token
 
 
 @on_loop()
-def test_records_wait_for_the_next_token(logbook):
+def test_producer_retries_rejected_token_and_delivers_records(logbook):
     with ScriptedBroker() as broker:
-        guard = Guard(broker)
-        given = []
-        producer = Producer(broker.address, sasl=OAuthBearer(provider(given)))
+        authenticator = Authenticator(broker)
+        issued = []
+        producer = Producer(broker.address, sasl=OAuthBearer(provider(issued)))
         yield producer.connect()
         yield producer.produce("t", 0)
-        guard.refusals = 3
-        before = len(given)
+        authenticator.refusals = 3
+        before = len(issued)
         broker.disconnect()
         yield [producer.produce("t", number) for number in range(20)]
-        assert guard.refusals == 0 and len(given) == len(set(given)) >= before + 4
+        assert authenticator.refusals == 0 and len(issued) == len(set(issued)) >= before + 4
         assert broker.cluster.log("t").end == 21
         yield producer.close()
         logbook.allow("rejected the credentials")
 
 
 @on_loop()
-def test_a_consumer_goes_on_with_the_next_token(logbook):
+def test_consumer_retries_rejected_token_and_resumes(logbook):
     with ScriptedBroker() as broker:
-        guard = Guard(broker)
+        authenticator = Authenticator(broker)
         broker.cluster.put_messages("t", 0, [b"1"])
         consumer = SingleConsumer(broker.address, sasl=OAuthBearer(lambda: "token"), **QUICK)
         yield consumer.connect()
         assert (yield consumer.consume("t", start=consumer.BEGINNING)) == [1]
-        guard.refusals = 2
+        authenticator.refusals = 2
         broker.disconnect()
         broker.cluster.put_messages("t", 0, [b"2"])
         found = []
@@ -82,14 +84,14 @@ def test_a_consumer_goes_on_with_the_next_token(logbook):
 
 
 @on_loop()
-def test_records_fail_at_once_where_no_token_helps(logbook):
+def test_insufficient_scope_fails_records_immediately(logbook):
     with ScriptedBroker() as broker:
-        guard = Guard(broker)
+        authenticator = Authenticator(broker)
         producer = Producer(broker.address, sasl=OAuthBearer(lambda: "token"))
         yield producer.connect()
         yield producer.produce("t", 0)
-        guard.refusals = 1000
-        guard.status = "insufficient_scope"
+        authenticator.refusals = 1000
+        authenticator.status = "insufficient_scope"
         broker.disconnect()
         yield until(lambda: producer.cluster.connected(1) is None)
         began = clock.now()
@@ -100,13 +102,13 @@ def test_records_fail_at_once_where_no_token_helps(logbook):
 
 
 @on_loop()
-def test_records_that_no_token_came_for_say_so_in_the_end(logbook):
+def test_delivery_timeout_error_names_token_rejection(logbook):
     with ScriptedBroker() as broker:
-        guard = Guard(broker)
+        authenticator = Authenticator(broker)
         producer = Producer(broker.address, sasl=OAuthBearer(lambda: "token"), delivery_timeout_ms=1000)
         yield producer.connect()
         yield producer.produce("t", 0)
-        guard.refusals = 1000
+        authenticator.refusals = 1000
         broker.disconnect()
         yield until(lambda: producer.cluster.connected(1) is None)
         error = yield failure(producer.produce("t", 1))
@@ -116,15 +118,15 @@ def test_records_that_no_token_came_for_say_so_in_the_end(logbook):
         logbook.allow("invalid_token")
 
 
-@pytest.mark.parametrize("tries", [1, 2])
+@pytest.mark.parametrize("attempts", [1, 2])
 @on_loop()
-def test_a_first_token_that_is_refused_ends_connect_at_once(logbook, tries):
-    """Nothing shows that the provider's tokens are right."""
+def test_rejected_first_token_fails_connect_immediately(logbook, attempts):
+    """No token of this provider has been accepted yet, so the rejection counts as permanent."""
     with ScriptedBroker() as broker:
-        guard = Guard(broker)
-        guard.refusals = 1000
+        authenticator = Authenticator(broker)
+        authenticator.refusals = 1000
         producer = Producer(broker.address, sasl=OAuthBearer(lambda: "token"))
-        for _ in range(tries):
+        for _ in range(attempts):
             error = yield failure(producer.connect())
             assert isinstance(error, AuthenticationError) and error.permanent
             yield gen.sleep(0.1)

@@ -1,6 +1,6 @@
-"""Brokers that don't know a topic, for a while or yet: what was read of it stands, and what is new of it is read.
+"""When a topic is temporarily missing from metadata, consumers keep their positions and miss no new records.
 
-A broker that has just started, or is cut off, is behind with what it knows. What it says moves no position.
+A broker that has just started, or is isolated from the cluster, has stale metadata, which must not move a position.
 """
 
 import re
@@ -24,21 +24,21 @@ HOUR = 3600 * 1000
 
 
 def put(cluster, partition, *values, **options):
-    """A batch each, written so many ms ``ago``."""
-    when = int(time.time() * 1000) - options.get("ago", 0)
+    """Append one batch per value, with a timestamp that is ``ago`` milliseconds in the past."""
+    timestamp = int(time.time() * 1000) - options.get("ago", 0)
     for value in values:
-        cluster.append("t", partition, batch([b"%d" % value], timestamp=when))
+        cluster.append("t", partition, batch([b"%d" % value], timestamp=timestamp))
 
 
-def with_a_topic(versions=KAFKA_4_4, partitions=1):
+def cluster_with_topic(versions=KAFKA_4_4, partitions=1):
     cluster = ScriptedCluster(brokers=1, versions=versions)
     cluster.topics = {"t": {partition: 1 for partition in range(partitions)}}
     return cluster
 
 
 @gen.coroutine
-def hidden(cluster, seconds=2.0):
-    """Have the brokers not know the topic for so long."""
+def hide_topic(cluster, seconds=2.0):
+    """Make the brokers report the topic as unknown for `seconds`."""
     cluster.topic_errors["t"] = UNKNOWN_TOPIC_OR_PARTITION
     yield gen.sleep(seconds)
     cluster.topic_errors.clear()
@@ -49,15 +49,15 @@ def hidden(cluster, seconds=2.0):
 
 @pytest.mark.parametrize("versions", [KAFKA_2_0, KAFKA_4_4], ids=["2.0", "4.4"])
 @on_loop()
-def test_a_topic_that_is_back_goes_on_where_it_was(versions):
-    with with_a_topic(versions) as cluster:
+def test_consumer_keeps_position_while_topic_is_temporarily_unknown(versions):
+    with cluster_with_topic(versions) as cluster:
         put(cluster, 0, 1, 2, 3)
         consumer = yield consumer_of(cluster, deserializer=int, metadata_max_age_ms=1000)
         assert (yield gathered(consumer, "t", 3)) == [1, 2, 3]
-        gone = hidden(cluster)
+        hiding = hide_topic(cluster)
         assert isinstance((yield failure(gathered(consumer, "t", 1))), UnknownTopicError)
         assert consumer.position("t", 0) == 3 and consumer.acknowledged == {"t": {0: 3}}
-        yield gone
+        yield hiding
         put(cluster, 0, 4)
         assert (yield gathered(consumer, "t", 1)) == [4]
         yield consumer.close()
@@ -65,9 +65,9 @@ def test_a_topic_that_is_back_goes_on_where_it_was(versions):
 
 @pytest.mark.parametrize("reset, values", [("earliest", [7]), ("none", None)])
 @on_loop()
-def test_another_topic_of_the_same_name_is_told_by_its_offsets(logbook, reset, values):
-    """Kafka 2.0 tells no ids."""
-    with with_a_topic(KAFKA_2_0) as cluster:
+def test_recreated_topic_without_id_is_detected_by_offset_out_of_range(logbook, reset, values):
+    """Kafka 2.0 has no topic ids."""
+    with cluster_with_topic(KAFKA_2_0) as cluster:
         put(cluster, 0, 1, 2, 3)
         consumer = yield consumer_of(cluster, deserializer=int, auto_offset_reset=reset)
         yield gathered(consumer, "t", 3)
@@ -85,13 +85,13 @@ def test_another_topic_of_the_same_name_is_told_by_its_offsets(logbook, reset, v
 
 
 @gen.coroutine
-def goes_on(cluster, consumer, group):
-    """A member that has handled some records, and committed some, when the topic is out of sight."""
+def check_member_resumes(cluster, consumer, group):
+    """Hide the topic after the member has consumed and committed records, and check that it resumes in place."""
     app = Bearing(consumer, "t")
     yield until(lambda: app.values == [1, 2, 3] and committed(cluster, group) == {0: 3})
     put(cluster, 0, 4)
     yield until(lambda: 4 in app.values)
-    yield hidden(cluster)
+    yield hide_topic(cluster)
     put(cluster, 0, 5)
     yield until(lambda: 5 in app.values)
     assert app.values == [1, 2, 3, 4, 5]
@@ -100,21 +100,21 @@ def goes_on(cluster, consumer, group):
     assert committed(cluster, group) == {0: 5}
 
 
-@pytest.mark.parametrize("topics", [["t"], re.compile("t$")], ids=["a list", "an expression"])
+@pytest.mark.parametrize("topics", [["t"], re.compile("t$")], ids=["a list", "a pattern"])
 @pytest.mark.parametrize("reset", ["earliest", "latest"])
 @on_loop()
-def test_a_member_goes_on_where_it_was(logbook, reset, topics):
-    with with_a_topic(KAFKA_2_0) as cluster:
+def test_member_keeps_position_while_topic_is_temporarily_unknown(logbook, reset, topics):
+    with cluster_with_topic(KAFKA_2_0) as cluster:
         consumer = yield member_of(cluster, topics=topics, auto_offset_reset=reset)
         yield consumer.determine_offsets("t")
         put(cluster, 0, 1, 2, 3)
-        yield goes_on(cluster, consumer, GROUP)
+        yield check_member_resumes(cluster, consumer, GROUP)
         logbook.allow("topic t does not exist")
 
 
 @on_loop()
-def test_a_broker_that_is_behind_starts_no_rebalance():
-    with with_a_topic() as cluster:
+def test_one_stale_metadata_response_causes_no_rebalance():
+    with cluster_with_topic() as cluster:
         consumer = yield member_of(cluster, metadata_max_age_ms=1000)
         yield consumer.determine_offsets("t")
         generation = consumer.health()["generation"]
@@ -129,28 +129,28 @@ def test_a_broker_that_is_behind_starts_no_rebalance():
 
 @pytest.mark.parametrize("topics", [["t"], None], ids=["a list", "all"])
 @on_loop()
-def test_a_member_of_a_group_in_zookeeper_goes_on_where_it_was(zookeeper, logbook, topics):
+def test_zookeeper_member_keeps_position_while_topic_is_temporarily_unknown(zookeeper, logbook, topics):
     group = next(test_grouped.groups)
-    with with_a_topic(KAFKA_2_0) as cluster:
+    with cluster_with_topic(KAFKA_2_0) as cluster:
         put(cluster, 0, 1, 2, 3)
         consumer = yield grouped_member_of(cluster, zookeeper, group, topics)
-        yield goes_on(cluster, consumer, group)
+        yield check_member_resumes(cluster, consumer, group)
         logbook.allow("topic t does not exist")
 
 
-# "latest", of a topic that is seen late
+# auto_offset_reset="latest" for a topic that is discovered late
 
 
 @pytest.mark.parametrize("times", [1, 3])
 @on_loop()
-def test_latest_takes_in_nothing_old_of_a_topic_that_is_seen_late(logbook, times):
-    with with_a_topic(partitions=2) as cluster:
+def test_latest_skips_only_old_records_of_topic_discovered_late(logbook, times):
+    with cluster_with_topic(partitions=2) as cluster:
         put(cluster, 0, 1, 2, ago=HOUR)
         put(cluster, 1, 3, ago=HOUR)
         cluster.brokers[0].on("metadata", Error(UNKNOWN_TOPIC_OR_PARTITION), times=times)
         consumer = yield member_of(cluster, auto_offset_reset="latest")
         app = Bearing(consumer, "t")
-        # Written before the member knows of the topic
+        # This record is written before the member discovers the topic.
         put(cluster, 0, 4)
         yield until(lambda: 4 in app.values)
         assert consumer.offsets == {"t": {0: 3, 1: 1}}
@@ -162,9 +162,9 @@ def test_latest_takes_in_nothing_old_of_a_topic_that_is_seen_late(logbook, times
 
 
 @on_loop()
-def test_latest_takes_in_nothing_old_in_zookeepers_groups(zookeeper, logbook):
+def test_latest_skips_only_old_records_of_late_topic_in_zookeeper_group(zookeeper, logbook):
     group = next(test_grouped.groups)
-    with with_a_topic() as cluster:
+    with cluster_with_topic() as cluster:
         put(cluster, 0, 1, 2, ago=HOUR)
         cluster.brokers[0].on("metadata", [Error(UNKNOWN_TOPIC_OR_PARTITION)])
         app = Bearing((yield grouped_member_of(cluster, zookeeper, group, auto_offset_reset="latest")), "t")
@@ -176,9 +176,9 @@ def test_latest_takes_in_nothing_old_in_zookeepers_groups(zookeeper, logbook):
 
 
 @on_loop()
-def test_latest_begins_with_new_partitions_since_the_member_did(logbook):
-    """A broker that is behind may tell of fewer partitions than there are."""
-    with with_a_topic() as cluster:
+def test_latest_reads_new_partition_from_member_start_time(logbook):
+    """A broker with stale metadata may report fewer partitions than the topic has."""
+    with cluster_with_topic() as cluster:
         consumer = yield member_of(cluster, auto_offset_reset="latest", metadata_max_age_ms=1000)
         yield consumer.determine_offsets("t")
         app = Bearing(consumer, "t")
@@ -187,15 +187,15 @@ def test_latest_begins_with_new_partitions_since_the_member_did(logbook):
         cluster.topics["t"] = {0: 1, 1: 1}
         yield until(lambda: app.values, 5)
         assert app.values == [3]
-        # Where it began is committed, so that the next member misses nothing.
+        # The start offset is committed, so that the next member misses no record.
         yield until(lambda: committed(cluster) == {0: 0, 1: 3})
         yield app.stop()
 
 
 @on_loop()
-def test_before_kafka_0_10_1_nothing_of_a_new_topic_is_lost(logbook):
-    """No broker can say there what came since then."""
-    with with_a_topic(KAFKA_0_10) as cluster:
+def test_latest_reads_new_topic_from_beginning_before_kafka_0_10_1(logbook):
+    """These brokers cannot look up an offset by record timestamp."""
+    with cluster_with_topic(KAFKA_0_10) as cluster:
         del cluster.topics["t"]
         consumer = yield member_of(cluster, auto_offset_reset="latest")
         cluster.topics["t"] = {0: 1}
@@ -207,8 +207,8 @@ def test_before_kafka_0_10_1_nothing_of_a_new_topic_is_lost(logbook):
 
 
 @on_loop()
-def test_end_takes_in_nothing_old_of_a_topic_that_is_seen_late():
-    with with_a_topic() as cluster:
+def test_start_at_end_skips_only_old_records_of_topic_discovered_late():
+    with cluster_with_topic() as cluster:
         put(cluster, 0, 1, 2, ago=HOUR)
         cluster.topic_errors["t"] = UNKNOWN_TOPIC_OR_PARTITION
         consumer = yield consumer_of(cluster, deserializer=int)
@@ -216,7 +216,7 @@ def test_end_takes_in_nothing_old_of_a_topic_that_is_seen_late():
         cluster.topic_errors.clear()
         put(cluster, 0, 3)
         assert (yield gathered(consumer, "t", 1, start=consumer.END)) == [3]
-        # What comes up later, too, begins with what came since the consumer did.
+        # A partition that is added later also starts at the first record written since the consumer started.
         put(cluster, 1, 4, ago=HOUR)
         put(cluster, 1, 5)
         cluster.topics["t"][1] = 1
@@ -226,8 +226,8 @@ def test_end_takes_in_nothing_old_of_a_topic_that_is_seen_late():
 
 
 @on_loop()
-def test_the_beginning_of_a_topic_that_is_seen_late_is_its_beginning():
-    with with_a_topic() as cluster:
+def test_start_at_beginning_reads_all_records_of_topic_discovered_late():
+    with cluster_with_topic() as cluster:
         put(cluster, 0, 1, 2, ago=HOUR)
         cluster.topic_errors["t"] = UNKNOWN_TOPIC_OR_PARTITION
         consumer = yield consumer_of(cluster, deserializer=int)

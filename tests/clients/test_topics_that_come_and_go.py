@@ -1,4 +1,4 @@
-"""Members with a regular expression keep nothing of topics that are gone, however many there were."""
+"""Members with a pattern subscription retain no state for deleted topics, however many there were."""
 
 import re
 
@@ -18,12 +18,12 @@ from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
 
 TOPICS = re.compile("kept|come-")
-# Topics at a time
-MANY = 10
+# The number of topics that exist at the same time, besides "kept".
+TOPICS_PER_CYCLE = 10
 
 
 class Reader(object):
-    """An application that asks for each topic that there is, by name, or for any."""
+    """An application that consumes each subscribed topic by name, or all of them without naming one."""
 
     def __init__(self, consumer, by_name):
         self.consumer = consumer
@@ -35,8 +35,8 @@ class Reader(object):
     @gen.coroutine
     def _run(self):
         while self._running:
-            asked = [self._take(topic) for topic in (self.consumer.subscribed if self.by_name else [None])]
-            yield asked or gen.sleep(0.05)
+            calls = [self._take(topic) for topic in (self.consumer.subscribed if self.by_name else [None])]
+            yield calls or gen.sleep(0.05)
 
     @gen.coroutine
     def _take(self, topic):
@@ -44,7 +44,7 @@ class Reader(object):
             records = yield self.consumer.consume_records(topic)
             self.values += [record.value for record in records]
         except KielError:
-            # Of a topic that is gone it is told so.
+            # consume_records() raises for a deleted topic.
             yield gen.sleep(0.01)
 
     @gen.coroutine
@@ -55,8 +55,8 @@ class Reader(object):
 
 
 @gen.coroutine
-def come_and_go(cluster, readers, names):
-    """Topics come up with a record each, are read, and go; gives what each reader's consumer holds afterwards."""
+def create_consume_delete(cluster, readers, names):
+    """Create topics with one record each, consume them and delete them. Return each consumer's retained state."""
     before = sum(len(reader.values) for reader in readers)
     for name in names:
         cluster.topics[name] = {0: 1}
@@ -68,7 +68,7 @@ def come_and_go(cluster, readers, names):
     yield gen.sleep(0.3)
     for name in names:
         cluster.delete(name)
-    # Until it is told that they are gone, and a while for the group to share out the rest
+    # Wait until the consumers notice the deletion and the group has reassigned the remaining partitions.
     for _ in range(6):
         yield [reader.consumer.cluster.refresh() for reader in readers]
         yield gen.sleep(0.4)
@@ -76,26 +76,29 @@ def come_and_go(cluster, readers, names):
 
 
 @gen.coroutine
-def grown(cluster, consumers, by_name):
-    """{where: (items after some topics, items after twice as many)} where these differ by half of them and more."""
+def leaked_state(cluster, consumers, by_name):
+    """Run two cycles, and return {path: (size after the first, size after the second)} for state that grew.
+
+    Growth of up to half an item per topic is ignored.
+    """
     readers = [Reader(consumer, by_name) for consumer in consumers]
     sizes = []
-    for turn in range(2):
-        names = ["come-%d-%d" % (turn, number) for number in range(MANY)]
-        sizes.append((yield come_and_go(cluster, readers, names)))
+    for cycle in range(2):
+        names = ["come-%d-%d" % (cycle, number) for number in range(TOPICS_PER_CYCLE)]
+        sizes.append((yield create_consume_delete(cluster, readers, names)))
     yield [reader.stop() for reader in readers]
     raise gen.Return(
         {
-            where: (first[where], last[where])
+            path: (first[path], last[path])
             for first, last in zip(sizes[0], sizes[-1])
-            for where in last
-            if last[where] - first[where] > MANY // 2
+            for path in last
+            if last[path] - first[path] > TOPICS_PER_CYCLE // 2
         }
     )
 
 
 @pytest.fixture(autouse=True)
-def soon_given_up(monkeypatch):
+def short_expiry(monkeypatch):
     monkeypatch.setattr(subscription, "LOST_SECONDS", 0.5)
     monkeypatch.setattr(cluster_module, "FORGET_SECONDS", 1.3)
     monkeypatch.setattr(assignment, "NEWS_SECONDS", 0.5)
@@ -103,18 +106,18 @@ def soon_given_up(monkeypatch):
 
 @pytest.mark.parametrize("members, by_name", [(1, True), (2, False)], ids=["by name", "any topic"])
 @on_loop(timeout=60)
-def test_a_member_keeps_nothing_of_topics_that_are_gone(logbook, members, by_name):
+def test_member_retains_no_state_for_deleted_topics(logbook, members, by_name):
     with ScriptedCluster(brokers=1) as cluster:
         cluster.topics = {"kept": {0: 1}}
         consumers = yield [member_of(cluster, topics=TOPICS, deserializer=int) for _ in range(members)]
-        assert (yield grown(cluster, consumers, by_name)) == {}
+        assert (yield leaked_state(cluster, consumers, by_name)) == {}
         logbook.allow("does not exist")
 
 
 @on_loop(timeout=60)
-def test_a_member_of_a_group_in_zookeeper_keeps_nothing_of_topics_that_are_gone(zookeeper, logbook):
+def test_zookeeper_member_retains_no_state_for_deleted_topics(zookeeper, logbook):
     with ScriptedCluster(brokers=1) as cluster:
         cluster.topics = {"kept": {0: 1}}
         consumer = yield grouped_member_of(cluster, zookeeper, next(test_grouped.groups), None, deserializer=int)
-        assert (yield grown(cluster, [consumer], False)) == {}
+        assert (yield leaked_state(cluster, [consumer], False)) == {}
         logbook.allow("does not exist")

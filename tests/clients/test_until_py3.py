@@ -13,16 +13,16 @@ BEGINNING = kiel.SingleConsumer.BEGINNING
 END = kiel.SingleConsumer.END
 
 # A loop that ends only when a call times out would exceed the limit of run().
-PATIENT = {"max_wait_time": 200000}
+LONG_WAIT = {"max_wait_time": 200000}
 
 
 async def read(consumer, topic="events", until=END):
     return [each.value async for each in consumer.records(topic, BEGINNING, until)]
 
 
-def test_empty_partitions_end_immediately(cluster):
+def test_iteration_over_empty_partitions_ends_immediately(cluster):
     async def main():
-        async with kiel.SingleConsumer(cluster.brokers, **PATIENT) as consumer:
+        async with kiel.SingleConsumer(cluster.brokers, **LONG_WAIT) as consumer:
             cluster.produce_many("parts", [1, 2], partition=1)
             assert await consumer.end_offsets("parts") == {0: 0, 1: 2}
             assert await read(consumer) == []
@@ -31,7 +31,7 @@ def test_empty_partitions_end_immediately(cluster):
     run(main())
 
 
-def test_partition_that_does_not_exist_is_refused(cluster):
+def test_until_with_unknown_partition_raises_usage_error(cluster):
     async def main():
         async with kiel.SingleConsumer(cluster.brokers) as consumer:
             with pytest.raises(kiel.UsageError, match=r"partitions \[7\]"):
@@ -40,7 +40,7 @@ def test_partition_that_does_not_exist_is_refused(cluster):
     run(main())
 
 
-def test_later_records_are_left_for_the_next_call(cluster):
+def test_records_after_end_offset_are_left_for_next_call(cluster):
     async def main():
         cluster.produce_many("events", range(300))
         async with kiel.SingleConsumer(cluster.brokers) as consumer, kiel.Producer(cluster.brokers) as producer:
@@ -58,7 +58,7 @@ def test_later_records_are_left_for_the_next_call(cluster):
 
 
 @pytest.mark.parametrize("end", [0, 1, 70, 199, 200])
-def test_end_inside_a_batch_bounds_read_ahead(cluster, end):
+def test_end_offset_inside_batch_limits_read_ahead(cluster, end):
     decoded = []
 
     def deserializer(data):
@@ -76,7 +76,7 @@ def test_end_inside_a_batch_bounds_read_ahead(cluster, end):
     run(main())
 
 
-def test_bound_applies_to_records_that_an_earlier_loop_read_ahead(cluster):
+def test_until_applies_to_records_that_an_earlier_loop_read_ahead(cluster):
     async def main():
         cluster.produce_many("events", range(200))
         async with kiel.SingleConsumer(cluster.brokers) as consumer:
@@ -92,21 +92,21 @@ def test_bound_applies_to_records_that_an_earlier_loop_read_ahead(cluster):
 
 
 @pytest.mark.parametrize("until, rest", [({0: 3}, [2]), (END, [])])
-def test_compaction_gap_at_the_end(until, rest):
+def test_iteration_ends_when_end_offset_is_in_compaction_gap(until, rest):
     async def main():
         with scripted() as cluster:
             for data in batch([b"1"]), empty(4), batch([b"2"]), empty(2):
                 cluster.append("t", 0, data)
-            async with kiel.SingleConsumer(cluster.addresses, **PATIENT) as consumer:
+            async with kiel.SingleConsumer(cluster.addresses, **LONG_WAIT) as consumer:
                 assert await read(consumer, "t", until) + rest == [1, 2]
                 assert consumer.position("t", 0) >= (9 if until == END else 3)
 
     run(main())
 
 
-def test_trailing_marker_aborted_and_open_transactions(cluster):
+def test_read_committed_iteration_ends_at_last_stable_offset(cluster):
     async def main():
-        consumer = kiel.SingleConsumer(cluster.brokers, isolation_level="read_committed", **PATIENT)
+        consumer = kiel.SingleConsumer(cluster.brokers, isolation_level="read_committed", **LONG_WAIT)
         async with consumer, kiel.Producer(cluster.brokers, transactional_id="id") as producer:
             for value, outcome in ("committed", "commit"), ("aborted", "abort"), ("open", None):
                 transaction = await producer.transaction().begin()
@@ -119,7 +119,7 @@ def test_trailing_marker_aborted_and_open_transactions(cluster):
     run(main())
 
 
-def test_retention_passes_the_end(cluster, logbook):
+def test_iteration_ends_when_retention_deletes_past_end_offset(cluster, logbook):
     async def main():
         cluster.produce_many("events", range(5))
         async with kiel.SingleConsumer(cluster.brokers) as consumer:
@@ -127,7 +127,7 @@ def test_retention_passes_the_end(cluster, logbook):
             assert (await records.__anext__()).value == 0
             cluster.produce_many("events", range(5, 10))
             cluster.delete_records("events", 0, 8)
-            consumer.seek("events", 0, 1)  # discards the prefetched records
+            consumer.seek("events", 0, 1)  # This discards the prefetched records.
             assert [each async for each in records] == []
             assert await consumer.consume("events") == [8, 9]
 
@@ -135,7 +135,7 @@ def test_retention_passes_the_end(cluster, logbook):
     logbook.expect("out of range")
 
 
-def test_recreated_topic_lowers_the_end(cluster, logbook):
+def test_recreated_topic_lowers_end_offset(cluster, logbook):
     async def main():
         cluster.produce_many("events", range(5))
         async with kiel.SingleConsumer(cluster.brokers) as consumer:
@@ -150,7 +150,7 @@ def test_recreated_topic_lowers_the_end(cluster, logbook):
     run(main())
 
 
-def test_close_does_not_look_like_the_end(cluster):
+def test_close_before_end_offset_raises_closed_error(cluster):
     async def main():
         async with kiel.SingleConsumer(cluster.brokers) as consumer:
             reading = asyncio.ensure_future(read(consumer, until={0: 1}))
@@ -161,7 +161,7 @@ def test_close_does_not_look_like_the_end(cluster):
     run(main())
 
 
-def test_invalid_arguments(cluster):
+def test_invalid_until_or_unknown_topic_raises(cluster):
     async def main():
         async with kiel.SingleConsumer(cluster.brokers) as consumer:
             for until in BEGINNING, 5, "end", {0: -1}, {"0": 1}:
