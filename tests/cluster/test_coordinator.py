@@ -1,4 +1,4 @@
-"""Finding a group's coordinator: one broker's word isn't final."""
+"""Coordinator lookup does not rely on a single broker's response."""
 
 from tornado import gen
 
@@ -15,7 +15,7 @@ COORDINATOR_NOT_AVAILABLE = 15
 TIMEOUT_MS = 5000
 
 
-class Member(Client):
+class LookupClient(Client):
     def handle_group_coordinator_response(self, response):
         return coordinator.read(response)
 
@@ -24,28 +24,28 @@ class Member(Client):
 
 
 @gen.coroutine
-def member(cluster, **options):
-    client = Member(cluster.addresses[0], **options)
+def connected_client(cluster, **options):
+    client = LookupClient(cluster.addresses[0], **options)
     yield client.connect()
     raise gen.Return(client)
 
 
 @gen.coroutine
-def found_within(client, tries):
-    """What so many calls give, one after the other."""
+def find_repeatedly(client, attempts):
+    """Look up the coordinator `attempts` times in sequence, and return the results."""
     found = []
-    for _ in range(tries):
+    for _ in range(attempts):
         found.append((yield client.find()))
     raise gen.Return(found)
 
 
 @on_loop()
-def test_a_broker_that_knows_no_coordinator_is_followed_by_another():
+def test_next_lookup_uses_another_broker_after_coordinator_not_available():
     with ScriptedCluster(brokers=3) as cluster:
         cluster.coordinator = 3
         cluster.brokers[0].on("group_coordinator", Error(COORDINATOR_NOT_AVAILABLE))
-        client = yield member(cluster)
-        first, second, third = yield found_within(client, 3)
+        client = yield connected_client(cluster)
+        first, second, third = yield find_repeatedly(client, 3)
         assert isinstance(first, BrokerError) and first.code == COORDINATOR_NOT_AVAILABLE
         assert (second, third) == (3, 3)
         assert [len(broker.seen("group_coordinator")) for broker in cluster.brokers] == [1, 1, 1]
@@ -53,42 +53,42 @@ def test_a_broker_that_knows_no_coordinator_is_followed_by_another():
 
 
 @on_loop()
-def test_what_is_looked_for_is_told_to_the_broker_and_in_the_error():
+def test_key_type_is_sent_in_request_and_named_in_error():
     with ScriptedCluster(brokers=1) as cluster:
         cluster.brokers[0].on("group_coordinator", [Error(COORDINATOR_NOT_AVAILABLE), Error(COORDINATOR_NOT_AVAILABLE)])
-        client = yield member(cluster)
-        of_group = yield client.find()
-        of_transaction = yield client.find(TRANSACTION)
-        assert "group g:" in str(of_group) and "transactional id g:" in str(of_transaction)
+        client = yield connected_client(cluster)
+        group_error = yield client.find()
+        transaction_error = yield client.find(TRANSACTION)
+        assert "group g:" in str(group_error) and "transactional id g:" in str(transaction_error)
         assert [call.body.key_type for call in cluster.seen("group_coordinator")] == [GROUP, TRANSACTION]
         yield client.close()
 
 
 @on_loop()
-def test_a_broker_that_names_the_coordinator_of_before_is_followed_by_another():
+def test_next_lookup_uses_another_broker_after_stale_coordinator():
     with ScriptedCluster(brokers=3) as cluster:
         lagging = cluster.brokers[0]
 
-        def answer_of_before(call):
-            now = cluster.coordinator
+        def stale_response(call):
+            current = cluster.coordinator
             cluster.coordinator = 2
             try:
                 return lagging.usual(call)
             finally:
-                cluster.coordinator = now
+                cluster.coordinator = current
 
-        lagging.on("group_coordinator", answer_of_before)
+        lagging.on("group_coordinator", stale_response)
         cluster.coordinator = 3
-        client = yield member(cluster)
-        assert (yield found_within(client, 3)) == [2, 3, 3]
+        client = yield connected_client(cluster)
+        assert (yield find_repeatedly(client, 3)) == [2, 3, 3]
         yield client.close()
 
 
 @on_loop()
-def test_a_broker_that_takes_long_to_connect_gets_company(monkeypatch):
+def test_lookup_also_tries_second_broker_when_first_connects_slowly(monkeypatch):
     monkeypatch.setattr(coordinator, "PATIENCE", 0.2)
     with ScriptedCluster(brokers=2) as cluster:
-        client = yield member(cluster)
+        client = yield connected_client(cluster)
         cluster.brokers[0].on("connect", Late(1))
         assert (yield client.find()) == 1
         assert [len(broker.seen("group_coordinator")) for broker in cluster.brokers] == [0, 1]
@@ -98,22 +98,22 @@ def test_a_broker_that_takes_long_to_connect_gets_company(monkeypatch):
 
 
 @on_loop()
-def test_a_broker_that_is_silent_gets_company(monkeypatch):
+def test_lookup_also_tries_second_broker_when_first_does_not_respond(monkeypatch):
     monkeypatch.setattr(coordinator, "PATIENCE", 0.2)
     with ScriptedCluster(brokers=2) as cluster:
-        client = yield member(cluster)
+        client = yield connected_client(cluster)
         cluster.brokers[0].on("group_coordinator", Never())
-        began = clock.now()
+        start = clock.now()
         assert (yield client.find()) == 1
-        assert clock.now() - began < TIMEOUT_MS / 2000.0
+        assert clock.now() - start < TIMEOUT_MS / 2000.0
         assert [len(broker.seen("group_coordinator")) for broker in cluster.brokers] == [1, 1]
         yield client.close()
 
 
 @on_loop()
-def test_a_broker_that_makes_no_sense_is_passed_over(logbook):
+def test_lookup_skips_broker_that_sends_malformed_response(logbook):
     with ScriptedCluster(brokers=2) as cluster:
-        client = yield member(cluster)
+        client = yield connected_client(cluster)
         cluster.brokers[0].on("api_versions", Body(b"\0" * 400))
         assert (yield client.find()) == 1
         assert [len(broker.seen("group_coordinator")) for broker in cluster.brokers] == [0, 1]
@@ -121,18 +121,18 @@ def test_a_broker_that_makes_no_sense_is_passed_over(logbook):
 
 
 @on_loop()
-def test_a_coordinator_that_metadata_doesnt_know_yet_is_found_by_its_address():
+def test_coordinator_missing_from_metadata_is_reached_at_returned_address():
     with ScriptedCluster(brokers=2) as cluster:
         first, second = cluster.brokers
         cluster.coordinator = 2
 
-        def without_the_second(call):
+        def omit_second_broker(call):
             response = first.usual(call)
             response.brokers = response.brokers[:1]
             return response
 
-        first.on("metadata", without_the_second)
-        client = yield member(cluster)
+        first.on("metadata", omit_second_broker)
+        client = yield connected_client(cluster)
         assert set(client.cluster.brokers) == {1}
         assert (yield client.find()) == 2
         assert (yield client.cluster.connection(2, "group")).port == second.port
@@ -140,9 +140,9 @@ def test_a_coordinator_that_metadata_doesnt_know_yet_is_found_by_its_address():
 
 
 @on_loop()
-def test_no_broker_answers(logbook):
+def test_lookup_returns_no_brokers_error_until_a_broker_is_back(logbook):
     with ScriptedCluster(brokers=2) as cluster:
-        client = yield member(cluster)
+        client = yield connected_client(cluster)
         for broker in cluster.brokers:
             broker.down()
         assert isinstance((yield client.find()), NoBrokersError)

@@ -1,22 +1,22 @@
-"""What is missing in metadata is gone only if it stays so."""
+"""A topic or partition counts as deleted only if it stays missing from the metadata."""
 
 from kiel import clock
 from kiel.cluster.deletion_tracker import GONE_SECONDS, DeletionTracker
 
 
-def test_what_is_gone_was_missing_for_a_while_and_in_a_later_answer_too(monkeypatch):
-    absences = DeletionTracker()
+def test_topic_is_deleted_only_after_grace_period_and_newer_response(monkeypatch):
+    tracker = DeletionTracker()
     now = 100.0
 
-    def lasting(seconds, missing, answers):
+    def deleted_after(seconds, missing, responses):
         monkeypatch.setattr(clock, "now", lambda: now + seconds)
-        return absences.lasting(missing, answers)
+        return tracker.lasting(missing, responses)
 
-    assert lasting(0, ["t", "u"], 1) == set()
-    assert lasting(GONE_SECONDS / 2, ["t", "u"], 2) == set()
-    assert lasting(GONE_SECONDS, ["t", "u"], 2) == {"t", "u"}
-    # What was there in between begins anew, and an old answer proves nothing however old it is.
-    assert lasting(GONE_SECONDS, ["t"], 3) == {"t"}
-    assert lasting(10 * GONE_SECONDS, ["t", "u"], 3) == {"t"}
-    assert lasting(20 * GONE_SECONDS, ["u"], 3) == set()
-    assert lasting(20 * GONE_SECONDS, ["u"], 4) == {"u"}
+    assert deleted_after(0, ["t", "u"], 1) == set()
+    assert deleted_after(GONE_SECONDS / 2, ["t", "u"], 2) == set()
+    assert deleted_after(GONE_SECONDS, ["t", "u"], 2) == {"t", "u"}
+    # A topic that reappeared restarts its timer. Elapsed time proves nothing without a newer metadata response.
+    assert deleted_after(GONE_SECONDS, ["t"], 3) == {"t"}
+    assert deleted_after(10 * GONE_SECONDS, ["t", "u"], 3) == {"t"}
+    assert deleted_after(20 * GONE_SECONDS, ["u"], 3) == set()
+    assert deleted_after(20 * GONE_SECONDS, ["u"], 4) == {"u"}

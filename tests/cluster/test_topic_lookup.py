@@ -30,7 +30,7 @@ def test_first_lookups_do_not_wait_for_the_rate_limit():
 
 
 @on_loop()
-def test_lookups_during_a_request_share_the_next_one():
+def test_lookups_during_metadata_request_are_batched_into_next_request():
     with ScriptedBroker() as broker:
         broker.topics = {name: {0: 1} for name in "abc"}
         cluster = yield started(broker.address)
@@ -48,9 +48,9 @@ def test_missing_topics_are_retried_alone_and_rate_limited_until_the_timeout():
         broker.topics = {"known": {0: 1}}
         cluster = yield started(broker.address)
         yield cluster.topic("known", 1000)
-        began = clock.now()
+        start = clock.now()
         errors = yield [failure(cluster.topic("missing%d" % number, 2000)) for number in range(20)]
-        assert clock.now() - began >= 2 and {type(error) for error in errors} == {UnknownTopicError}
+        assert clock.now() - start >= 2 and {type(error) for error in errors} == {UnknownTopicError}
         retries = [asked(call) for call in broker.seen("metadata")][3:]
         assert 2 <= len(retries) <= 2 * REFRESHES_PER_SECOND + 2
         assert not any("known" in names for names in retries)
@@ -58,7 +58,7 @@ def test_missing_topics_are_retried_alone_and_rate_limited_until_the_timeout():
 
 
 @on_loop()
-def test_lookup_that_finds_another_cluster_refreshes_all_topics():
+def test_lookup_refreshes_all_topics_when_cluster_id_changes():
     with ScriptedBroker() as broker:
         broker.topics = {"a": {0: 1}, "b": {0: 1}}
         cluster = yield started(broker.address)
@@ -70,7 +70,7 @@ def test_lookup_that_finds_another_cluster_refreshes_all_topics():
 
 
 @on_loop()
-def test_stop_ends_pending_lookups():
+def test_stop_fails_pending_lookups():
     with ScriptedBroker() as broker:
         cluster = yield started(broker.address)
         retrying = failure(cluster.topic("missing", 60000))
