@@ -43,7 +43,7 @@ def test_invalid_map_is_rejected(value):
 
 @pytest.mark.parametrize("function, permanent", [({}.pop, False), (len, True), (futures.resolved, True)])
 @on_loop()
-def test_failing_function_fails_the_connection(function, permanent):
+def test_faulty_address_map_callback_fails_the_connection(function, permanent):
     with ScriptedBroker() as broker:
         error = yield failure(attempts.connect(broker.host, broker.port, Settings(address_map=function), set()))
         assert "address_map failed" in str(error) and error.permanent == permanent and not broker.connections

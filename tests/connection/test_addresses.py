@@ -1,4 +1,4 @@
-"""A name with several addresses: what is dead, silent or hangs up is followed by the next one."""
+"""For a host name with several addresses, the client skips those that are down, stalled or close the connection."""
 
 import contextlib
 import socket
@@ -23,22 +23,22 @@ from tests.support.scripted import HangUp, Never, ScriptedBroker
 from tests.support.waiting import failure, until
 
 SETTINGS = connection.Settings("kiel", "1.0", request_timeout=2.0, connect_timeout=2.0)
-NAME = "broker.test"
-OTHER = "127.0.0.2"
+HOST_NAME = "broker.test"
+OTHER_HOST = "127.0.0.2"
 
 
-class Peer(tcpserver.TCPServer):
-    """Takes connections, and says nothing or hangs up."""
+class FaultyPeer(tcpserver.TCPServer):
+    """A server that accepts connections, and then either never responds or closes them."""
 
-    def __init__(self, port, hangs_up, host=OTHER):
-        super(Peer, self).__init__()
-        self.hangs_up = hangs_up
+    def __init__(self, port, closes_connection, host=OTHER_HOST):
+        super(FaultyPeer, self).__init__()
+        self.closes_connection = closes_connection
         self.streams = []
         self.add_sockets(netutil.bind_sockets(port, host))
 
     def handle_stream(self, stream, address):
         self.streams.append(stream)
-        if self.hangs_up:
+        if self.closes_connection:
             stream.close()
 
     def __enter__(self):
@@ -51,39 +51,41 @@ class Peer(tcpserver.TCPServer):
 
 
 @contextlib.contextmanager
-def resolved(monkeypatch, *addresses):
-    """The name has these addresses, in this order."""
-    genuine = socket.getaddrinfo
+def resolving_to(monkeypatch, *addresses):
+    """Make HOST_NAME resolve to these addresses, in this order."""
+    real_getaddrinfo = socket.getaddrinfo
 
     def getaddrinfo(host, port, *args, **kwargs):
-        if host != NAME:
-            return genuine(host, port, *args, **kwargs)
-        return [found for address in addresses for found in genuine(address, port, 0, socket.SOCK_STREAM)]
+        if host != HOST_NAME:
+            return real_getaddrinfo(host, port, *args, **kwargs)
+        return [found for address in addresses for found in real_getaddrinfo(address, port, 0, socket.SOCK_STREAM)]
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
     yield
 
 
 def connect(broker, settings=SETTINGS):
-    return attempts.connect(NAME, broker.port, settings, set())
+    return attempts.connect(HOST_NAME, broker.port, settings, set())
 
 
 @on_loop()
-def test_close_ends_a_tcp_connect_in_progress(monkeypatch):
+def test_close_cancels_tcp_connect_in_progress(monkeypatch):
     streams = []
     alive = set()
     monkeypatch.setattr(BrokerStream, "connect", lambda self, _: streams.append(self) or Future())
-    opening = failure(attempts.connect(OTHER, 9092, SETTINGS, alive))
+    opening = failure(attempts.connect(OTHER_HOST, 9092, SETTINGS, alive))
     yield until(lambda: streams)
     alive.pop().close()
     assert (yield opening).stage == "closed"
     assert streams[0].closed()
 
 
-@pytest.mark.parametrize("hangs_up", [True, False])
+@pytest.mark.parametrize("closes_connection", [True, False])
 @on_loop()
-def test_an_address_that_takes_connections_and_no_more(monkeypatch, hangs_up):
-    with ScriptedBroker() as broker, Peer(broker.port, hangs_up) as peer, resolved(monkeypatch, OTHER, broker.host):
+def test_connect_tries_next_address_after_failed_handshake(monkeypatch, closes_connection):
+    with ScriptedBroker() as broker, FaultyPeer(broker.port, closes_connection) as peer, resolving_to(
+        monkeypatch, OTHER_HOST, broker.host
+    ):
         opened = yield connect(broker)
         assert opened.peer[1][0] == broker.host and len(peer.streams) == 1
         yield opened.send(MetadataRequest(topics=[]))
@@ -91,22 +93,24 @@ def test_an_address_that_takes_connections_and_no_more(monkeypatch, hangs_up):
 
 
 @on_loop()
-def test_an_address_of_the_other_family_that_takes_connections_and_no_more(monkeypatch):
-    with ScriptedBroker() as broker, Peer(broker.port, False, "::1"), resolved(monkeypatch, "::1", broker.host):
+def test_connect_falls_back_to_ipv4_when_ipv6_handshake_stalls(monkeypatch):
+    with ScriptedBroker() as broker, FaultyPeer(broker.port, False, "::1"), resolving_to(
+        monkeypatch, "::1", broker.host
+    ):
         opened = yield connect(broker)
         assert opened.peer[0] == socket.AF_INET
         opened.close()
 
 
-@pytest.mark.parametrize("is_silent", [True, False])
+@pytest.mark.parametrize("is_unresponsive", [True, False])
 @on_loop()
-def test_an_old_broker_is_recognised_behind_a_dead_address(monkeypatch, is_silent):
-    """It hangs up on ApiVersions, and is asked something else then."""
-    with ScriptedBroker() as broker, resolved(monkeypatch, OTHER, broker.host):
+def test_kafka_0_8_broker_is_detected_after_first_address_fails(monkeypatch, is_unresponsive):
+    """An old broker closes the connection on ApiVersions, so the client probes it with another request."""
+    with ScriptedBroker() as broker, resolving_to(monkeypatch, OTHER_HOST, broker.host):
         broker.versions["metadata"] = (0, 0)
         broker.on("api_versions", HangUp())
-        if is_silent:
-            with Peer(broker.port, False) as peer:
+        if is_unresponsive:
+            with FaultyPeer(broker.port, False) as peer:
                 opened = yield connect(broker, SETTINGS._replace(connect_timeout=4.0))
                 assert len(peer.streams) == 1
         else:
@@ -116,72 +120,74 @@ def test_an_old_broker_is_recognised_behind_a_dead_address(monkeypatch, is_silen
 
 
 @on_loop()
-def test_an_address_that_doesnt_answer_at_all_holds_up_the_next_one_only_for_a_moment(monkeypatch):
+def test_stalled_tcp_connect_delays_next_address_only_briefly(monkeypatch):
     with ScriptedBroker() as broker, contextlib.closing(socket.socket()) as full:
-        # Linux drops what comes to a port whose backlog is full.
-        full.bind((OTHER, broker.port))
+        # Linux drops connection attempts to a port whose backlog is full.
+        full.bind((OTHER_HOST, broker.port))
         full.listen(0)
-        waiting = [socket.socket() for _ in range(3)]
-        for each in waiting:
+        backlog = [socket.socket() for _ in range(3)]
+        for each in backlog:
             each.setblocking(False)
-            each.connect_ex((OTHER, broker.port))
-        with resolved(monkeypatch, OTHER, broker.host):
-            began = time.time()
+            each.connect_ex((OTHER_HOST, broker.port))
+        with resolving_to(monkeypatch, OTHER_HOST, broker.host):
+            start = time.time()
             opened = yield connect(broker, SETTINGS._replace(connect_timeout=20.0))
-            assert opened.peer[1][0] == broker.host and time.time() - began < 5
+            assert opened.peer[1][0] == broker.host and time.time() - start < 5
             opened.close()
-        for each in waiting:
+        for each in backlog:
             each.close()
 
 
 @on_loop()
-def test_all_addresses_share_the_time(monkeypatch):
+def test_all_addresses_share_one_connect_timeout(monkeypatch):
     with ScriptedBroker() as broker:
         broker.down()
-        with Peer(broker.port, False) as first, Peer(broker.port, False, "127.0.0.3") as second:
-            with resolved(monkeypatch, OTHER, "127.0.0.3"):
-                began = time.time()
+        with FaultyPeer(broker.port, False) as first, FaultyPeer(broker.port, False, "127.0.0.3") as second:
+            with resolving_to(monkeypatch, OTHER_HOST, "127.0.0.3"):
+                start = time.time()
                 error = yield failure(connect(broker, SETTINGS._replace(connect_timeout=1.0)))
                 assert isinstance(error, BrokerConnectionError) and error.stage == "handshake"
-                assert 0.9 < time.time() - began < 3
+                assert 0.9 < time.time() - start < 3
                 assert len(first.streams) == len(second.streams) == 1
 
 
 @on_loop()
-def test_the_next_attempt_begins_with_an_address_that_hasnt_failed(monkeypatch):
-    with ScriptedBroker() as broker, Peer(broker.port, False) as peer, resolved(monkeypatch, OTHER, broker.host):
-        trying = attempts.Attempts(SETTINGS)
-        first = yield trying.connect(NAME, broker.port)
-        second = yield trying.connect(NAME, broker.port)
+def test_reconnect_prefers_address_that_has_not_failed(monkeypatch):
+    with ScriptedBroker() as broker, FaultyPeer(broker.port, False) as peer, resolving_to(
+        monkeypatch, OTHER_HOST, broker.host
+    ):
+        connector = attempts.Attempts(SETTINGS)
+        first = yield connector.connect(HOST_NAME, broker.port)
+        second = yield connector.connect(HOST_NAME, broker.port)
         assert first.peer == second.peer and len(peer.streams) == 1
         broker.disconnect()
         yield until(lambda: second.state == "broken")
-        third = yield trying.connect(NAME, broker.port)
+        third = yield connector.connect(HOST_NAME, broker.port)
         assert third.peer == first.peer and len(peer.streams) == 1
-        # One that falls silent moves on, and comes back where nothing else is left.
+        # An address that stops responding moves to the end of the list. It is used again when the others fail.
         broker.on("metadata", [Never()])
         assert isinstance((yield failure(third.send(MetadataRequest(topics=[]), 100))), RequestTimeoutError)
-        fourth = yield trying.connect(NAME, broker.port)
+        fourth = yield connector.connect(HOST_NAME, broker.port)
         assert fourth.peer == first.peer and len(peer.streams) == 2
         fourth.close()
 
 
 @on_loop()
-def test_who_is_refused_at_one_address_isnt_refused_again_at_the_next(monkeypatch):
-    with ScriptedBroker() as broker, ScriptedBroker(host=OTHER) as other:
+def test_authentication_failure_is_not_retried_at_next_address(monkeypatch):
+    with ScriptedBroker() as broker, ScriptedBroker(host=OTHER_HOST) as other:
         other.down()
         other.port = broker.port
         other.up()
         for each in (broker, other):
             each.on("sasl_handshake", lambda call: SaslHandshakeResponse(mechanisms=["PLAIN"]))
             each.on("sasl_authenticate", lambda call: SaslAuthenticateResponse(error_code=58, error_message="no"))
-        with resolved(monkeypatch, OTHER, broker.host):
+        with resolving_to(monkeypatch, OTHER_HOST, broker.host):
             error = yield failure(connect(broker, SETTINGS._replace(sasl=Plain("clerk", "wrong"))))
         assert isinstance(error, AuthenticationError) and error.permanent
         assert len(other.connections) == 1 and not broker.connections
 
 
-def test_what_failed_last_comes_last():
+def test_most_recently_failed_address_is_tried_last():
     order = Addresses()
     assert order.in_order("abc") == ["a", "b", "c"]
     for each in "bac":

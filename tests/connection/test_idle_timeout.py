@@ -1,4 +1,4 @@
-"""Connections that nothing uses: probed by the system, and closed before somebody on the way forgets them."""
+"""Idle connections use TCP keepalive, and are closed before a firewall or load balancer drops them."""
 
 import socket
 
@@ -21,7 +21,7 @@ def connect(broker, settings=SETTINGS):
 
 
 @on_loop()
-def test_a_connection_that_nothing_uses_is_closed_without_a_word(logbook):
+def test_idle_connection_is_closed_without_logging(logbook):
     with ScriptedBroker() as broker:
         opened = yield connect(broker)
         yield until(lambda: opened.state == "broken", 5)
@@ -31,7 +31,7 @@ def test_a_connection_that_nothing_uses_is_closed_without_a_word(logbook):
 
 
 @on_loop()
-def test_a_connection_that_is_used_stays():
+def test_active_connection_stays_open():
     with ScriptedBroker() as broker:
         opened = yield connect(broker)
         for _ in range(10):
@@ -43,7 +43,7 @@ def test_a_connection_that_is_used_stays():
 
 
 @on_loop()
-def test_a_connection_that_waits_for_an_answer_is_not_idle():
+def test_connection_with_request_in_flight_is_not_idle():
     with ScriptedBroker() as broker:
         opened = yield connect(broker)
         broker.on("metadata", [Late(1.2)])
@@ -52,9 +52,9 @@ def test_a_connection_that_waits_for_an_answer_is_not_idle():
         opened.close()
 
 
-@pytest.mark.skipif(not hasattr(socket, "TCP_KEEPIDLE"), reason="the system doesn't let itself be told when")
+@pytest.mark.skipif(not hasattr(socket, "TCP_KEEPIDLE"), reason="this platform does not support TCP_KEEPIDLE")
 @on_loop()
-def test_the_system_probes_connections():
+def test_tcp_keepalive_is_enabled():
     with ScriptedBroker() as broker:
         opened = yield connect(broker)
         assert opened.socket.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)

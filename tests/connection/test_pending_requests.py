@@ -1,4 +1,4 @@
-"""Throttling (KIP-219): a broker that reads nothing for a while isn't late, and nothing is written twice for it."""
+"""Throttling (KIP-219): throttle time does not count towards request timeouts, so no request is sent twice."""
 
 import time
 
@@ -17,7 +17,7 @@ from tests.support.waiting import failure
 SETTINGS = connection.Settings("kiel", "1.0", request_timeout=0.5, connect_timeout=5.0)
 
 
-def ask():
+def metadata_request():
     return MetadataRequest(topics=[])
 
 
@@ -28,7 +28,7 @@ def connected(broker, settings=SETTINGS):
 
 
 @on_loop()
-def test_the_time_in_which_a_broker_reads_nothing_doesnt_count_for_what_was_sent_before():
+def test_throttle_time_extends_timeout_of_request_in_flight():
     with ScriptedBroker() as broker:
         opened = yield connected(broker)
         broker.throttle_ms = 1000
@@ -38,36 +38,36 @@ def test_the_time_in_which_a_broker_reads_nothing_doesnt_count_for_what_was_sent
             return Late(1.0)
 
         broker.on("metadata", [None, after_the_throttle])
-        yield [opened.send(ask()), opened.send(ask())]
+        yield [opened.send(metadata_request()), opened.send(metadata_request())]
         assert opened.state == "ready" and len(broker.connections) == 1
         opened.close()
 
 
 @on_loop()
-def test_after_the_throttle_a_request_has_its_time_out_again():
+def test_request_times_out_after_throttle_ends():
     with ScriptedBroker() as broker:
         opened = yield connected(broker)
         broker.throttle_ms = 500
         broker.on("metadata", [None, Never()])
-        began = time.time()
-        first = opened.send(ask())
-        second = opened.send(ask())
+        start = time.time()
+        first = opened.send(metadata_request())
+        second = opened.send(metadata_request())
         yield first
         error = yield failure(second)
-        assert isinstance(error, RequestTimeoutError) and 0.9 < time.time() - began < 3
+        assert isinstance(error, RequestTimeoutError) and 0.9 < time.time() - start < 3
         assert opened.state == "broken"
 
 
 @on_loop()
-def test_what_could_not_be_sent_in_time_fails_alone():
+def test_request_held_by_throttle_times_out_without_closing_connection():
     with ScriptedBroker() as broker:
         opened = yield connected(broker)
         broker.throttle_ms = 1500
         broker.on("metadata", [None, Late(1.5)])
-        first = opened.send(ask())
-        second = opened.send(ask())
+        first = opened.send(metadata_request())
+        second = opened.send(metadata_request())
         yield first
-        error = yield failure(opened.send(ask()))
+        error = yield failure(opened.send(metadata_request()))
         assert isinstance(error, RequestTimeoutError) and "throttling" in str(error)
         assert opened.state == "ready" and not second.done()
         yield second
@@ -76,10 +76,10 @@ def test_what_could_not_be_sent_in_time_fails_alone():
 
 
 @on_loop()
-def test_a_throttle_without_an_end_is_not_believed():
+def test_excessive_throttle_time_is_capped():
     requests = pending_requests.PendingRequests(IOLoop.current(), None, None)
     now = clock.now()
-    requests.add(1, pending_requests.PendingRequest(Future(), now + 1, ask(), 9))
+    requests.add(1, pending_requests.PendingRequest(Future(), now + 1, metadata_request(), 9))
     requests.throttle(2.0**31)
     limit = now + pending_requests.MAX_THROTTLE_SECONDS
     assert limit <= requests.held_until < limit + 5

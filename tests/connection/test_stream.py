@@ -130,7 +130,7 @@ def test_blocked_write_keeps_order_and_does_not_stop_reads(use_tls, authority):
 
 @both_transports
 @on_loop()
-def test_send_buffers_only_what_the_socket_refuses(use_tls, authority):
+def test_send_buffers_only_when_socket_is_full_and_keeps_order(use_tls, authority):
     with Pair() as pair:
         yield pair.start(use_tls and authority)
         pair.stream.send(b"first")
@@ -179,7 +179,7 @@ def test_received_bytes_are_delivered_before_a_write_error():
 @pytest.mark.filterwarnings("ignore:.*SSLSocket")  # Python's wrap_socket leaves this socket to the garbage collector
 @pytest.mark.parametrize("ending", [b"", b"not a TLS record"], ids=["closed", "corrupt"])
 @on_loop()
-def test_tls_records_are_read_together_and_delivered_before_the_end(ending, authority):
+def test_tls_records_are_read_together_and_delivered_before_close_or_error(ending, authority):
     with Pair() as pair:
         pair._buffer = memoryview(bytearray(100000))
         yield pair.start(authority)
