@@ -60,7 +60,7 @@ class MachineDriver(object):
             else:
                 return requests[0]
 
-    def answer(self, partitions=None, epoch=1, interval=5, topic_id=ID):
+    def respond(self, partitions=None, epoch=1, interval=5, topic_id=ID):
         assignment = None if partitions is None else {topic_id: frozenset(partitions)}
         self.post(events.GroupHeartbeatAnswered(self.request().attempt, epoch, interval, assignment))
 
@@ -76,42 +76,42 @@ class MachineDriver(object):
 @pytest.fixture
 def member():
     driver = MachineDriver()
-    driver.answer([0, 1, 2])
-    driver.answer()
+    driver.respond([0, 1, 2])
+    driver.respond()
     return driver
 
 
-def test_revocation_waits_for_the_batch_and_is_then_reported(member):
+def test_revocation_waits_for_current_batch_and_is_then_sent_in_heartbeat(member):
     member.post(events.ApplicationTook())
-    member.answer([0, 1])
+    member.respond([0, 1])
     assert member.machine.giving_up == {("t", 2)} and not member.all(actions.Revoke)
     member.fail(DISCONNECTED)
     assert member.request().owned == {ID: {0, 1, 2}}
-    member.answer([0, 1])
+    member.respond([0, 1])
     member.post(events.ApplicationBack())
     assert member.finish_revocation() == {2}
     assert member.actions[-1].owned == {ID: {0, 1}}
 
 
 def test_assignment_during_revocation_is_reconciled_next(member):
-    member.answer([0, 1])
-    member.answer([0, 2, 3])
+    member.respond([0, 1])
+    member.respond([0, 2, 3])
     assert [member.finish_revocation(), member.finish_revocation()] == [{2}, {1}]
     assert member.all(actions.Adopt)[-1] == ({("t", 2), ("t", 3)}, {("t", 0)})
 
 
-def test_recreated_topic_is_revoked_before_its_successor_starts(member):
+def test_recreated_topic_is_revoked_before_new_topic_id_is_assigned(member):
     member.post(events.TopicsNamed({NEW_ID: "t"}))
-    member.answer([0], topic_id=NEW_ID)
+    member.respond([0], topic_id=NEW_ID)
     assert len(member.all(actions.Adopt)) == 1
     assert member.finish_revocation() == {0, 1, 2}
     assert member.machine.owned == {("t", 0)} and member.request().owned == {NEW_ID: {0}}
 
 
 @pytest.mark.parametrize("age, interval, expected", [(1, 5, 0.2), (70, 5, 3), (70, 1, 1)])
-def test_shortest_heartbeat_interval_applies(member, age, interval, expected):
+def test_shortest_of_client_and_broker_heartbeat_intervals_is_used(member, age, interval, expected):
     while member.now < age:
-        member.answer(interval=interval)
+        member.respond(interval=interval)
     assert member.machine.deadline - member.now == pytest.approx(expected)
 
 
@@ -120,20 +120,20 @@ def test_full_heartbeat_is_sent_once_per_session_timeout(member):
     while member.now < 100:
         if member.request().owned is not None:
             full_at.append(member.now)
-        member.answer()
+        member.respond()
     assert full_at == pytest.approx([30, 60, 90], abs=9)
 
 
-def test_silence_suspends_delivery_but_loses_nothing(member):
+def test_unreachable_coordinator_suspends_delivery_without_revoking_partitions(member):
     while member.now < 100:
         member.fail(DISCONNECTED)
     assert member.machine.is_in_doubt and member.request().epoch == 1
-    member.answer([0, 1, 2])
+    member.respond([0, 1, 2])
     assert not member.machine.is_in_doubt and not member.all(actions.Revoke)
 
 
 @pytest.mark.parametrize("name", ["UNKNOWN_MEMBER_ID", "FENCED_MEMBER_EPOCH", "GROUP_ID_NOT_FOUND"])
-def test_lost_membership_rejoins_but_completes_a_leave(member, name):
+def test_lost_membership_causes_rejoin_unless_member_is_leaving(member, name):
     member.fail(error(name))
     assert member.all(actions.Revoke)[-1].lost and member.request()[1:] == ("me", 0, ["t"], {})
     member.post(events.Leave())
@@ -147,14 +147,14 @@ def test_permanent_error_is_raised_and_not_retried(member, name):
     assert member.actions[-1].error.name == name and member.machine.deadline is None
 
 
-def test_stale_commit_hastens_the_heartbeat(member):
+def test_stale_member_epoch_on_commit_triggers_early_heartbeat(member):
     member.now += 0.15
     member.post(events.CommitFailed(1, error("STALE_MEMBER_EPOCH")))
     assert member.machine.outstanding and len(member.machine.owned) == 3
 
 
 @pytest.mark.parametrize("name, seconds", [("UNRELEASED_INSTANCE_ID", RELEASE_SECONDS), ("NOT_COORDINATOR", 20)])
-def test_first_join_waits_before_it_raises(name, seconds):
+def test_first_join_retries_until_timeout_before_raising(name, seconds):
     member = MachineDriver()
     while not member.all(actions.Tell):
         member.fail(error(name))
@@ -171,42 +171,42 @@ FAILURES = [DISCONNECTED] * 3 + [
 ]
 
 
-def random_event(chance, machine):
-    if machine.outstanding and chance.random() < 0.6:
-        action = chance.choice(machine.outstanding)
+def random_event(rng, machine):
+    if machine.outstanding and rng.random() < 0.6:
+        action = rng.choice(machine.outstanding)
         if isinstance(action, actions.Revoke):
             return events.Revoked(action.attempt)
-        if chance.random() < 0.2:
-            return events.Failed(action.attempt, chance.choice(FAILURES))
+        if rng.random() < 0.2:
+            return events.Failed(action.attempt, rng.choice(FAILURES))
         if isinstance(action, actions.SendGroupHeartbeat):
-            assignment = {chance.choice([ID, ID, NEW_ID]): frozenset(chance.sample(range(4), 2))}
-            return events.GroupHeartbeatAnswered(action.attempt, 1, 5, chance.choice([None, assignment]))
+            assignment = {rng.choice([ID, ID, NEW_ID]): frozenset(rng.sample(range(4), 2))}
+            return events.GroupHeartbeatAnswered(action.attempt, 1, 5, rng.choice([None, assignment]))
         is_leave = isinstance(action, actions.SendLeave)
         return events.Left(action.attempt) if is_leave else events.CoordinatorFound(action.attempt, 1)
-    return chance.choice(
+    return rng.choice(
         [
             events.Tick(),
             events.Tick(),
             events.ApplicationBack(),
             events.ApplicationTook(),
             events.SubscriptionChanged(["t"]),
-            events.TopicsNamed({chance.choice([ID, NEW_ID]): "t"}),
-            events.CommitFailed(1, chance.choice(FAILURES)),
+            events.TopicsNamed({rng.choice([ID, NEW_ID]): "t"}),
+            events.CommitFailed(1, rng.choice(FAILURES)),
         ]
     )
 
 
-def test_random_events_keep_the_invariants():
-    """A member reports all that it consumes, never adopts a partition twice, and always finishes leaving."""
+def test_random_events_keep_partition_ownership_consistent():
+    """A member reports every partition it consumes, never adopts a partition twice, and always finishes leaving."""
     states = {"idle"}
     for seed in range(300):
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         machine = MachineDriver().machine
         now = 0
         consumed = set()
         for step in range(400):
-            now += chance.choice([0, 0.1, 0.1, 1, 1, 3, 200])
-            event = events.Leave() if step == 60 else random_event(chance, machine)
+            now += rng.choice([0, 0.1, 0.1, 1, 1, 3, 200])
+            event = events.Leave() if step == 60 else random_event(rng, machine)
             if isinstance(event, events.Revoked):
                 consumed -= machine.outstanding[-1].partitions
             for action in machine.handle(now, event):
