@@ -76,20 +76,20 @@ class Simulation(object):
     sequences = Sequences
 
     def __init__(self, seed, faults, **settings):
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self.now = 0.0
         settings.setdefault("numbering", self.sequences())
         self.accumulator = accumulator(batch_size=3, backoff=lambda attempt: 0.002, **settings)
         for broker in BROKERS:
             window = pipelining.PipelineWindow(0.01)
             self.accumulator.windows[broker] = window
-            window.size = self.chance.choice([1, 5])
+            window.size = self.rng.choice([1, 5])
         self.logs = [LeaderLog(is_strict=seed % 3 == 0) for _ in PARTITIONS]
         self.metadata = [log.leader for log in self.logs]
         self.produced = []
         self.failed = {}
         self.acknowledged = [[] for _ in PARTITIONS]
-        self.deepest = 0
+        self.peak_in_flight = 0
         self.identity = self.accumulator.numbering.identity
         self._faults = [getattr(self, name) for name in faults]
         # Per broker: unread requests and unread responses of the open connection
@@ -106,12 +106,12 @@ class Simulation(object):
     def run(self, steps=400):
         normal = [self.send, self.write, self.write, self.serve, self.receive, self.background]
         for _ in range(steps):
-            is_fault = self._faults and self.chance.random() < 0.04
-            self.chance.choice(self._faults if is_fault else normal + [self.produce, self.send])()
+            is_fault = self._faults and self.rng.random() < 0.04
+            self.rng.choice(self._faults if is_fault else normal + [self.produce, self.send])()
         for _ in range(20000):
             if self.is_idle():
                 return self
-            self.chance.choice(normal)()
+            self.rng.choice(normal)()
         raise AssertionError("the producer is stalled")
 
     def is_idle(self):
@@ -131,8 +131,8 @@ class Simulation(object):
     # -- the producer
 
     def produce(self, suffix=b""):
-        partition = self.chance.choice(PARTITIONS + (0, 0))
-        for _ in range(self.chance.randint(1, 4)):
+        partition = self.rng.choice(PARTITIONS + (0, 0))
+        for _ in range(self.rng.randint(1, 4)):
             self.produced.append(b"%05d" % len(self.produced) + suffix)
             put(self.accumulator, self.produced[-1], partition=partition, now=self.now, deadline=self.now + 1000)
 
@@ -152,13 +152,13 @@ class Simulation(object):
         """Finish building any one request, as the Sender does."""
         if not self._building:
             return
-        broker, batches = self._building.pop(self.chance.randrange(len(self._building)))
+        broker, batches = self._building.pop(self.rng.randrange(len(self._building)))
         batches = [batch for batch in batches if self._build(batch)]
         self.accumulator.sent(batches)
         wire = [WireBatch(each.partition, each.identity, each.sequence, list(each.waiters)) for each in batches]
         self._requests[broker].append((batches, wire))
         self._in_flight.update(batch.partition for batch in batches)
-        self.deepest = max([self.deepest] + list(self._in_flight.values()))
+        self.peak_in_flight = max([self.peak_in_flight] + list(self._in_flight.values()))
 
     def _build(self, batch):
         if batch.search_range:
@@ -175,7 +175,7 @@ class Simulation(object):
         return False
 
     def receive(self):
-        broker = self.chance.choice(BROKERS)
+        broker = self.rng.choice(BROKERS)
         if self._responses[broker]:
             batches, responses = self._responses[broker].pop(0)
             self._end_request(broker, batches)
@@ -192,25 +192,25 @@ class Simulation(object):
         if self._searching:
             self._end_search(self._searching.pop(0))
         if self._lost:
-            broker, batches = self._lost.pop(self.chance.randrange(len(self._lost)))
+            broker, batches = self._lost.pop(self.rng.randrange(len(self._lost)))
             self._end_request(broker, batches)
             for batch in batches:
                 self.settle(self.accumulator.unanswered(batch, HUNG_UP, self.now))
-        if self._delayed and self.chance.random() < 0.1:
+        if self._delayed and self.rng.random() < 0.1:
             broker, wire = self._delayed.pop(0)
             for batch in wire:
                 self.handle(broker, batch)
 
     def _end_search(self, batch):
         result = self.logs[batch.partition].search(batch) if self._may_read else UNVERIFIED
-        if self.chance.random() < 0.3:
+        if self.rng.random() < 0.3:
             result = completion.Result(completion.RETRIABLE, HUNG_UP, None)
         self.settle(self.accumulator.complete(batch, result, self.now))
 
     # -- the brokers
 
     def serve(self):
-        broker = self.chance.choice(BROKERS)
+        broker = self.rng.choice(BROKERS)
         if self._requests[broker]:
             batches, wire = self._requests[broker].pop(0)
             self._responses[broker].append((batches, [self.handle(broker, batch) for batch in wire]))
@@ -234,10 +234,10 @@ class Simulation(object):
     # -- faults
 
     def disconnect(self, broker=None):
-        broker = broker or self.chance.choice(BROKERS)
+        broker = broker or self.rng.choice(BROKERS)
         requests = self._requests[broker]
         self._lost += [(broker, batches) for batches, _ in self._responses[broker] + requests]
-        arriving = requests[: self.chance.randint(0, len(requests))]
+        arriving = requests[: self.rng.randint(0, len(requests))]
         self._delayed.append((broker, [batch for _, wire in arriving for batch in wire]))
         self._requests[broker] = []
         self._responses[broker] = []
@@ -249,7 +249,7 @@ class Simulation(object):
             log.restart()
 
     def move_leader(self):
-        self.chance.choice(self.logs).leader = self.chance.choice(BROKERS)
+        self.rng.choice(self.logs).leader = self.rng.choice(BROKERS)
 
     def reject(self):
         self._next_error = "NOT_ENOUGH_REPLICAS", False
@@ -258,31 +258,31 @@ class Simulation(object):
         self._next_error = "REQUEST_TIMED_OUT", True
 
     def fail(self):
-        self._next_error = self.chance.choice([("TOPIC_AUTHORIZATION_FAILED", False), ("UNKNOWN_SERVER_ERROR", True)])
+        self._next_error = self.rng.choice([("TOPIC_AUTHORIZATION_FAILED", False), ("UNKNOWN_SERVER_ERROR", True)])
 
     def bad_records(self):
-        self.produce(self.chance.choice([OVERSIZED, INVALID, LARGE]))
+        self.produce(self.rng.choice([OVERSIZED, INVALID, LARGE]))
 
     def expire(self):
         """Advance the clock by a part of the delivery timeout, so that only the oldest batches expire."""
-        self.now += self.chance.uniform(300, 900)
+        self.now += self.rng.uniform(300, 900)
 
     def other_producer(self):
-        self.chance.choice(self.logs).values += [None] * self.chance.choice([1, 2, 3, 20])
+        self.rng.choice(self.logs).values += [None] * self.rng.choice([1, 2, 3, 20])
 
     def lose_state(self):
-        self.chance.choice(self.logs).producers.clear()
+        self.rng.choice(self.logs).producers.clear()
 
     def lose_state_and_rejection(self):
-        """The leader forgets the producer, rejects one batch and accepts its successors. No response arrives."""
+        """The leader loses the producer state, rejects one batch and accepts its successors. No response arrives."""
         log = self.logs[0]
         if sum(batch.partition == 0 for _, wire in self._requests[log.leader] for batch in wire) < 2:
             return
-        # Losing the acknowledgement of a forgotten batch would duplicate it, with or without pipelining.
+        # Without producer state, a lost acknowledgement would duplicate the batch, with or without pipelining.
         while self._responses[log.leader]:
             self.receive()
         log.producers.clear()
-        log.values += [None] * self.chance.choice([3, 20])
+        log.values += [None] * self.rng.choice([3, 20])
         for batch in [each for _, wire in self._requests[log.leader] for each in wire if each.partition == 0][1:]:
             log.append(batch)
         self._lost += [(log.leader, batches) for batches, _ in self._requests[log.leader]]
@@ -300,7 +300,7 @@ class Simulation(object):
 class TransactionSimulation(Simulation):
     """Commits at random, and aborts after a failed record. Odd seeds bump the epoch for each transaction (KIP-890).
 
-    ``transactions`` is [(values produced, values appended meanwhile)] of those that committed.
+    ``transactions`` has one (values produced, values appended meanwhile) pair per committed transaction.
     """
 
     sequences = TransactionalSequences
@@ -320,7 +320,7 @@ class TransactionSimulation(Simulation):
     def produce(self, suffix=b""):
         if not self._is_ending:
             super(TransactionSimulation, self).produce(suffix)
-            self._is_ending = self.chance.random() < 0.07
+            self._is_ending = self.rng.random() < 0.07
 
     def maintain_identity(self):
         sequences = self.accumulator.numbering

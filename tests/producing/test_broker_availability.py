@@ -1,7 +1,7 @@
 from kiel.producing.broker_availability import Availability
 
 
-def test_a_broker_is_late_when_it_owes_an_answer_for_too_long():
+def test_broker_is_late_when_response_exceeds_timeout():
     brokers = Availability(0.1)
     assert not brokers.is_late(1, 1000)
     brokers.sent(1, 1000)
@@ -10,7 +10,7 @@ def test_a_broker_is_late_when_it_owes_an_answer_for_too_long():
     assert not brokers.is_late(1, 2000)
 
 
-def test_each_answer_counts_for_those_that_are_on_their_way():
+def test_response_restarts_timer_for_other_requests_in_flight():
     brokers = Availability(0.1)
     brokers.sent(1, 0)
     brokers.sent(1, 0.05)
@@ -18,7 +18,7 @@ def test_each_answer_counts_for_those_that_are_on_their_way():
     assert not brokers.is_late(1, 0.15) and brokers.is_late(1, 0.2)
 
 
-def test_a_failure_is_no_answer():
+def test_failed_request_keeps_broker_late_until_failure_is_cleared():
     brokers = Availability(0.1)
     brokers.sent(1, 0)
     assert brokers.silent() == []
@@ -32,7 +32,7 @@ def test_a_failure_is_no_answer():
     assert not brokers.is_late(1, 1) and brokers.silent() == []
 
 
-def test_nobody_is_late_without_a_limit():
+def test_zero_timeout_never_marks_broker_late():
     brokers = Availability(0)
     brokers.sent(1, 0)
     assert not brokers.is_late(1, 1000)

@@ -19,7 +19,7 @@ def nested(depth, awaited, unwound):
 
 
 @on_loop()
-def test_completed_futures_need_no_iteration():
+def test_completed_future_resolves_without_event_loop_iteration():
     unwound = []
     assert delegating(nested)(3, futures.resolved(10), unwound).result() == 14
     assert unwound == [0, 1, 2, 3]
@@ -27,7 +27,7 @@ def test_completed_futures_need_no_iteration():
 
 
 @on_loop()
-def test_all_levels_resume_in_one_iteration():
+def test_nested_generators_resume_in_one_event_loop_iteration():
     awaited = Future()
     unwound = []
     seen = []
@@ -41,7 +41,7 @@ def test_all_levels_resume_in_one_iteration():
 
 @pytest.mark.parametrize("is_early", [True, False])
 @on_loop()
-def test_error_passes_through_every_level(is_early):
+def test_error_propagates_through_nested_generators(is_early):
     awaited = Future()
     unwound = []
     error = KeyError("missing")
@@ -53,7 +53,7 @@ def test_error_passes_through_every_level(is_early):
 
 
 @on_loop()
-def test_caller_continues_after_catching_an_error():
+def test_caller_continues_after_catching_error_from_nested_generator():
     def failing():
         yield gen.moment
         raise KeyError("missing")

@@ -16,9 +16,9 @@ def test_close_does_not_wait_for_a_connection_backoff(logbook):
         producer = yield connected(cluster, transactional_id=None, retry_backoff_ms=4000, retry_backoff_max_ms=4000)
         waiting = producer.produce("t", b"value", partition=1)
         yield until(lambda: cluster.brokers[1].open_connections)
-        began = clock.now()
+        start = clock.now()
         assert isinstance((yield failure(producer.close(200))), exc.DeadlineError)
-        assert waiting.exception() and clock.now() - began < 1
+        assert waiting.exception() and clock.now() - start < 1
         logbook.expect("not acknowledged")
 
 
@@ -36,7 +36,7 @@ def test_transaction_timeout_runs_while_the_leader_is_unreachable(protocol, logb
 
 
 @on_loop()
-def test_close_ends_a_transactional_connect_with_closed_error():
+def test_close_fails_pending_transactional_connect_with_closed_error():
     with scripted() as cluster:
         cluster.coordinator = None
         producer = producer_of(cluster)

@@ -43,7 +43,7 @@ def lose_responses(cluster, producer, is_first_written=True, foreign=b"foreign")
 
 @pytest.mark.parametrize("response", [None, HangUp(), Error(NOT_LEADER), FetchResponse(responses=[])])
 @on_loop()
-def test_written_batches_get_their_offsets(response):
+def test_log_search_recovers_offsets_of_batches_with_lost_responses(response):
     with one_topic() as cluster:
         producer = yield connected(cluster, batch_size=1)
         cluster.brokers[0].on("fetch", [None, response])
@@ -54,7 +54,7 @@ def test_written_batches_get_their_offsets(response):
 
 
 @on_loop()
-def test_missing_batch_fails_although_its_successors_are_acknowledged(logbook):
+def test_batch_missing_from_log_fails_while_later_batches_succeed(logbook):
     with one_topic() as cluster:
         producer = yield connected(cluster, batch_size=1)
         futures = yield lose_responses(cluster, producer, is_first_written=False)
@@ -95,7 +95,7 @@ def test_close_interrupts_search_and_logs_every_failed_record(logbook):
 @pytest.mark.parametrize("protocol", transactional.PROTOCOLS)
 @pytest.mark.parametrize("may_read", [True, False])
 @on_loop()
-def test_transaction_commits_only_verified_batches(protocol, may_read, logbook):
+def test_transaction_commits_only_if_log_search_verifies_its_batches(protocol, may_read, logbook):
     with transactional.scripted(protocol) as cluster:
         producer = yield transactional.connected(cluster, batch_size=1)
         transaction = yield transactional.begun(producer)

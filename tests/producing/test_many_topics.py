@@ -1,4 +1,4 @@
-"""A producer that uses many topics, each for a while, keeps nothing of those that it is through with."""
+"""A producer that uses many topics, each for a short time, keeps no state for idle topics."""
 
 import collections
 
@@ -17,32 +17,32 @@ from tests.support.waiting import until
 CONTAINERS = (dict, set, frozenset, list, tuple, collections.deque)
 
 
-def names_in(thing):
-    """All texts that an object of kiel's holds, however deep."""
+def strings_in(root):
+    """Return all strings that a kiel object references, at any depth."""
     found = set()
     seen = set()
-    left = [thing]
-    while left:
-        each = left.pop()
+    pending = [root]
+    while pending:
+        each = pending.pop()
         if id(each) in seen:
             continue
         seen.add(id(each))
         if isinstance(each, str):
             found.add(each)
         elif isinstance(each, CONTAINERS):
-            left.extend(each)
-            left.extend(each.values() if isinstance(each, dict) else ())
+            pending.extend(each)
+            pending.extend(each.values() if isinstance(each, dict) else ())
         elif type(each).__module__.startswith("kiel."):
-            left.extend(vars(each).values() if hasattr(each, "__dict__") else ())
+            pending.extend(vars(each).values() if hasattr(each, "__dict__") else ())
             slots = [name for kind in type(each).__mro__ for name in getattr(kind, "__slots__", ())]
-            left.extend(getattr(each, name, None) for name in slots)
+            pending.extend(getattr(each, name, None) for name in slots)
     return found
 
 
 @pytest.mark.parametrize("acks", ["all", 0])
 @on_loop(timeout=20)
-def test_nothing_is_kept_of_topics_that_are_no_longer_used(acks, monkeypatch):
-    """(But for what metrics() tells of the last ones.)"""
+def test_producer_keeps_no_state_for_idle_topics(acks, monkeypatch):
+    """metrics() normally keeps the counters of the most recent idle topics, so this test disables that."""
     monkeypatch.setattr(producer_counts, "MOST_IDLE", 0)
     with ScriptedCluster() as cluster:
         cluster.auto_create = 2
@@ -58,10 +58,10 @@ def test_nothing_is_kept_of_topics_that_are_no_longer_used(acks, monkeypatch):
         names = ["topic%d" % number for number in range(30)]
         yield [producer.produce(name, b"1") for name in names]
         yield [producer.produce(name, b"2", partition=1) for name in names]
-        assert names_in(producer) >= set(names)
+        assert strings_in(producer) >= set(names)
         yield gen.sleep(2.1)
         yield producer.cluster.refresh()
-        assert not names_in(producer) & set(names)
+        assert not strings_in(producer) & set(names)
         yield [producer.produce(name, b"3", partition=1) for name in names]
         yield producer.close()
         yield until(lambda: all(values_in(cluster.log(name, 1))[-1:] == [b"3"] for name in names))
@@ -73,29 +73,29 @@ def test_nothing_is_kept_of_topics_that_are_no_longer_used(acks, monkeypatch):
             assert len(ids) == 2
 
 
-def test_a_partition_that_was_forgotten_begins_anew_and_others_go_on():
-    box = accumulator()
-    put(box, b"a")
-    answered(box, only_batch(box), "NONE")
-    put(box, b"b", topic="u")
-    answered(box, only_batch(box), "NONE")
-    assert box.forget({"t", "never"}) == set()
-    put(box, b"c", topic="u")
-    batch = only_batch(box)
-    assert content(batch)[0] == (7, 0, 1) and not box.numbering.lacks_identity
-    answered(box, batch, "NONE")
-    put(box, b"d")
-    assert box.ready(0, lambda *tp: 1) == {} and box.numbering.lacks_identity
-    box.numbering.identity = Identity(8, 0)
-    assert content(only_batch(box))[0] == (8, 0, 0)
+def test_evicted_topic_restarts_under_new_producer_id_while_others_continue():
+    acc = accumulator()
+    put(acc, b"a")
+    answered(acc, only_batch(acc), "NONE")
+    put(acc, b"b", topic="u")
+    answered(acc, only_batch(acc), "NONE")
+    assert acc.forget({"t", "never"}) == set()
+    put(acc, b"c", topic="u")
+    batch = only_batch(acc)
+    assert content(batch)[0] == (7, 0, 1) and not acc.numbering.lacks_identity
+    answered(acc, batch, "NONE")
+    put(acc, b"d")
+    assert acc.ready(0, lambda *tp: 1) == {} and acc.numbering.lacks_identity
+    acc.numbering.identity = Identity(8, 0)
+    assert content(only_batch(acc))[0] == (8, 0, 0)
 
 
-def test_a_topic_with_batches_is_not_forgotten():
-    box = accumulator()
-    put(box, b"a")
-    assert box.forget({"t"}) == {"t"}
-    batch = only_batch(box)
-    assert box.forget({"t"}) == {"t"}
-    answered(box, batch, "NONE")
-    put(box, b"b", b"c")
-    assert content(only_batch(box))[0] == (7, 0, 1)
+def test_topic_with_pending_batches_is_not_evicted():
+    acc = accumulator()
+    put(acc, b"a")
+    assert acc.forget({"t"}) == {"t"}
+    batch = only_batch(acc)
+    assert acc.forget({"t"}) == {"t"}
+    answered(acc, batch, "NONE")
+    put(acc, b"b", b"c")
+    assert content(only_batch(acc))[0] == (7, 0, 1)

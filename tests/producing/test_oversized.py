@@ -14,12 +14,12 @@ BATCH_BYTES = 10000
 LARGE = b"x" * 30000
 
 
-def limited(call):
+def disconnect_if_oversized(call):
     size = sum(len(part.records) for topic in call.body.topic_data for part in topic.partition_data)
     return HangUp() if size > LIMIT else None
 
 
-def idempotent(cluster, **options):
+def idempotent_producer(cluster, **options):
     return connected(cluster, transactional_id=None, batch_bytes=BATCH_BYTES, **options)
 
 
@@ -27,8 +27,8 @@ def idempotent(cluster, **options):
 @on_loop()
 def test_oversized_record_fails_alone_as_uncertain(versions, logbook):
     with scripted(versions=versions) as cluster:
-        cluster.brokers[0].on("produce", limited)
-        producer = yield idempotent(cluster)
+        cluster.brokers[0].on("produce", disconnect_if_oversized)
+        producer = yield idempotent_producer(cluster)
         before, large, after = [producer.produce("t", value) for value in (b"before", LARGE, b"after")]
         error = yield failure(large)
         assert isinstance(error.cause, exc.UncertainError)
@@ -42,8 +42,8 @@ def test_oversized_record_fails_alone_as_uncertain(versions, logbook):
 @on_loop()
 def test_small_records_are_not_pipelined_behind_an_oversized_one(logbook):
     with scripted() as cluster:
-        cluster.brokers[0].on("produce", lambda call: Late(0.01, limited(call)))
-        producer = yield idempotent(cluster, batch_size=1)
+        cluster.brokers[0].on("produce", lambda call: Late(0.01, disconnect_if_oversized(call)))
+        producer = yield idempotent_producer(cluster, batch_size=1)
         yield producer.produce("t", b"first")
         large = producer.produce("t", LARGE)
         yield [producer.produce("t", b"%d" % number) for number in range(3)]
@@ -56,8 +56,10 @@ def test_small_records_are_not_pipelined_behind_an_oversized_one(logbook):
 @on_loop(timeout=30)
 def test_many_oversized_records_do_not_make_small_ones_expire(logbook):
     with scripted() as cluster:
-        cluster.brokers[0].on("produce", limited)
-        producer = yield idempotent(cluster, delivery_timeout_ms=4000, retry_backoff_ms=200, retry_backoff_max_ms=200)
+        cluster.brokers[0].on("produce", disconnect_if_oversized)
+        producer = yield idempotent_producer(
+            cluster, delivery_timeout_ms=4000, retry_backoff_ms=200, retry_backoff_max_ms=200
+        )
         error = yield failure(producer.produce_many("t", [LARGE] * 20 + [b"small"]))
         assert (error.acknowledged, error.failed) == (1, 20)
         logbook.expect("socket.request.max.bytes")
@@ -68,7 +70,7 @@ def test_many_oversized_records_do_not_make_small_ones_expire(logbook):
 @on_loop()
 def test_batch_that_blocks_no_smaller_record_is_retried_until_its_delivery_timeout(values, size, logbook):
     with scripted() as cluster:
-        cluster.brokers[0].on("produce", limited)
+        cluster.brokers[0].on("produce", disconnect_if_oversized)
         producer = yield connected(cluster, transactional_id=None, delivery_timeout_ms=1000)
         error = yield failure(producer.produce_many("t", values))
         assert isinstance(error.cause, exc.DeadlineError) and size in str(error)
@@ -80,7 +82,7 @@ def test_batch_that_blocks_no_smaller_record_is_retried_until_its_delivery_timeo
 def test_disconnects_are_not_blamed_on_the_size_of_a_small_batch(logbook):
     with scripted() as cluster:
         cluster.brokers[0].on("produce", HangUp())
-        producer = yield idempotent(cluster, delivery_timeout_ms=1000)
+        producer = yield idempotent_producer(cluster, delivery_timeout_ms=1000)
         error = yield failure(producer.produce("t", b"small"))
         assert "closed the connection" in str(error) and "max_request_bytes" not in str(error)
         logbook.expect("delivery_timeout_ms expired")
@@ -88,10 +90,10 @@ def test_disconnects_are_not_blamed_on_the_size_of_a_small_batch(logbook):
 
 
 @on_loop()
-def test_batches_share_smaller_requests_after_disconnects():
+def test_multi_partition_requests_shrink_after_disconnects():
     with scripted(partitions=8) as cluster:
-        cluster.brokers[0].on("produce", limited)
-        producer = yield idempotent(cluster)
+        cluster.brokers[0].on("produce", disconnect_if_oversized)
+        producer = yield idempotent_producer(cluster)
         values = [b"%3000d" % number for number in range(16)]
         yield [producer.produce("t", value, partition=number % 8) for number, value in enumerate(values)]
         for partition in range(8):
@@ -102,7 +104,7 @@ def test_batches_share_smaller_requests_after_disconnects():
 @on_loop()
 def test_max_request_bytes_limits_batches():
     with scripted() as cluster:
-        cluster.brokers[0].on("produce", limited)
+        cluster.brokers[0].on("produce", disconnect_if_oversized)
         producer = yield connected(cluster, transactional_id=None, max_request_bytes=LIMIT)
         values = [b"%3000d" % number for number in range(16)]
         yield [producer.produce("t", value) for value in values]
@@ -119,7 +121,7 @@ def test_repeated_disconnects_neither_fail_nor_duplicate_records(values):
 
     with scripted() as cluster:
         cluster.brokers[0].on("produce", append_and_disconnect, times=8)
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         yield [producer.produce("t", value) for value in values]
         assert values_in(cluster.log("t")) == values
         yield producer.close()
@@ -128,7 +130,7 @@ def test_repeated_disconnects_neither_fail_nor_duplicate_records(values):
 @on_loop()
 def test_record_of_an_accepted_size_survives_repeated_disconnects():
     with scripted() as cluster:
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         yield producer.produce("t", LARGE)
         cluster.brokers[0].on("produce", HangUp(), times=8)
         yield [producer.produce("t", LARGE), producer.produce("t", b"small")]
@@ -137,14 +139,14 @@ def test_record_of_an_accepted_size_survives_repeated_disconnects():
 
 
 @on_loop()
-def test_wrongly_suspected_record_does_not_take_the_next_one_with_it(logbook):
+def test_record_wrongly_failed_as_oversized_does_not_lose_next_record(logbook):
     def append_and_disconnect(call):
         cluster.brokers[0].usual(call)
-        return limited(call)
+        return disconnect_if_oversized(call)
 
     with scripted() as cluster:
         cluster.brokers[0].on("produce", append_and_disconnect)
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         large = producer.produce("t", LARGE)
         assert (yield producer.produce("t", b"next")).offset == 1
         assert isinstance((yield failure(large)).cause, exc.UncertainError)
@@ -157,7 +159,7 @@ def test_wrongly_suspected_record_does_not_take_the_next_one_with_it(logbook):
 @on_loop()
 def test_oversized_record_aborts_only_its_transaction(protocol, logbook):
     with scripted(protocol) as cluster:
-        cluster.brokers[0].on("produce", limited)
+        cluster.brokers[0].on("produce", disconnect_if_oversized)
         producer = yield connected(cluster, batch_bytes=BATCH_BYTES)
         transaction = yield begun(producer)
         transaction.produce("t", LARGE)

@@ -22,42 +22,42 @@ TOO_LARGE = Error(10)
 UNAUTHORIZED = Error(29)
 
 
-def send_all(box, now=0, leader=1):
-    batches = box.ready(now, leader_is(leader)).get(leader, [])
-    box.sent(batches)
-    return batches and batches + send_all(box, now, leader)
+def send_all(acc, now=0, leader=1):
+    batches = acc.ready(now, leader_is(leader)).get(leader, [])
+    acc.sent(batches)
+    return batches and batches + send_all(acc, now, leader)
 
 
-def confirmed(batch_size=1):
-    box = accumulator(batch_size=batch_size)
-    put(box, b"first")
-    answered(box, send_all(box)[0], "NONE", offset=0)
-    return box
+def acknowledged_accumulator(batch_size=1):
+    acc = accumulator(batch_size=batch_size)
+    put(acc, b"first")
+    answered(acc, send_all(acc)[0], "NONE", offset=0)
+    return acc
 
 
 @pytest.mark.parametrize("now, leader, expected", [(0, 1, 5), (0, 2, 1), (CONFIRMED_SECONDS, 1, 1)])
 def test_pipelining_requires_recent_acknowledgement_from_leader(now, leader, expected):
-    box = confirmed()
-    put(box, *VALUES)
-    assert len(send_all(box, now, leader)) == expected
+    acc = acknowledged_accumulator()
+    put(acc, *VALUES)
+    assert len(send_all(acc, now, leader)) == expected
 
 
 @pytest.mark.parametrize("window", [1, 3])
-def test_partial_batch_keeps_filling_beyond_window(window):
-    box = confirmed(batch_size=100)
+def test_partial_batch_keeps_filling_while_pipeline_window_is_full(window):
+    acc = acknowledged_accumulator(batch_size=100)
     batches = []
-    box.windows[1].size = window
+    acc.windows[1].size = window
     for value in VALUES:
-        put(box, value)
-        batches += send_all(box)
-    answered(box, batches[0], "NONE")
-    assert [batch.waiters for batch in send_all(box)] == [VALUES[window:]]
+        put(acc, value)
+        batches += send_all(acc)
+    answered(acc, batches[0], "NONE")
+    assert [batch.waiters for batch in send_all(acc)] == [VALUES[window:]]
 
 
 @pytest.mark.parametrize(
     "handshake_ms, produce_ms, expected", [(1, 1, 1), (1, 30, 1), (50, 1, 1), (18, 19, 5), (20, 35, 2), (20, 50, 1)]
 )
-def test_window_covers_network_latency_but_not_broker_time(handshake_ms, produce_ms, expected):
+def test_window_grows_with_network_latency_but_not_broker_processing_time(handshake_ms, produce_ms, expected):
     window = PipelineWindow(handshake_ms / 1000.0)
     for _ in range(50):
         window.update(produce_ms / 1000.0)
@@ -66,25 +66,25 @@ def test_window_covers_network_latency_but_not_broker_time(handshake_ms, produce
 
 def queue_times(arrivals, round_trip=23):
     """Simulate a link with jitter in steps of 1 ms. Return how long the records that arrive at these steps wait."""
-    box = confirmed(batch_size=1000)
-    chance = random.Random(1)
+    acc = acknowledged_accumulator(batch_size=1000)
+    rng = random.Random(1)
     link = []
     waits = []
     window = PipelineWindow(round_trip / 1000.0)
-    box.windows[1] = window
+    acc.windows[1] = window
     window.update(round_trip / 1000.0)
     for step in range(max(arrivals) + 2 * round_trip):
         now = step / 1000.0
-        has_work = step in arrivals or box.wake_at() <= now
+        has_work = step in arrivals or acc.wake_at() <= now
         if step in arrivals:
-            put(box, b"%d" % step, now=now)
+            put(acc, b"%d" % step, now=now)
         while link and link[0][0] <= step:
             batch = link.pop(0)[1]
             has_work = True
             window.update(now - batch.sent_at)
-            answered(box, batch, "NONE")
-        for batch in send_all(box, now) if has_work else ():
-            link.append((step + round_trip + chance.randint(-1, 1), batch))
+            answered(acc, batch, "NONE")
+        for batch in send_all(acc, now) if has_work else ():
+            link.append((step + round_trip + rng.randint(-1, 1), batch))
             waits += [step - int(value) for value in batch.waiters]
     assert len(waits) == len(arrivals)
     return sorted(waits)
@@ -95,12 +95,12 @@ def test_partial_batches_are_spread_over_the_round_trip():
     assert waits[len(waits) // 2] <= 2 and waits[-10] <= 6
 
 
-def test_sparse_records_are_not_paced():
+def test_sparse_records_are_sent_without_delay():
     assert queue_times({0, 1, 10, 50, 51}) == [0] * 5
 
 
 @pytest.mark.parametrize("value", [0, 1.5, "5", None])
-def test_invalid_max_in_flight_requests(value):
+def test_invalid_max_in_flight_requests_is_rejected(value):
     with pytest.raises(ConfigurationError, match="max_in_flight_requests"):
         Producer("127.0.0.1:9092", max_in_flight_requests=value)
 
@@ -146,7 +146,7 @@ def test_small_batch_does_not_overtake_one_being_compressed():
 @pytest.mark.parametrize("protocol", transactional.PROTOCOLS)
 @pytest.mark.parametrize("response", [NOT_LEADER, TOO_LARGE, HangUp(), UNAUTHORIZED])
 @on_loop()
-def test_transaction_with_failed_first_batch(protocol, response, logbook):
+def test_pipelined_transaction_retries_or_aborts_when_first_batch_fails(protocol, response, logbook):
     with transactional.scripted(protocol) as cluster:
         producer = yield transactional.connected(cluster, batch_size=2)
         held = Future()

@@ -11,7 +11,7 @@ from tests.support.transactional import PROTOCOLS, begun, connected, ended, scri
 from tests.support.waiting import failure, until
 
 
-def idempotent(cluster, **options):
+def idempotent_producer(cluster, **options):
     return connected(cluster, transactional_id=None, **options)
 
 
@@ -32,11 +32,11 @@ def wipe(cluster, cluster_id, topic="t"):
 
 
 @gen.coroutine
-def produce_as_neighbour(cluster, topic="t"):
-    neighbour = yield idempotent(cluster)
+def produce_from_other_producer(cluster, topic="t"):
+    other_producer = yield idempotent_producer(cluster)
     for _ in range(3):
-        yield neighbour.produce(topic, b"neighbour")
-    yield neighbour.close()
+        yield other_producer.produce(topic, b"neighbour")
+    yield other_producer.close()
 
 
 @pytest.mark.parametrize(
@@ -50,10 +50,10 @@ def produce_as_neighbour(cluster, topic="t"):
 @on_loop()
 def test_first_batch_in_a_wiped_cluster_has_a_new_producer_id(versions, cluster_id, warning, logbook):
     with scripted(versions=versions) as cluster:
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         wipe(cluster, cluster_id)
-        yield produce_as_neighbour(cluster)
+        yield produce_from_other_producer(cluster)
         assert (yield producer.produce("t", b"after")).offset == 3
         assert numbers_in(cluster.log("t"))[-1] == (1002, 0, 0, 1)
         assert len(logbook.expect(warning)) == 1
@@ -64,10 +64,10 @@ def test_first_batch_in_a_wiped_cluster_has_a_new_producer_id(versions, cluster_
 @on_loop()
 def test_new_topic_in_a_cluster_wiped_with_the_same_id_has_a_new_producer_id():
     with scripted() as cluster:
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         wipe(cluster, "scripted", topic="new")
-        yield produce_as_neighbour(cluster, "new")
+        yield produce_from_other_producer(cluster, "new")
         assert (yield producer.produce("new", b"after")).offset == 3
         yield producer.close()
 
@@ -76,7 +76,7 @@ def test_new_topic_in_a_cluster_wiped_with_the_same_id_has_a_new_producer_id():
 @on_loop()
 def test_in_doubt_batch_is_not_retried_in_a_wiped_cluster(cluster_id, logbook):
     with scripted() as cluster:
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         cluster.brokers[0].on("produce", [lambda call: wipe(cluster, cluster_id) or HangUp()])
         error = yield failure(producer.produce("t", b"in doubt"))
@@ -92,7 +92,7 @@ def test_in_doubt_batch_is_not_retried_in_a_wiped_cluster(cluster_id, logbook):
 def test_record_follows_a_recreated_topic_to_its_new_leader(logbook):
     with scripted(brokers=2) as cluster:
         cluster.topics["other"] = {0: 1}
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         yield [producer.produce(topic, b"before") for topic in ("t", "other")]
         recreate(cluster, leader=2)
         for topic in ("t", "other"):
@@ -110,7 +110,7 @@ def test_redirected_batch_is_not_renumbered_if_the_new_topic_may_have_it(logbook
         cluster.move("t", 0, 2)
 
     with scripted(brokers=2) as cluster:
-        producer = yield idempotent(cluster)
+        producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         recreate(cluster)
         cluster.brokers[0].on("produce", [append_and_step_down])
@@ -125,7 +125,7 @@ def test_redirected_batch_is_not_renumbered_if_the_new_topic_may_have_it(logbook
 @on_loop()
 def test_reconnect_costs_an_idempotent_producer_one_metadata_request(options, checks):
     with scripted() as cluster:
-        producer = yield idempotent(cluster, **options)
+        producer = yield idempotent_producer(cluster, **options)
         yield producer.produce("t", b"before")
         before = len(cluster.seen("metadata"))
         cluster.brokers[0].disconnect()
@@ -145,7 +145,7 @@ def test_wiped_cluster_aborts_one_transaction(protocol, cluster_id, logbook):
         producer = yield connected(cluster)
         yield sent(producer, b"before")
         wipe(cluster, cluster_id)
-        yield produce_as_neighbour(cluster)
+        yield produce_from_other_producer(cluster)
         transaction = yield begun(producer)
         transaction.produce("t", b"aborted")
         error = yield failure(transaction.commit())

@@ -45,28 +45,28 @@ def seeds(request):
 
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
-def test_idempotent_producer(name, seeds):
+def test_idempotent_producer_writes_records_once_and_in_order_under_faults(name, seeds):
     (faults, may_fail) = SCENARIOS[name]
-    deepest = 0
+    peak_in_flight = 0
     for seed in seeds:
         print("seed %d" % seed)
         simulation = Simulation(seed, faults, max_in_flight=8 if seed % 2 else 5).run()
         check(simulation, may_fail, any("lose" in fault for fault in faults))
-        deepest = max(deepest, simulation.deepest)
-    assert deepest == 5
+        peak_in_flight = max(peak_in_flight, simulation.peak_in_flight)
+    assert peak_in_flight == 5
 
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 def test_committed_transactions_contain_exactly_their_records(name, seeds):
     (faults, may_fail) = SCENARIOS[name]
-    deepest = 0
+    peak_in_flight = 0
     for seed in seeds:
         print("seed %d" % seed)
         simulation = TransactionSimulation(seed, faults).run()
         check(simulation, may_fail or "bad_records" in faults or "lose_idle_state" in faults)
         assert all(produced == appended for produced, appended in simulation.transactions)
-        deepest = max(deepest, simulation.deepest)
-    assert deepest > 1
+        peak_in_flight = max(peak_in_flight, simulation.peak_in_flight)
+    assert peak_in_flight > 1
 
 
 @pytest.mark.parametrize("simulation", [Simulation, TransactionSimulation])
@@ -88,4 +88,4 @@ def test_leader_changes_need_no_log_search(seeds):
 def test_no_pipelining_without_idempotence():
     simulation = Simulation(1, ["reject", "move_leader", "bad_records"], numbering=Sequences(is_on=False)).run()
     check(simulation, may_fail=False)
-    assert simulation.deepest == 1
+    assert simulation.peak_in_flight == 1

@@ -1,4 +1,4 @@
-"""What produce() has to do with the trace that it is called in."""
+"""produce() creates OpenTelemetry spans and propagates the caller's trace context."""
 
 import asyncio
 
@@ -23,7 +23,7 @@ async def read(brokers, count):
                 return found
 
 
-def origin(record):
+def span_context_of(record):
     return trace.get_current_span(tracing.extract(record)).get_span_context()
 
 
@@ -33,14 +33,14 @@ def brokers(kiel_cluster):
     return kiel_cluster.brokers
 
 
-def test_a_record_has_a_span_and_carries_it(brokers, spans):
-    async def scene():
+def test_produce_creates_span_and_injects_trace_headers(brokers, spans):
+    async def scenario():
         async with kiel.Producer(brokers, client_id="shop") as producer:
             await producer.produce("orders", "before")
             with spans.tracer.start_as_current_span("request") as request:
                 token = context.attach(baggage.set_baggage("user", "7"))
                 sent = await producer.produce("orders", None, key="Zoë")
-                # It has ended when the application knows of its record.
+                # The span has ended by the time produce() returns.
                 span = spans.one("send orders")
                 await producer.try_produce("orders", 1, key=b"\0\1", headers={"a": "b"})
                 context.detach(token)
@@ -62,26 +62,26 @@ def test_a_record_has_a_span_and_carries_it(brokers, spans):
             "messaging.kafka.message.key": "Zoë",
             "messaging.kafka.message.tombstone": True,
         }
-        assert origin(first).span_id == span.context.span_id and dict(first.headers)["baggage"] == b"user=7"
-        assert second.headers[0] == ("a", b"b") and origin(second).span_id != span.context.span_id
+        assert span_context_of(first).span_id == span.context.span_id and dict(first.headers)["baggage"] == b"user=7"
+        assert second.headers[0] == ("a", b"b") and span_context_of(second).span_id != span.context.span_id
         assert "messaging.kafka.message.key" not in spans.named("send orders")[1].attributes
         assert not spans.named("send orders")[0].links
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_a_client_without_an_id_has_none_in_its_spans(brokers, spans):
-    async def scene():
+def test_span_omits_client_id_when_it_is_none(brokers, spans):
+    async def scenario():
         async with kiel.Producer(brokers, client_id=None) as producer:
             with spans.tracer.start_as_current_span("request"):
                 await producer.produce("orders", 1)
         assert "messaging.client.id" not in spans.one("send orders").attributes
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_what_the_application_says_itself_stands(brokers, spans):
-    async def scene():
+def test_application_trace_headers_are_not_overwritten(brokers, spans):
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             with spans.tracer.start_as_current_span("first"):
                 await producer.produce("orders", 1)
@@ -89,45 +89,45 @@ def test_what_the_application_says_itself_stands(brokers, spans):
             with spans.tracer.start_as_current_span("second") as second:
                 await producer.produce("orders", 2, headers=first.headers)
                 await producer.produce("orders", 3, headers=[("baggage", "mine=1")])
-        _, passed_on, with_baggage = await read(brokers, 3)
-        assert passed_on.headers == first.headers
+        _, forwarded, with_baggage = await read(brokers, 3)
+        assert forwarded.headers == first.headers
         span = spans.named("send orders")[1]
-        assert span.parent == second.get_span_context() and links_of(span) == [origin(first).span_id]
+        assert span.parent == second.get_span_context() and links_of(span) == [span_context_of(first).span_id]
         assert [name for name, _ in with_baggage.headers] == ["baggage", "traceparent"]
         assert dict(with_baggage.headers)["baggage"] == b"mine=1"
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_a_trace_that_is_not_recorded_goes_on_all_the_same(brokers, spans):
-    async def scene():
+def test_unsampled_trace_is_propagated_without_span(brokers, spans):
+    async def scenario():
         remote = trace.SpanContext(7, 9, is_remote=True, trace_flags=trace.TraceFlags(0))
         async with kiel.Producer(brokers) as producer:
             with trace.use_span(trace.NonRecordingSpan(remote)):
                 await producer.produce("orders", 1)
         (record,) = await read(brokers, 1)
-        assert origin(record).trace_id == 7 and not origin(record).trace_flags.sampled
+        assert span_context_of(record).trace_id == 7 and not span_context_of(record).trace_flags.sampled
         assert not spans.named("send orders")
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_whoever_exports_spans_by_way_of_a_topic_makes_none_by_that(brokers, spans):
-    async def scene():
+def test_suppressed_instrumentation_adds_no_span_or_headers(brokers, spans):
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             with spans.tracer.start_as_current_span("request"):
-                # (As OpenTelemetry's processors do around each export, and suppress_instrumentation() does)
+                # OpenTelemetry's span processors set this key around each export, as does suppress_instrumentation().
                 token = context.attach(context.set_value(context._SUPPRESS_INSTRUMENTATION_KEY, True))
                 await producer.produce("orders", 1)
                 context.detach(token)
         (record,) = await read(brokers, 1)
         assert record.headers == [] and not spans.named("send orders")
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_produce_many_stays_out_of_it(brokers, spans):
-    async def scene():
+def test_produce_many_adds_no_span_or_headers(brokers, spans):
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             with spans.tracer.start_as_current_span("import"):
                 assert await producer.produce_many("orders", range(10)) == 10
@@ -135,11 +135,11 @@ def test_produce_many_stays_out_of_it(brokers, spans):
         assert not any(record.headers for record in await read(brokers, 20))
         assert not spans.named("send orders")
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_a_span_says_what_its_record_has_failed_with(spans, logbook):
-    async def scene():
+def test_span_records_error_type_of_failed_record(spans, logbook):
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics["t"] = {0: 1}
             async with kiel.Producer(cluster.addresses) as producer:
@@ -150,26 +150,26 @@ def test_a_span_says_what_its_record_has_failed_with(spans, logbook):
                         await producer.produce("t", 1)
                     with pytest.raises(kiel.ProduceError):
                         await producer.produce("t", "x" * 9000000)
-                    given_up = producer.produce("t", 1)
-                    given_up.cancel()
+                    future = producer.produce("t", 1)
+                    future.cancel()
                     await asyncio.sleep(0)
-        refused, too_large, cancelled = spans.named("send t")
-        assert refused.attributes["error.type"] == "INVALID_REQUIRED_ACKS"
-        assert refused.attributes["messaging.destination.partition.id"] == "0"
-        assert refused.status.status_code is StatusCode.ERROR and "t[0]" in refused.status.description
+        rejected, too_large, cancelled = spans.named("send t")
+        assert rejected.attributes["error.type"] == "INVALID_REQUIRED_ACKS"
+        assert rejected.attributes["messaging.destination.partition.id"] == "0"
+        assert rejected.status.status_code is StatusCode.ERROR and "t[0]" in rejected.status.description
         assert too_large.attributes["error.type"] == "RecordTooLargeError"
         assert cancelled.status.status_code is StatusCode.UNSET and "messaging.kafka.offset" not in cancelled.attributes
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("were not acknowledged")
     logbook.expect("cannot be sent")
 
 
 @pytest.mark.parametrize("is_known", [True, False])
-def test_formats_without_headers_get_records_without_their_trace(spans, logbook, is_known):
-    """Whether the producer knows of the leader's format as it takes the record, or finds out as it sends it."""
+def test_trace_headers_are_dropped_for_brokers_without_header_support(spans, logbook, is_known):
+    """The producer may know the leader's message format when it accepts the record, or learn it when sending."""
 
-    async def scene():
+    async def scenario():
         with ScriptedCluster(brokers=2) as cluster:
             cluster.topics["t"] = {0: 2}
             cluster.brokers[1].versions = dict(KAFKA_0_10)
@@ -178,18 +178,18 @@ def test_formats_without_headers_get_records_without_their_trace(spans, logbook,
                     await producer.produce("t", b"0")
                 with spans.tracer.start_as_current_span("request"):
                     sent = [producer.produce("t", b"%d" % number) for number in range(1, 4)]
-                    refused = producer.produce("t", b"4", headers={"a": b"b"})
+                    rejected = producer.produce("t", b"4", headers={"a": b"b"})
                     assert [each.partition for each in await asyncio.gather(*sent)] == [0, 0, 0]
                     with pytest.raises(kiel.ProduceError, match="Kafka 0.11"):
-                        await refused
+                        await rejected
             return len(spans.named("send t"))
 
-    assert asyncio.run(scene()) == 4
+    assert asyncio.run(scenario()) == 4
     logbook.expect("t[0]")
 
 
-def test_a_span_counts_towards_the_buffer_and_keeps_no_record_out(brokers, spans):
-    async def scene():
+def test_span_uses_buffer_space_but_does_not_block_a_single_record(brokers, spans):
+    async def scenario():
         async with kiel.Producer(brokers, bytes, buffer_bytes=2000) as producer:
             with spans.tracer.start_as_current_span("request"):
                 await producer.produce("orders", b"x" * 1000)
@@ -198,13 +198,13 @@ def test_a_span_counts_towards_the_buffer_and_keeps_no_record_out(brokers, spans
                 for _ in range(20):
                     producer.try_produce("orders", b"")
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_a_trace_takes_no_room_that_its_record_needs(brokers, spans):
-    """Neither in the buffer, where nothing is recorded, nor in a request."""
+def test_trace_headers_do_not_push_records_over_size_limits(brokers, spans):
+    """An unsampled trace neither fills the buffer nor makes a record exceed max_request_bytes."""
 
-    async def scene():
+    async def scenario():
         unsampled = trace.SpanContext(7, 8, is_remote=True)
         async with kiel.Producer(brokers, bytes, buffer_bytes=20000, max_request_bytes=2000) as producer:
             with trace.use_span(trace.NonRecordingSpan(unsampled)):
@@ -215,19 +215,19 @@ def test_a_trace_takes_no_room_that_its_record_needs(brokers, spans):
         records = await read(brokers, 21)
         assert [bool(record.headers) for record in records] == [True] * 20 + [False]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def fits(size, most):
-    return record_size(None, b"7" * size, None) <= most
+def fits(size, limit):
+    return record_size(None, b"7" * size, None) <= limit
 
 
-def test_records_go_without_spans_where_opentelemetry_fails(brokers, spans, logbook, monkeypatch):
+def test_records_are_sent_when_tracer_provider_raises(brokers, spans, logbook, monkeypatch):
     class Broken(trace.TracerProvider):
         def get_tracer(self, *arguments, **options):
             raise RuntimeError("no tracer today")
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             with spans.tracer.start_as_current_span("request"):
                 monkeypatch.setattr(trace, "_TRACER_PROVIDER", Broken())
@@ -235,5 +235,5 @@ def test_records_go_without_spans_where_opentelemetry_fails(brokers, spans, logb
                 for number in range(3):
                     assert (await producer.produce("orders", number)).offset == number
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert len(logbook.expect("no tracer today")) == 1

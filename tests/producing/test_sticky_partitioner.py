@@ -1,4 +1,4 @@
-"""Which partitions records without a key go to, and when; the clock and chance are the test's."""
+"""The sticky partitioner's choices for records without a key, with a simulated clock and seeded randomness."""
 
 import collections
 import random
@@ -14,7 +14,7 @@ from kiel.protocol import errors, records
 from kiel.protocol.produce import PartitionProduceResponse
 
 TIMEOUT = 0.1
-MOST_BYTES = 100000
+BATCH_BYTES = 100000
 
 
 class Topic(object):
@@ -25,61 +25,68 @@ class Topic(object):
         self.turn = StickyState()
 
 
-class World(object):
-    """A topic whose partition n is led by broker n; `latency` is {broker: seconds for an answer, or None for never}."""
+class Simulation(object):
+    """Simulates a topic whose partition n is led by broker n, or by broker n % 2 if `is_shared`.
+
+    `latency` is {partition: response time in seconds, or None if the leader never responds}.
+    """
 
     def __init__(self, latency, timeout=TIMEOUT, seed=1, is_shared=False):
         self.now = 0.0
         self.latency = latency
-        self.box = Accumulator(
+        self.accumulator = Accumulator(
             lambda topic, partition: records.BatchBuilder(),
             10000,
-            MOST_BYTES,
+            BATCH_BYTES,
             0,
             10**7,
             lambda attempt: 0.01,
             Sequences(),
         )
-        self.box.numbering.identity = Identity(7, 0)
+        self.accumulator.numbering.identity = Identity(7, 0)
         self.availability = Availability(timeout)
         self.leader = (lambda topic, partition: partition % 2) if is_shared else (lambda topic, partition: partition)
-        self.turns = StickyPartitioner(self.box, self.availability, self.leader, 0, random.Random(seed).random)
+        self.partitioner = StickyPartitioner(
+            self.accumulator, self.availability, self.leader, 0, random.Random(seed).random
+        )
         self.topic = Topic(sorted(latency))
-        self.flying = []
-        self.got = collections.Counter()
+        self.in_flight = []
+        self.assigned_bytes = collections.Counter()
         self.waits = []
 
     def put(self, size, partition=None):
-        """Produce a record; gives its partition."""
-        chosen = self.turns.choose(self.topic, size, 0, self.now) if partition is None else partition
-        self.box.append("t", chosen, 0, None, b"x" * size, None, size + 30, size, self.now, self.now, 1000, 0)
+        """Produce a record and return its partition."""
+        chosen = self.partitioner.choose(self.topic, size, 0, self.now) if partition is None else partition
+        self.accumulator.append("t", chosen, 0, None, b"x" * size, None, size + 30, size, self.now, self.now, 1000, 0)
         if partition is None:
-            self.turns.joined(self.topic, chosen)
-            self.got[chosen] += size
+            self.partitioner.joined(self.topic, chosen)
+            self.assigned_bytes[chosen] += size
         return chosen
 
-    def go_on(self, seconds):
-        """Let time pass: batches leave at once, and answers come."""
+    def advance(self, seconds):
+        """Advance the clock, deliver the responses that are due, and send all ready batches."""
         self.now += seconds
-        for due, broker_id, batch in [each for each in self.flying if each[0] <= self.now]:
-            self.flying.remove((due, broker_id, batch))
-            self.box.request_ended(broker_id)
+        for due, broker_id, batch in [each for each in self.in_flight if each[0] <= self.now]:
+            self.in_flight.remove((due, broker_id, batch))
+            self.accumulator.request_ended(broker_id)
             self.availability.answered(broker_id, self.now)
-            (outcome,) = self.box.answered(batch, PartitionProduceResponse(error_code=0, base_offset=0), self.now)
-            self.waits += [self.now - began for began in outcome.waiters]
-        for broker_id, batches in self.box.ready(self.now, self.leader).items():
+            (outcome,) = self.accumulator.answered(
+                batch, PartitionProduceResponse(error_code=0, base_offset=0), self.now
+            )
+            self.waits += [self.now - produced_at for produced_at in outcome.waiters]
+        for broker_id, batches in self.accumulator.ready(self.now, self.leader).items():
             self.availability.sent(broker_id, self.now)
             for batch in batches:
                 latency = self.latency[batch.partition]
                 if latency is not None:
-                    self.flying.append((self.now + latency, broker_id, batch))
-        self.turns.end_some(self.now)
+                    self.in_flight.append((self.now + latency, broker_id, batch))
+        self.partitioner.end_some(self.now)
 
 
-def is_even(got, but=0):
-    """Whether the shares are within a tenth of their mean, and `but` bytes."""
-    mean = sum(got.values()) / float(len(got))
-    return all(abs(share - mean) < 0.1 * mean + but for share in got.values())
+def is_even(assigned_bytes, tolerance=0):
+    """Whether each partition's byte count differs from the mean by less than 10% plus `tolerance` bytes."""
+    mean = sum(assigned_bytes.values()) / float(len(assigned_bytes))
+    return all(abs(size - mean) < 0.1 * mean + tolerance for size in assigned_bytes.values())
 
 
 @pytest.mark.parametrize("pause", [0.0002, 0.003, 0.1])
@@ -91,46 +98,48 @@ def is_even(got, but=0):
         {number: 0.001 * (number + 1) for number in range(12)},
     ],
 )
-def test_healthy_brokers_get_as_many_bytes_each_whatever_the_sizes(latency, pause):
-    world = World(latency)
-    chance = random.Random(5)
+def test_healthy_brokers_receive_equal_bytes_for_mixed_record_sizes(latency, pause):
+    simulation = Simulation(latency)
+    rng = random.Random(5)
     for _ in range(5000):
-        world.put(chance.choice([10, 100, 5000]))
-        world.go_on(pause)
-    assert sorted(world.got) == sorted(latency) and is_even(world.got, but=MOST_BYTES)
+        simulation.put(rng.choice([10, 100, 5000]))
+        simulation.advance(pause)
+    assert sorted(simulation.assigned_bytes) == sorted(latency) and is_even(
+        simulation.assigned_bytes, tolerance=BATCH_BYTES
+    )
 
 
-def test_large_records_that_come_in_a_rhythm_do_not_meet_in_one_partition():
-    world = World({0: 0.001, 1: 0.001})
+def test_alternating_large_and_small_records_are_spread_evenly():
+    simulation = Simulation({0: 0.001, 1: 0.001})
     for number in range(1000):
-        world.put(100000 if number % 2 else 10)
-        world.go_on(0.01)
-    assert is_even(world.got)
+        simulation.put(100000 if number % 2 else 10)
+        simulation.advance(0.01)
+    assert is_even(simulation.assigned_bytes)
 
 
-def test_a_slow_broker_gets_what_it_can_take_and_records_are_soon_through():
-    world = World({0: 1.0, 1: 0.005, 2: 0.005})
+def test_slow_broker_receives_fewer_records_and_latency_stays_low():
+    simulation = Simulation({0: 1.0, 1: 0.005, 2: 0.005})
     for _ in range(5000):
-        world.put(10)
-        world.go_on(0.001)
-    assert 0 < world.got[0] < 0.2 * world.got[1]
-    waits = sorted(world.waits)
+        simulation.put(10)
+        simulation.advance(0.001)
+    assert 0 < simulation.assigned_bytes[0] < 0.2 * simulation.assigned_bytes[1]
+    waits = sorted(simulation.waits)
     assert waits[int(len(waits) * 0.9)] < 0.02
 
 
-def test_the_longer_a_queue_is_the_less_is_its_chance():
-    world = World({0: None, 1: None, 2: None, 3: None})
+def test_partition_with_longer_queue_is_chosen_less_often():
+    simulation = Simulation({0: None, 1: None, 2: None, 3: None})
     for partition, size in ((0, 4000), (1, 2000), (2, 1000)):
-        world.put(size, partition=partition)
+        simulation.put(size, partition=partition)
     chosen = collections.Counter()
     for _ in range(1000):
-        world.topic.turn = StickyState()
-        chosen[world.turns.choose(world.topic, 1, 0, 0)] += 1
+        simulation.topic.turn = StickyState()
+        chosen[simulation.partitioner.choose(simulation.topic, 1, 0, 0)] += 1
     assert 0 < chosen[0] < 100 < chosen[1] < 0.8 * chosen[2] < 0.8 * 0.9 * chosen[3]
 
 
 @pytest.mark.parametrize(
-    "loads, last, chances",
+    "loads, last, probabilities",
     [
         ([0, 0, 0, 0], None, [0.25, 0.25, 0.25, 0.25]),
         ([5, 5, 5, 5], None, [0.25, 0.25, 0.25, 0.25]),
@@ -141,103 +150,103 @@ def test_the_longer_a_queue_is_the_less_is_its_chance():
         ([7], 0, [1]),
     ],
 )
-def test_chances_are_the_less_the_higher_the_load(loads, last, chances):
+def test_draw_probability_decreases_with_load(loads, last, probabilities):
     drawn = collections.Counter(draw(list(enumerate(loads)), last, 9, each / 10000.0) for each in range(10000))
-    assert [drawn[partition] / 10000.0 for partition in range(len(loads))] == pytest.approx(chances, abs=0.02)
+    assert [drawn[partition] / 10000.0 for partition in range(len(loads))] == pytest.approx(probabilities, abs=0.02)
 
 
-def test_no_partition_of_a_hung_broker_gets_anything_while_others_take_records():
+def test_all_partitions_of_stalled_broker_are_skipped():
     latency = {number: None if number % 2 else 0.001 for number in range(10)}
-    world = World(latency, is_shared=True)
+    simulation = Simulation(latency, is_shared=True)
     for _ in range(3):
-        world.put(10)
-        world.go_on(0.01)
-    world.put(10, partition=1)
-    world.go_on(TIMEOUT * 2)
-    world.got.clear()
+        simulation.put(10)
+        simulation.advance(0.01)
+    simulation.put(10, partition=1)
+    simulation.advance(TIMEOUT * 2)
+    simulation.assigned_bytes.clear()
     for _ in range(500):
-        world.put(10)
-        world.go_on(0.001)
-    assert sorted(world.got) == [0, 2, 4, 6, 8]
+        simulation.put(10)
+        simulation.advance(0.001)
+    assert sorted(simulation.assigned_bytes) == [0, 2, 4, 6, 8]
 
 
-def test_a_turn_ends_after_some_milliseconds_though_its_batch_waits():
-    world = World({0: None, 1: None, 2: None})
+def test_sticky_partition_changes_after_timeout_even_if_batch_is_unsent():
+    simulation = Simulation({0: None, 1: None, 2: None})
     for partition in (0, 1, 2):
-        world.put(10, partition=partition)
-    world.go_on(0)
-    first = world.put(10)
-    world.go_on(TURN_SECONDS / 2)
-    assert world.put(10) == first
-    world.go_on(TURN_SECONDS)
-    assert world.put(10) != first
+        simulation.put(10, partition=partition)
+    simulation.advance(0)
+    first = simulation.put(10)
+    simulation.advance(TURN_SECONDS / 2)
+    assert simulation.put(10) == first
+    simulation.advance(TURN_SECONDS)
+    assert simulation.put(10) != first
 
 
 @pytest.mark.parametrize("timeout, latency", [(TIMEOUT, {0: None, 1: None}), (0, {0: None, 1: 0.001})])
-def test_all_have_their_turns_where_all_are_late_or_none_ever_is(timeout, latency):
-    world = World(latency, timeout)
+def test_no_partition_is_skipped_if_all_are_stalled_or_timeout_is_zero(timeout, latency):
+    simulation = Simulation(latency, timeout)
     for partition in latency:
-        world.put(10, partition=partition)
+        simulation.put(10, partition=partition)
     for _ in range(200):
-        world.go_on(TIMEOUT)
-        world.put(10)
-    assert min(world.got.values()) > 600
+        simulation.advance(TIMEOUT)
+        simulation.put(10)
+    assert min(simulation.assigned_bytes.values()) > 600
 
 
-def test_a_partition_that_is_not_accepted_for_long_is_late_though_its_broker_answers():
-    world = World({0: 0.001, 1: 0.001, 2: 0.001})
-    refused = PartitionProduceResponse(error_code=errors.named("NOT_ENOUGH_REPLICAS").code)
-    world.put(10, partition=0)
-    (batch,) = world.box.ready(0, world.leader)[0]
+def test_partition_with_repeatedly_rejected_batch_is_skipped():
+    simulation = Simulation({0: 0.001, 1: 0.001, 2: 0.001})
+    rejection = PartitionProduceResponse(error_code=errors.named("NOT_ENOUGH_REPLICAS").code)
+    simulation.put(10, partition=0)
+    (batch,) = simulation.accumulator.ready(0, simulation.leader)[0]
     for _ in range(30):
-        world.now += 0.01
-        world.box.request_ended(0)
-        world.box.answered(batch, refused, world.now)
-        world.now += 1
-        (batch,) = world.box.ready(world.now, world.leader)[0]
+        simulation.now += 0.01
+        simulation.accumulator.request_ended(0)
+        simulation.accumulator.answered(batch, rejection, simulation.now)
+        simulation.now += 1
+        (batch,) = simulation.accumulator.ready(simulation.now, simulation.leader)[0]
     for _ in range(50):
-        assert world.put(10) != 0
-        world.go_on(0.001)
+        assert simulation.put(10) != 0
+        simulation.advance(0.001)
 
 
-def test_keyed_records_do_not_prolong_a_turn():
-    world = World({0: 0.001, 1: 0.001, 2: 0.001})
+def test_keyed_records_do_not_keep_partition_sticky():
+    simulation = Simulation({0: 0.001, 1: 0.001, 2: 0.001})
     partitions = set()
     for _ in range(20):
-        partitions.add(world.put(10))
-        world.box.ready(world.now, world.leader)
-        world.put(10, partition=world.topic.turn.partition)
+        partitions.add(simulation.put(10))
+        simulation.accumulator.ready(simulation.now, simulation.leader)
+        simulation.put(10, partition=simulation.topic.turn.partition)
     assert len(partitions) > 1
 
 
-def test_nothing_is_kept_of_a_turn_that_is_over():
-    world = World({0: 0.001, 1: 0.001})
-    world.put(10)
-    world.go_on(0)
-    world.go_on(1)
-    assert world.topic.turn.batch is None and world.turns.end_some(100) == float("inf")
+def test_sticky_state_releases_batch_after_it_is_sent():
+    simulation = Simulation({0: 0.001, 1: 0.001})
+    simulation.put(10)
+    simulation.advance(0)
+    simulation.advance(1)
+    assert simulation.topic.turn.batch is None and simulation.partitioner.end_some(100) == float("inf")
 
 
-def test_a_partition_that_is_back_is_not_flooded():
-    world = World({0: None, 1: 0.001, 2: 0.001})
-    world.put(10, partition=0)
-    ((caught,),) = world.box.ready(0, world.leader).values()
-    world.availability.sent(0, 0)
-    world.go_on(TIMEOUT * 2)
+def test_recovered_partition_is_not_flooded():
+    simulation = Simulation({0: None, 1: 0.001, 2: 0.001})
+    simulation.put(10, partition=0)
+    ((stalled_batch,),) = simulation.accumulator.ready(0, simulation.leader).values()
+    simulation.availability.sent(0, 0)
+    simulation.advance(TIMEOUT * 2)
     for _ in range(1000):
-        assert world.put(10) != 0
-        world.go_on(0.01)
-    world.latency[0] = 0.001
-    world.flying.append((world.now, 0, caught))
-    world.go_on(0)
-    world.got.clear()
+        assert simulation.put(10) != 0
+        simulation.advance(0.01)
+    simulation.latency[0] = 0.001
+    simulation.in_flight.append((simulation.now, 0, stalled_batch))
+    simulation.advance(0)
+    simulation.assigned_bytes.clear()
     for _ in range(300):
-        world.put(10)
-        world.go_on(0.01)
-    assert is_even(world.got)
+        simulation.put(10)
+        simulation.advance(0.01)
+    assert is_even(simulation.assigned_bytes)
 
 
-def test_a_choice_costs_the_same_however_many_batches_wait():
+def test_partition_choice_cost_is_independent_of_queue_length():
     measured = []
 
     class Builder(object):
@@ -245,13 +254,17 @@ def test_a_choice_costs_the_same_however_many_batches_wait():
         size = property(lambda self: measured.append(self) or 100)
 
         def append(self, timestamp, key, value, headers):
-            """A record is what fills it."""
+            """Do nothing: this builder always reports one record, which fills the batch."""
 
-    world = World({0: 1, 1: 1})
-    world.box = Accumulator(lambda *tp: Builder(), 1, MOST_BYTES, 0, 10**7, lambda attempt: 0.01, Sequences())
-    world.turns = StickyPartitioner(world.box, world.availability, world.leader, 0, random.Random(1).random)
+    simulation = Simulation({0: 1, 1: 1})
+    simulation.accumulator = Accumulator(
+        lambda *tp: Builder(), 1, BATCH_BYTES, 0, 10**7, lambda attempt: 0.01, Sequences()
+    )
+    simulation.partitioner = StickyPartitioner(
+        simulation.accumulator, simulation.availability, simulation.leader, 0, random.Random(1).random
+    )
     for _ in range(1000):
-        world.put(1)
-    assert min(world.got.values()) > 400
+        simulation.put(1)
+    assert min(simulation.assigned_bytes.values()) > 400
     assert len(measured) < 50 * 1000
-    assert world.box.unacknowledged("t", 0)[1] == 100 * world.got[0]
+    assert simulation.accumulator.unacknowledged("t", 0)[1] == 100 * simulation.assigned_bytes[0]

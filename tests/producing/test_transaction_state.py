@@ -15,7 +15,7 @@ from kiel.producing.transaction_state import (
 from kiel.protocol import errors
 
 STATES = {state for state, _ in TRANSITIONS}
-HUNG_UP = exc.BrokerConnectionError("kafka:9092", "read", "the broker hung up")
+DISCONNECTED = exc.BrokerConnectionError("kafka:9092", "read", "the broker hung up")
 CAUSE = exc.KielError("a record was too large")
 
 
@@ -23,57 +23,59 @@ def broker_error(name):
     return errors.exception(errors.named(name).code, about="t[0]")
 
 
-def ways():
-    """{state: the words that lead there from "new", the fewest there are}."""
+def shortest_paths():
+    """Return {state: the shortest list of events that leads to it from "new"}."""
     found = {"new": []}
-    ends = ["new"]
-    while ends:
-        state = ends.pop(0)
-        for (before, word), after in sorted(TRANSITIONS.items()):
+    frontier = ["new"]
+    while frontier:
+        state = frontier.pop(0)
+        for (before, event), after in sorted(TRANSITIONS.items()):
             if before == state and after not in found:
-                found[after] = found[state] + [word]
-                ends.append(after)
+                found[after] = found[state] + [event]
+                frontier.append(after)
     return found
 
 
 def machine_in(state):
-    made = TransactionState("id")
-    for word in ways()[state]:
-        made.move(word)
-    assert made.state == state
-    return made
+    machine = TransactionState("id")
+    for event in shortest_paths()[state]:
+        machine.move(event)
+    assert machine.state == state
+    return machine
 
 
-# -- the table
+# -- the transition table
 
 
-def test_every_state_can_be_reached_and_no_other_is_named():
-    assert set(ways()) == STATES == set(TRANSITIONS.values()) | {"new"}
+def test_every_state_in_transition_table_is_reachable():
+    assert set(shortest_paths()) == STATES == set(TRANSITIONS.values()) | {"new"}
 
 
 @pytest.mark.parametrize("state", sorted(STATES - {"fenced"}))
-def test_every_state_but_the_last_leads_on_to_another_transaction(state):
+def test_every_state_except_fenced_can_reach_open(state):
     reached = {state}
-    ends = [state]
-    while ends:
-        before = ends.pop()
-        news = {after for (each, _), after in TRANSITIONS.items() if each == before} - reached
-        reached |= news
-        ends += news
+    frontier = [state]
+    while frontier:
+        before = frontier.pop()
+        new_states = {after for (each, _), after in TRANSITIONS.items() if each == before} - reached
+        reached |= new_states
+        frontier += new_states
     assert "open" in reached
 
 
-def test_nothing_leads_out_of_fenced():
+def test_fenced_state_is_terminal():
     assert {after for (state, _), after in TRANSITIONS.items() if state == "fenced"} == {"fenced"}
 
 
-@pytest.mark.parametrize("state, word", [("new", "begun"), ("open", "begun"), ("open", "ended"), ("in doubt", "begun")])
-def test_what_the_table_does_not_have_is_a_fault_of_the_caller(state, word):
+@pytest.mark.parametrize(
+    "state, event", [("new", "begun"), ("open", "begun"), ("open", "ended"), ("in doubt", "begun")]
+)
+def test_invalid_transition_raises_key_error(state, event):
     with pytest.raises(KeyError):
-        machine_in(state).move(word)
+        machine_in(state).move(event)
 
 
-# -- what errors call for
+# -- the action for each error
 
 VERDICTS = {
     FENCED: ["PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"],
@@ -108,24 +110,24 @@ VERDICTS = {
 }
 
 
-@pytest.mark.parametrize("name, expected", [(name, word) for word, names in VERDICTS.items() for name in names])
-def test_an_error_calls_for(name, expected):
+@pytest.mark.parametrize("name, expected", [(name, action) for action, names in VERDICTS.items() for name in names])
+def test_broker_error_maps_to_fence_lookup_retry_or_abort(name, expected):
     assert verdict(broker_error(name)) == expected
 
 
 @pytest.mark.parametrize("row", [row for row in errors.ROWS if row.code], ids=lambda row: row.name)
-def test_what_kafka_retries_is_tried_again_and_nothing_else(row):
+def test_only_retriable_error_codes_are_retried(row):
     assert (verdict(errors.exception(row.code)) in (RETRY, LOOK_UP)) == row.retriable
 
 
-def test_a_code_that_is_unknown_aborts():
+def test_unknown_error_code_aborts_transaction():
     assert verdict(errors.exception(9999)) == ABORT
 
 
 @pytest.mark.parametrize(
     "error, expected",
     [
-        (HUNG_UP, LOOK_UP),
+        (DISCONNECTED, LOOK_UP),
         (exc.RequestTimeoutError("kafka:9092", "read", "no answer in time"), LOOK_UP),
         (exc.NoBrokersError("none can be reached"), LOOK_UP),
         (exc.DeadlineError("not in time"), LOOK_UP),
@@ -134,7 +136,7 @@ def test_a_code_that_is_unknown_aborts():
         (exc.UnsupportedVersionError("too old"), ABORT),
     ],
 )
-def test_what_goes_wrong_on_the_way_to_a_coordinator_calls_for(error, expected):
+def test_connection_error_triggers_coordinator_lookup_unless_permanent(error, expected):
     assert verdict(error) == expected
 
 
@@ -150,12 +152,12 @@ def test_what_goes_wrong_on_the_way_to_a_coordinator_calls_for(error, expected):
         (["COORDINATOR_LOAD_IN_PROGRESS", "ILLEGAL_GENERATION"], "ILLEGAL_GENERATION"),
     ],
 )
-def test_the_error_that_says_most_decides(names, expected):
+def test_most_severe_partition_error_is_selected(names, expected):
     found = decisive([None] + [broker_error(name) for name in names] + [None])
     assert getattr(found, "name", None) == expected
 
 
-# -- what an application is told
+# -- errors raised to the application
 
 
 def error_from(call):
@@ -165,7 +167,7 @@ def error_from(call):
 
 
 @pytest.mark.parametrize(
-    "state, words",
+    "state, message",
     [
         ("new", "outside a transaction"),
         ("ready", "outside a transaction"),
@@ -174,20 +176,20 @@ def error_from(call):
         ("aborting", "being committed or aborted"),
     ],
 )
-def test_a_state_in_which_nothing_can_be_added_says_so(state, words):
+def test_check_open_raises_usage_error_without_open_transaction(state, message):
     machine = machine_in(state)
     error = error_from(machine.check_open)
-    assert isinstance(error, exc.UsageError) and words in str(error) and machine.error() is None
+    assert isinstance(error, exc.UsageError) and message in str(error) and machine.error() is None
 
 
-def test_an_open_transaction_takes_whatever_comes():
+def test_check_open_passes_in_open_transaction():
     machine = machine_in("open")
     assert machine.check_open() is None and machine.error() is None
 
 
-def test_what_has_failed_dooms_a_transaction_and_the_first_cause_is_told_until_the_next():
+def test_first_abortable_error_is_reported_until_next_transaction():
     machine = machine_in("open")
-    assert machine.fail(CAUSE) and not machine.fail(HUNG_UP)
+    assert machine.fail(CAUSE) and not machine.fail(DISCONNECTED)
     first = error_from(machine.check_open)
     second = machine.error()
     assert isinstance(first, exc.TransactionAbortedError) and first.cause is second.cause is CAUSE
@@ -200,7 +202,7 @@ def test_what_has_failed_dooms_a_transaction_and_the_first_cause_is_told_until_t
     assert machine.error() is None and machine.state == "open"
 
 
-def test_what_was_told_is_not_told_again():
+def test_forget_clears_reported_abort_cause():
     machine = machine_in("open")
     machine.fail(CAUSE)
     machine.move("aborting")
@@ -210,19 +212,19 @@ def test_what_was_told_is_not_told_again():
 
 
 @pytest.mark.parametrize("state", ["new", "ready", "aborting", "in doubt"])
-def test_a_failure_where_no_transaction_can_fail_changes_nothing(state):
+def test_failure_is_ignored_without_active_transaction(state):
     machine = machine_in(state)
     assert not machine.fail(CAUSE)
     assert machine.state == state and machine.error() is None
 
 
-def test_a_record_that_fails_during_the_commit_dooms_it():
+def test_record_failure_during_commit_is_abortable_error():
     machine = machine_in("committing")
     assert machine.fail(CAUSE) and machine.state == "abortable"
 
 
 @pytest.mark.parametrize("state", ["new", "open", "abortable", "committing", "aborting", "fenced"])
-def test_a_producer_that_is_fenced_is_over_for_good(state):
+def test_fenced_producer_raises_fenced_error_permanently(state):
     machine = machine_in(state)
     machine.fence(broker_error("PRODUCER_FENCED"))
     machine.forget()
@@ -231,5 +233,5 @@ def test_a_producer_that_is_fenced_is_over_for_good(state):
         assert isinstance(error, exc.FencedError) and error.cause.name == "PRODUCER_FENCED" and "id" in str(error)
 
 
-def test_a_transaction_that_is_overdue_names_its_setting():
+def test_timeout_error_names_transaction_timeout_ms():
     assert "transaction_timeout_ms=1500" in str(transaction_state.overdue(1500))

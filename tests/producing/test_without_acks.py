@@ -1,4 +1,4 @@
-"""required_acks=0: brokers answer nothing, and hang up on whoever sends them what they can't take."""
+"""With required_acks=0, brokers send no response, and close the connection if they reject a request."""
 
 import pytest
 from tornado import gen
@@ -11,27 +11,27 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Error, HangUp, ScriptedCluster
 from tests.support.waiting import failure, until
 
-TOPIC_REFUSED = 29
+TOPIC_AUTHORIZATION_FAILED = 29
 
 
-def as_kafka_does(broker):
-    """Without acks a leader appends; whoever isn't the leader hangs up."""
+def disconnect_unless_leader(broker):
+    """Return a produce handler that acts like Kafka: with acks=0, a non-leader closes the connection."""
 
-    def answer(call):
+    def respond(call):
         tps = [(topic.name, part.index) for topic in call.body.topic_data for part in topic.partition_data]
         leads = all(broker.cluster.topics[topic][partition] == broker.node_id for topic, partition in tps)
         return None if call.body.acks or leads else HangUp()
 
-    return answer
+    return respond
 
 
 @gen.coroutine
 def producer_for(cluster, **options):
     for broker in cluster.brokers:
-        broker.on("produce", as_kafka_does(broker))
-    made = Producer(cluster.addresses, serializer=bytes, required_acks=0, retry_backoff_ms=10, **options)
-    yield made.connect()
-    raise gen.Return(made)
+        broker.on("produce", disconnect_unless_leader(broker))
+    producer = Producer(cluster.addresses, serializer=bytes, required_acks=0, retry_backoff_ms=10, **options)
+    yield producer.connect()
+    raise gen.Return(producer)
 
 
 def two_brokers(partitions=1):
@@ -41,7 +41,7 @@ def two_brokers(partitions=1):
 
 
 @on_loop(timeout=10)
-def test_what_comes_after_the_leader_has_moved_arrives_there():
+def test_records_reach_new_leader_after_old_leader_disconnects():
     with two_brokers() as cluster:
         producer = yield producer_for(cluster)
         yield producer.produce("t", b"before")
@@ -57,7 +57,7 @@ def test_what_comes_after_the_leader_has_moved_arrives_there():
 
 
 @on_loop(timeout=10)
-def test_a_new_connection_to_a_broker_that_leads_no_more_loses_nothing():
+def test_reconnect_to_former_leader_loses_no_records():
     with two_brokers() as cluster:
         producer = yield producer_for(cluster)
         yield producer.produce("t", b"0")
@@ -72,11 +72,11 @@ def test_a_new_connection_to_a_broker_that_leads_no_more_loses_nothing():
 
 
 @on_loop(timeout=10)
-def test_while_all_brokers_tell_old_metadata_records_wait():
+def test_records_wait_while_all_brokers_return_stale_metadata():
     with two_brokers() as cluster:
         producer = yield producer_for(cluster)
 
-        def old(call):
+        def stale_metadata(call):
             cluster.topics["t"][0] = 1
             response = cluster.brokers[0].usual(call)
             cluster.topics["t"][0] = 2
@@ -84,7 +84,7 @@ def test_while_all_brokers_tell_old_metadata_records_wait():
 
         cluster.move("t", 0, 2)
         for broker in cluster.brokers:
-            broker.on("metadata", old)
+            broker.on("metadata", stale_metadata)
         sent = [producer.produce("t", b"%d" % number) for number in range(5)]
         yield gen.sleep(0.2)
         assert not any(each.done() for each in sent)
@@ -96,7 +96,7 @@ def test_while_all_brokers_tell_old_metadata_records_wait():
 
 
 @on_loop(timeout=10)
-def test_a_partition_that_stays_does_not_vouch_for_one_that_moved():
+def test_moved_partition_loses_no_records_when_another_keeps_its_leader():
     with two_brokers(partitions=2) as cluster:
         producer = yield producer_for(cluster)
         yield [producer.produce("t", b"before", partition=partition) for partition in (0, 1)]
@@ -111,7 +111,7 @@ def test_a_partition_that_stays_does_not_vouch_for_one_that_moved():
 
 
 @on_loop(timeout=10)
-def test_only_the_first_batch_of_a_connection_waits_for_an_answer():
+def test_only_first_batch_on_each_connection_uses_acks_1():
     with two_brokers() as cluster:
         producer = yield producer_for(cluster)
         for number in range(3):
@@ -127,10 +127,10 @@ def test_only_the_first_batch_of_a_connection_waits_for_an_answer():
 
 
 @on_loop(timeout=10)
-def test_a_topic_that_may_not_be_written_to_is_told(logbook):
+def test_unauthorized_topic_raises_authorization_error(logbook):
     with two_brokers() as cluster:
         producer = yield producer_for(cluster)
-        cluster.brokers[0].on("produce", Error(TOPIC_REFUSED))
+        cluster.brokers[0].on("produce", Error(TOPIC_AUTHORIZATION_FAILED))
         error = yield failure(producer.produce("t", b"x"))
         assert isinstance(error.cause, exc.AuthorizationError)
         logbook.expect("t[0]")
@@ -148,21 +148,21 @@ def test_a_topic_that_may_not_be_written_to_is_told(logbook):
         (None, 1, [("t", 0)], 1),
     ],
 )
-def test_a_check_is_for_one_partition_on_one_connection(connection, broker_id, tps, acks):
+def test_leader_check_applies_to_one_partition_on_one_connection(connection, broker_id, tps, acks):
     checks = LeaderChecks()
     checks.passed(1, "first", ("t", 0))
     checks.passed(1, "first", ("u", 0))
     assert checks.acks(broker_id, connection, tps) == acks
 
 
-def test_an_answer_of_a_connection_that_is_gone_vouches_for_nothing():
+def test_response_from_closed_connection_does_not_pass_leader_check():
     checks = LeaderChecks()
     checks.passed(1, None, ("t", 0))
     assert checks.acks(1, "next", [("t", 0)]) == 1
     assert checks.acks(1, None, [("t", 0)]) == 1
 
 
-def test_checks_of_topics_are_forgotten():
+def test_forget_clears_leader_checks_of_topic():
     checks = LeaderChecks()
     for topic in ("t", "u"):
         checks.passed(1, "first", (topic, 0))
