@@ -1,4 +1,4 @@
-"""An Admin with real Kafkas, and beside Apache's own tools, which have to show the same."""
+"""Admin against real Kafka brokers. Its results must match the output of Apache Kafka's own tools."""
 
 import datetime
 import json
@@ -23,10 +23,10 @@ from tests.support.secured import ONLY_LATEST
 from tests.support.waiting import failure, until
 from tests.testing.wire import Wire
 
-OLD = (pytest.param("2.8.2", marks=pytest.mark.soak), "1.1.1")
+OLD_VERSIONS = (pytest.param("2.8.2", marks=pytest.mark.soak), "1.1.1")
 TOOLS = "org.apache.kafka.tools."
-# The session of a member whose loop is held while one of them runs
-HELD_MS = 60000
+# The session timeout of a member whose event loop is blocked while one of these tools runs
+LONG_SESSION_MS = 60000
 # Long enough to keep the records that other tests write with old timestamps
 RETENTION_MS = str(10**13)
 
@@ -39,7 +39,7 @@ def admin_of(servers, **options):
 
 
 @gen.coroutine
-def written(servers, topic, count, partition=None):
+def produce_records(servers, topic, count, partition=None):
     producer = Producer(servers.bootstrap)
     yield producer.connect()
     yield [producer.produce(topic, number, partition=partition) for number in range(count)]
@@ -47,11 +47,11 @@ def written(servers, topic, count, partition=None):
 
 
 def columns(text, *names):
-    """The cells below these names, of a table as Apache's tools print it."""
+    """Return the named columns of a table printed by one of Apache Kafka's tools."""
     lines = [line.split() for line in text.decode("utf-8").splitlines() if line.strip()]
     head = next(index for index, line in enumerate(lines) if names[0] in line)
-    places = [lines[head].index(name) for name in names]
-    return [tuple(line[place] for place in places) for line in lines[head + 1 :]]
+    indexes = [lines[head].index(name) for name in names]
+    return [tuple(line[column] for column in indexes) for line in lines[head + 1 :]]
 
 
 # -- Kafka 4.4, three brokers
@@ -59,13 +59,13 @@ def columns(text, *names):
 
 @pytest.mark.slow
 @on_loop(timeout=110)
-def test_topics_are_as_kafka_topics_shows_them(kafka_cluster):
+def test_created_topics_match_kafka_topics_tool(kafka_cluster):
     admin = yield admin_of(kafka_cluster)
     yield admin.create_topics("admin-a", assignment={0: [2, 1], 1: [3, 2]}, configs={"retention.ms": 7200000})
     yield admin.create_topics(["admin-b"], partitions=1, replication=3)
     yield admin.create_topics("admin-not", partitions=1, replication=1, validate_only=True)
     yield admin.create_partitions({"admin-a": 3}, {"admin-a": [[1, 3]]})
-    # (Brokers hear of a topic one after the other.)
+    # Topic metadata reaches the brokers at different times.
     ports = [kafka_cluster.port(broker_id) for broker_id in (1, 2, 3)]
     wait_for_partitions(ports, "admin-a", 3)
     wait_for_partitions(ports, "admin-b", 1)
@@ -88,9 +88,9 @@ def test_topics_are_as_kafka_topics_shows_them(kafka_cluster):
 
 @pytest.mark.slow
 @on_loop(timeout=110)
-def test_partitions_move_and_are_led_anew(kafka_cluster):
+def test_reassignment_and_preferred_leader_election_change_replicas_and_leader(kafka_cluster):
     kafka_cluster.place_topic("admin-moves", [[1, 2], [2, 3]])
-    yield [written(kafka_cluster, "admin-moves", 50, partition) for partition in (0, 1)]
+    yield [produce_records(kafka_cluster, "admin-moves", 50, partition) for partition in (0, 1)]
     admin = yield admin_of(kafka_cluster)
     sizes = (yield admin.partition_sizes(["admin-moves"]))["admin-moves"]
     assert {number: sorted(each) for number, each in sizes.items()} == {0: [1, 2], 1: [2, 3]}
@@ -109,13 +109,13 @@ def test_partitions_move_and_are_led_anew(kafka_cluster):
     }
     yield admin.reassign_partitions({"admin-moves": {0: [3, 1]}})
     yield eventually(admin.reassignments, {})
-    yield until_led(admin, "admin-moves", {0: [3, 1], 1: [2, 3]}, None)
+    yield until_replicas_and_leaders(admin, "admin-moves", {0: [3, 1], 1: [2, 3]}, None)
     try:
         yield admin.elect_leaders()
     except kiel.AdminError as error:
         # Other tests' replicas may still be catching up.
         assert error.results["admin-moves", 1] in (True, False)
-    yield until_led(admin, "admin-moves", {0: [3, 1], 1: [2, 3]}, {0: 3, 1: 2})
+    yield until_replicas_and_leaders(admin, "admin-moves", {0: [3, 1], 1: [2, 3]}, {0: 3, 1: 2})
     assert (yield admin.elect_leaders({"admin-moves": [0, 1]})) == {"admin-moves": {0: False, 1: False}}
     error = yield failure(admin.reassign_partitions({"admin-moves": {0: None, 1: None}}))
     assert {each.name for each in error.results.values()} == {"NO_REASSIGNMENT_IN_PROGRESS"}
@@ -151,8 +151,8 @@ def test_throttled_reassignment_is_under_replicated(kafka_cluster):
 
 
 @gen.coroutine
-def until_led(admin, topic, replicas, leaders):
-    """Wait until the partitions have these replicas and (unless it is None) leaders."""
+def until_replicas_and_leaders(admin, topic, replicas, leaders):
+    """Wait until the partitions have these replicas, and these leaders unless `leaders` is None."""
     while True:
         found = (yield admin.describe_topics(topic))[topic].partitions
         if {number: each.replicas for number, each in found.items()} == replicas:
@@ -169,7 +169,7 @@ def until_config(admin, kind, name, key, value):
 
 
 @on_loop(timeout=90)
-def test_cached_metadata_is_refreshed(kafka):
+def test_admin_refreshes_metadata_after_topic_grows_or_is_recreated(kafka):
     name = "admin-stale"
     kafka.create_topic(name)
     admin = yield admin_of(kafka)
@@ -186,7 +186,7 @@ def test_cached_metadata_is_refreshed(kafka):
 
 
 @on_loop(timeout=90)
-def test_offsets_are_found_by_time_set_and_restored(kafka):
+def test_offsets_are_looked_up_by_timestamp_set_and_restored(kafka):
     name = "admin-undo"
     kafka.create_topic(name, partitions=2)
     admin = yield admin_of(kafka)
@@ -209,7 +209,7 @@ def test_offsets_are_found_by_time_set_and_restored(kafka):
 
 
 @on_loop(timeout=90)
-def test_active_group_blocks_only_what_kafka_refuses(kafka):
+def test_active_group_and_its_subscribed_offsets_cannot_be_deleted(kafka):
     busy = "admin-busy"
     idle = "admin-idle"
     for name in busy, idle:
@@ -217,7 +217,7 @@ def test_active_group_blocks_only_what_kafka_refuses(kafka):
     admin = yield admin_of(kafka)
     for name in busy, idle:
         yield admin.reset_offsets(name, [busy, idle], to=0)
-    member = yield member_of(kafka, busy, [busy], session_timeout_ms=HELD_MS)
+    member = yield member_of(kafka, busy, [busy], session_timeout_ms=LONG_SESSION_MS)
     yield eventually(lambda: admin.list_groups("STABLE"), lambda found: busy in found)
     assert {busy, idle}.intersection((yield admin.list_groups(["empty"]))) == {idle}
     error = yield failure(admin.delete_offsets(busy, {busy: [0], idle: [0]}))
@@ -271,8 +271,8 @@ def test_open_transaction_is_listed_and_described(kafka):
 @on_loop(timeout=90)
 def test_records_are_deleted_up_to_an_offset(kafka):
     kafka.create_topic("admin-records", partitions=2)
-    yield written(kafka, "admin-records", 10, partition=0)
-    yield written(kafka, "admin-records", 5, partition=1)
+    yield produce_records(kafka, "admin-records", 10, partition=0)
+    yield produce_records(kafka, "admin-records", 5, partition=1)
     admin = yield admin_of(kafka)
     assert (yield admin.delete_records({"admin-records": {0: 4, 1: None}})) == {"admin-records": {0: 4, 1: 5}}
     assert (yield admin.list_offsets("admin-records")) == {"admin-records": {0: (4, 10), 1: (5, 5)}}
@@ -284,7 +284,7 @@ def test_records_are_deleted_up_to_an_offset(kafka):
 
 
 @on_loop(timeout=90)
-def test_settings_are_as_kafka_configs_shows_them(kafka):
+def test_altered_configs_match_kafka_configs_tool(kafka):
     kafka.create_topic("admin-configs")
     admin = yield admin_of(kafka)
     yield admin.alter_configs(
@@ -318,11 +318,11 @@ def test_settings_are_as_kafka_configs_shows_them(kafka):
 
 
 @on_loop(timeout=90)
-def test_groups_are_as_kafka_consumer_groups_shows_them(kafka):
+def test_group_lag_matches_kafka_tool_and_inactive_group_is_reset_and_deleted(kafka):
     kafka.create_topic("admin-groups", partitions=2)
-    yield written(kafka, "admin-groups", 10, partition=0)
+    yield produce_records(kafka, "admin-groups", 10, partition=0)
     admin = yield admin_of(kafka)
-    member = yield member_of(kafka, "admin-g", ["admin-groups"], session_timeout_ms=HELD_MS)
+    member = yield member_of(kafka, "admin-g", ["admin-groups"], session_timeout_ms=LONG_SESSION_MS)
     count = 0
     while count < 10:
         count += len((yield member.consume("admin-groups", max_records=5)))
@@ -347,20 +347,20 @@ def test_groups_are_as_kafka_consumer_groups_shows_them(kafka):
         error = yield failure(call())
         assert isinstance(error, kiel.UsageError) and "active member" in str(error)
     yield member.close()
-    noon = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc)
-    for given, offset in (
+    past = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc)
+    for options, offset in (
         (dict(to=Admin.BEGINNING), 0),
         (dict(to=Admin.END), 10),
         (dict(to=4), 4),
         (dict(by=3), 7),
         (dict(by=-100), 0),
         (dict(to=1000), 10),
-        (dict(to=noon), 0),
+        (dict(to=past), 0),
         (dict(to=datetime.timedelta(0)), 10),
     ):
-        planned = yield admin.reset_offsets("admin-g", {"admin-groups": [0]}, dry_run=True, **given)
+        planned = yield admin.reset_offsets("admin-g", {"admin-groups": [0]}, dry_run=True, **options)
         assert planned == {"admin-groups": {0: offset}}
-        assert (yield admin.reset_offsets("admin-g", {"admin-groups": [0]}, **given)) == planned
+        assert (yield admin.reset_offsets("admin-g", {"admin-groups": [0]}, **options)) == planned
         assert (yield admin.committed("admin-g"))["admin-groups"][0] == offset
     yield admin.delete_offsets("admin-g", {"admin-groups": [0]})
     assert 0 not in (yield admin.committed("admin-g")).get("admin-groups", {})
@@ -372,8 +372,8 @@ def test_groups_are_as_kafka_consumer_groups_shows_them(kafka):
 
 
 @on_loop(timeout=90)
-def test_groups_whose_broker_shares_out(kafka):
-    """(KIP-848)"""
+def test_kip_848_group_is_listed_and_described(kafka):
+    """With KIP-848, the broker computes the assignment."""
     confluent_kafka = pytest.importorskip("confluent_kafka")
     kafka.create_topic("admin-848", partitions=3)
     settings = {"bootstrap.servers": kafka.bootstrap[0], "group.id": "admin-848", "group.protocol": "consumer"}
@@ -395,13 +395,15 @@ def test_groups_whose_broker_shares_out(kafka):
 
 
 @on_loop(timeout=90)
-def test_members_can_be_removed(kafka):
+def test_static_member_is_removed_by_instance_id(kafka):
     kafka.create_topic("admin-members")
     admin = yield admin_of(kafka)
-    member = yield member_of(kafka, "admin-m", ["admin-members"], group_instance_id="one", session_timeout_ms=HELD_MS)
+    member = yield member_of(
+        kafka, "admin-m", ["admin-members"], group_instance_id="one", session_timeout_ms=LONG_SESSION_MS
+    )
     yield eventually(lambda: admin.list_groups("Stable"), lambda found: "admin-m" in found)
     yield member.close()
-    # One with a name of its own is waited for.
+    # A static member stays in the group after it closes.
     assert len((yield admin.describe_groups("admin-m"))["admin-m"].members) == 1
     error = yield failure(admin.remove_members("admin-m", "two"))
     assert isinstance(error, kiel.UsageError) and "no member two" in str(error)
@@ -411,9 +413,9 @@ def test_members_can_be_removed(kafka):
 
 
 @on_loop(timeout=90)
-def test_groups_of_grouped_consumers_are_seen_with_zookeeper(kafka, zookeeper):
+def test_zookeeper_group_is_listed_and_described_with_zk_hosts(kafka, zookeeper):
     kafka.create_topic("admin-zk", partitions=2)
-    yield written(kafka, "admin-zk", 3)
+    yield produce_records(kafka, "admin-zk", 3)
     member = yield grouped_member_of(kafka, zookeeper, "admin-zk-g", ["admin-zk"])
     count = 0
     while count < 3:
@@ -427,11 +429,11 @@ def test_groups_of_grouped_consumers_are_seen_with_zookeeper(kafka, zookeeper):
     error = yield failure(admin.reset_offsets("admin-zk-g", "admin-zk", to=Admin.BEGINNING))
     assert isinstance(error, kiel.UsageError)
     yield member.close()
-    blind = yield admin_of(kafka)
-    error = yield failure(blind.reset_offsets("admin-zk-g", "admin-zk", to=Admin.BEGINNING))
+    admin_without_zk = yield admin_of(kafka)
+    error = yield failure(admin_without_zk.reset_offsets("admin-zk-g", "admin-zk", to=Admin.BEGINNING))
     assert isinstance(error, kiel.UsageError) and "zk_hosts" in str(error)
     assert (yield admin.reset_offsets("admin-zk-g", "admin-zk", to=Admin.BEGINNING)) == {"admin-zk": {0: 0, 1: 0}}
-    yield blind.close()
+    yield admin_without_zk.close()
     yield admin.close()
 
 
@@ -440,33 +442,33 @@ def test_groups_of_grouped_consumers_are_seen_with_zookeeper(kafka, zookeeper):
 
 @ONLY_LATEST
 @on_loop(timeout=90)
-def test_acls_are_as_kafka_acls_shows_them(secured_kafka):
+def test_created_acls_match_kafka_acls_tool_and_are_deleted_by_filter(secured_kafka):
     admin = yield admin_of(secured_kafka)
-    made = [
+    acls = [
         Acl("User:ann", "read", "topic", "orders"),
         Acl("User:ann", "read", "group", "billing-", pattern="prefixed"),
         Acl("User:bob", "all", "topic", "*", host="127.0.0.1", permission="deny"),
         Acl("User:bob", "describe", "cluster"),
     ]
-    yield admin.create_acls(made)
-    listed = yield eventually(lambda: admin.list_acls(resource="any"), set(made).issubset)
+    yield admin.create_acls(acls)
+    listed = yield eventually(lambda: admin.list_acls(resource="any"), set(acls).issubset)
     output = secured_kafka.tool(TOOLS + "AclCommand", ["--list"]).decode("utf-8")
     found = re.findall(r"\(principal=(\S+), host=(\S+), operation=(\w+), permissionType=(\w+)\)", output)
     assert sorted(found) == sorted(
         (acl.principal, acl.host, acl.operation.upper().replace("-", "_"), acl.permission.upper()) for acl in listed
     )
-    assert (yield admin.list_acls(resource="group", name="billing-eu", pattern="match")) == made[1:2]
-    assert (yield admin.delete_acls(principal="User:ann", resource="topic")) == made[:1]
-    assert (yield admin.delete_acls("User:bob", permission="allow")) == made[3:]
-    for acl in made[1:3]:
+    assert (yield admin.list_acls(resource="group", name="billing-eu", pattern="match")) == acls[1:2]
+    assert (yield admin.delete_acls(principal="User:ann", resource="topic")) == acls[:1]
+    assert (yield admin.delete_acls("User:bob", permission="allow")) == acls[3:]
+    for acl in acls[1:3]:
         assert (yield admin.delete_acls(*acl)) == [acl]
-    yield eventually(admin.list_acls, set(made).isdisjoint)
+    yield eventually(admin.list_acls, set(acls).isdisjoint)
     yield admin.close()
 
 
 @ONLY_LATEST
 @on_loop(timeout=90)
-def test_users_get_passwords(secured_kafka):
+def test_scram_passwords_are_set_listed_and_deleted(secured_kafka):
     admin = yield admin_of(secured_kafka)
     yield admin.set_scram_password("carl", "a long one", iterations=4096)
     yield admin.set_scram_password("carl", "another", "SCRAM-SHA-512")
@@ -488,14 +490,14 @@ def test_users_get_passwords(secured_kafka):
 
 
 def check_commands(cluster, run):
-    """What each action of the commands that administer does, or what it says where that Kafka can't."""
+    """Check the output of each admin command, or its error message if the Kafka version is too old."""
     confluent_kafka = pytest.importorskip("confluent_kafka")
 
-    def typed(line, output, needed="0"):
-        """Run it: one line of what it prints is `output`, a pattern, where the Kafka is not older than `needed`."""
+    def check(line, output, min_version="0"):
+        """Run a command. One output line must match the pattern `output`, unless Kafka is older than `min_version`."""
         status, out, stderr = run(line)
-        if [int(each) for each in cluster.version.split(".")] < [int(each) for each in needed.split(".")]:
-            assert (status, out) == (1, "") and "Kafka %s or later" % needed in stderr, (line, status, out, stderr)
+        if [int(each) for each in cluster.version.split(".")] < [int(each) for each in min_version.split(".")]:
+            assert (status, out) == (1, "") and "Kafka %s or later" % min_version in stderr, (line, status, out, stderr)
         else:
             rows = [" ".join(row.split()) for row in out.splitlines()]
             assert status == 0 and any(re.fullmatch(output, row) for row in rows), (line, status, rows, stderr)
@@ -506,71 +508,73 @@ def check_commands(cluster, run):
         while (text in run(query)[1]) != is_present:
             assert time.monotonic() < deadline, query
 
-    typed("topics create typed --partitions 1 --replication 1", "typed: created")
-    typed("topics add-partitions typed 2", "typed: partitions added")
+    check("topics create typed --partitions 1 --replication 1", "typed: created")
+    check("topics add-partitions typed 2", "typed: partitions added")
     wait_for_partitions([int(cluster.bootstrap[0].split(":")[1])], "typed", 2)
-    typed("topics list", "typed")
-    typed("topics describe typed", "typed 1 1 1 1 -")
+    check("topics list", "typed")
+    check("topics describe typed", "typed 1 1 1 1 -")
     commands.fill(cluster, "typed", [{"message": b"x"}] * 5)
-    typed("topics delete-records typed --partition 0 --before 1 --yes", "typed 0 1")
-    typed("topics offsets typed", "typed 0 1 5 4")
+    check("topics delete-records typed --partition 0 --before 1 --yes", "typed 0 1")
+    check("topics offsets typed", "typed 0 1 5 4")
 
-    typed("groups reset typists --topic typed --to end --yes", "typed 0 - 5")
+    check("groups reset typists --topic typed --to end --yes", "typed 0 - 5")
     # Without heartbeats, the member does not notice its removal and rejoin.
-    patient = {"session.timeout.ms": 120000, "heartbeat.interval.ms": 100000}
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": cluster.bootstrap[0], "group.id": "typists", **patient})
+    long_timeouts = {"session.timeout.ms": 120000, "heartbeat.interval.ms": 100000}
+    consumer = confluent_kafka.Consumer(
+        {"bootstrap.servers": cluster.bootstrap[0], "group.id": "typists", **long_timeouts}
+    )
     try:
         consumer.subscribe(["typed"])
         while len(consumer.assignment()) < 2:
             consumer.poll(0.1)
-        typed("groups describe typists", r"typists Stable rdkafka-\S+ /127.0.0.1 typed:0,1")
-        typed("groups remove-members typists --yes", "all members: removed")
+        check("groups describe typists", r"typists Stable rdkafka-\S+ /127.0.0.1 typed:0,1")
+        check("groups remove-members typists --yes", "all members: removed")
     finally:
         consumer.close()
-    # (Older ones list groups without their state.)
-    typed("groups list", "typists %s classic" % ("-" if cluster.version == "1.1.1" else "Empty"))
-    typed("groups reset typists --partition 0 --to 3 --yes", "typed 0 5 3")
-    typed("groups lag typists", "typists typed 0 3 5 2")
-    typed("groups delete typists --yes", "typists: deleted")
+    # Older brokers list groups without their state.
+    check("groups list", "typists %s classic" % ("-" if cluster.version == "1.1.1" else "Empty"))
+    check("groups reset typists --partition 0 --to 3 --yes", "typed 0 5 3")
+    check("groups lag typists", "typists typed 0 3 5 2")
+    check("groups delete typists --yes", "typists: deleted")
 
-    typed("configs set topic typed retention.ms=60000", "retention.ms: set", "2.3")
+    check("configs set topic typed retention.ms=60000", "retention.ms: set", "2.3")
     wait_for("configs describe topic typed", "60000", cluster.version != "1.1.1")
-    typed("configs unset topic typed retention.ms", "retention.ms: unset", "2.3")
-    typed("configs describe topic typed --all", "cleanup.policy delete default")
+    check("configs unset topic typed retention.ms", "retention.ms: unset", "2.3")
+    check("configs describe topic typed --all", "cleanup.policy delete default")
 
-    typed("cluster describe", r"1 127.0.0.1 \d+ - controller")
-    typed("cluster elect typed", "0 of 2 partitions changed leader", "2.2")
-    typed("cluster reassign typed:0=1 --yes", "typed:0=1: reassignment submitted", "2.4")
-    typed("cluster reassignments", "TOPIC PARTITION REPLICAS ADDING REMOVING COPIED", "2.4")
+    check("cluster describe", r"1 127.0.0.1 \d+ - controller")
+    check("cluster elect typed", "0 of 2 partitions changed leader", "2.2")
+    check("cluster reassign typed:0=1 --yes", "typed:0=1: reassignment submitted", "2.4")
+    check("cluster reassignments", "TOPIC PARTITION REPLICAS ADDING REMOVING COPIED", "2.4")
 
     acl = r"User:ann read topic typed literal \* allow"
-    typed("acls add --who User:ann --operation read --resource topic --name typed", acl)
+    check("acls add --who User:ann --operation read --resource topic --name typed", acl)
     wait_for("acls list", "User:ann")
-    typed("acls list --who User:ann", acl)
-    typed("acls remove --who User:ann --yes", acl)
+    check("acls list --who User:ann", acl)
+    check("acls remove --who User:ann --yes", acl)
     wait_for("acls list", "User:ann", False)
-    typed("acls remove --who User:ann --yes", "no ACLs match.*")
+    check("acls remove --who User:ann --yes", "no ACLs match.*")
 
-    typed("users set-password ann", "ann: password set", "2.7")
+    check("users set-password ann", "ann: password set", "2.7")
     wait_for("users list", "ann", cluster.version != "1.1.1")
-    typed("users list", "ann SCRAM-SHA-256 8192", "2.7")
-    typed("users delete-password ann --yes", "ann: password deleted", "2.7")
-    typed("topics delete typed --yes", "typed: deleted")
+    check("users list", "ann SCRAM-SHA-256 8192", "2.7")
+    check("users delete-password ann --yes", "ann: password deleted", "2.7")
+    check("topics delete typed --yes", "typed: deleted")
 
 
 @pytest.fixture
-def typist(monkeypatch, capsys, caplog):
-    """Gives for a cluster the function that runs commands."""
+def command_runner(monkeypatch, capsys, caplog):
+    """A function that takes a cluster and returns a function that runs commands against it."""
     monkeypatch.setenv("KIEL_NEW_PASSWORD", "a long one")
     return lambda cluster: commands.typist(cluster, monkeypatch, capsys, caplog)
 
 
 @ONLY_LATEST
-def test_commands_that_administer(secured_kafka, typist):
-    check_commands(secured_kafka, typist(secured_kafka))
+def test_admin_commands_succeed_on_latest_kafka(secured_kafka, command_runner):
+    check_commands(secured_kafka, command_runner(secured_kafka))
 
 
-# -- older Kafkas
+# -- older Kafka versions
 
 
 AUTHORIZERS = {
@@ -584,7 +588,7 @@ def old_kafka(version, zookeeper):
     return OldKafka(version, "%s/admin-%s" % (zookeeper.address, uuid.uuid4().hex), config)
 
 
-@pytest.fixture(scope="module", params=OLD)
+@pytest.fixture(scope="module", params=OLD_VERSIONS)
 def old(request, running_zookeeper):
     with old_kafka(request.param, running_zookeeper) as server:
         yield server
@@ -592,12 +596,12 @@ def old(request, running_zookeeper):
 
 @pytest.mark.slow
 @on_loop(timeout=120)
-def test_topics_and_settings_of_an_older_kafka(old):
+def test_admin_calls_succeed_or_name_required_version_on_older_kafka(old):
     admin = yield admin_of(old)
     yield admin.create_topics("t", partitions=2, replication=1, configs={"retention.ms": 60000})
     yield admin.create_partitions({"t": 3})
     wait_for_partitions([old.port], "t", 3)
-    yield written(old, "t", 9, partition=0)
+    yield produce_records(old, "t", 9, partition=0)
     assert (yield admin.delete_records({"t": {0: 2}})) == {"t": {0: 2}}
     assert (yield admin.list_offsets("t")) == {"t": {0: (2, 9), 1: (0, 0), 2: (0, 0)}}
     assert "t" in (yield admin.list_topics())
@@ -626,7 +630,7 @@ def test_topics_and_settings_of_an_older_kafka(old):
         yield admin.delete_scram_password("carl")
         assert (yield admin.scram_users()) == {}
     else:
-        for needed, call in (
+        for min_version, call in (
             ("2.2", lambda: admin.elect_leaders({"t": [0]})),
             ("2.3", lambda: admin.alter_configs("topic", {"t": {"retention.ms": None}})),
             ("2.4", lambda: admin.create_topics("u")),
@@ -640,19 +644,19 @@ def test_topics_and_settings_of_an_older_kafka(old):
         ):
             error = yield failure(call())
             assert isinstance(error, kiel.UnsupportedVersionError), error
-            assert "Kafka %s or later" % needed in str(error)
+            assert "Kafka %s or later" % min_version in str(error)
     yield admin.delete_topics("t")
     yield admin.close()
 
 
 @pytest.mark.slow
 @on_loop(timeout=120)
-def test_groups_of_an_older_kafka(old):
+def test_groups_are_described_reset_and_deleted_on_older_kafka(old):
     admin = yield admin_of(old)
     yield admin.create_topics("of-groups", partitions=2, replication=1)
     wait_for_partitions([old.port], "of-groups", 2)
-    yield written(old, "of-groups", 7, partition=0)
-    member = yield member_of(old, "g", ["of-groups"], session_timeout_ms=HELD_MS)
+    yield produce_records(old, "of-groups", 7, partition=0)
+    member = yield member_of(old, "g", ["of-groups"], session_timeout_ms=LONG_SESSION_MS)
     count = 0
     while count < 7:
         count += len((yield member.consume("of-groups")))
@@ -668,7 +672,7 @@ def test_groups_of_an_older_kafka(old):
     yield member.close()
     assert (yield admin.reset_offsets("g", {"of-groups": [0]}, by=-4)) == {"of-groups": {0: 1}}
     assert (yield admin.lag("g"))["of-groups"][0] == (1, 7, 6)
-    # (A group without offsets is gone.)
+    # Kafka deletes a group that has no offsets, so commit one for another partition.
     yield admin.reset_offsets("g", {"of-groups": [1]}, to=Admin.END)
     if is_new:
         yield admin.delete_offsets("g", {"of-groups": [0]})
@@ -681,7 +685,9 @@ def test_groups_of_an_older_kafka(old):
 
     # This member sends no heartbeats, so it cannot notice its removal and rejoin.
     protocols = [JoinGroupRequestProtocol(name="any", metadata=b"")]
-    request = JoinGroupRequest(group_id="g", session_timeout_ms=HELD_MS, protocol_type="other", protocols=protocols)
+    request = JoinGroupRequest(
+        group_id="g", session_timeout_ms=LONG_SESSION_MS, protocol_type="other", protocols=protocols
+    )
     with Wire(old.bootstrap[0]) as wire:
         yield admin.remove_members("g", wire.ask(request, 0).member_id)
     assert (yield admin.describe_groups("g"))["g"].members == []
@@ -690,12 +696,12 @@ def test_groups_of_an_older_kafka(old):
 
 @pytest.mark.slow
 @on_loop(timeout=120)
-def test_acls_of_an_older_kafka(old):
+def test_acls_are_created_listed_and_deleted_on_older_kafka(old):
     admin = yield admin_of(old)
-    made = [Acl("User:ann", "read", "topic", "orders"), Acl("User:bob", "all", "group", "*", permission="deny")]
-    yield admin.create_acls(made)
-    yield eventually(admin.list_acls, lambda found: sorted(found) == sorted(made))
-    assert (yield admin.list_acls(principal="User:ann")) == made[:1]
+    acls = [Acl("User:ann", "read", "topic", "orders"), Acl("User:bob", "all", "group", "*", permission="deny")]
+    yield admin.create_acls(acls)
+    yield eventually(admin.list_acls, lambda found: sorted(found) == sorted(acls))
+    assert (yield admin.list_acls(principal="User:ann")) == acls[:1]
     prefixed = Acl("User:ann", "read", "topic", "orders", pattern="prefixed")
     if old.version == "2.8.2":
         yield admin.create_acls(prefixed)
@@ -703,50 +709,50 @@ def test_acls_of_an_older_kafka(old):
     else:
         error = yield failure(admin.create_acls(prefixed))
         assert isinstance(error, kiel.KielError) and "2.0" in str(error)
-    assert sorted((yield admin.delete_acls(host="*"))) == sorted(made)
+    assert sorted((yield admin.delete_acls(host="*"))) == sorted(acls)
     yield admin.close()
 
 
 @pytest.mark.slow
-def test_commands_that_administer_an_older_kafka(old, typist):
-    check_commands(old, typist(old))
+def test_admin_commands_succeed_or_name_required_version_on_older_kafka(old, command_runner):
+    check_commands(old, command_runner(old))
 
 
 @pytest.mark.soak
-def test_the_command_line_with_an_older_kafka(old, tmpdir):
-    def typed(line):
-        """What a command prints; the second word may be an action."""
+def test_cli_produces_copies_and_consumes_on_older_kafka(old, tmpdir):
+    def run(line):
+        """Run a command and return its output. The second word may be a subcommand."""
         command, *arguments = line.split()
-        given = commands.line_of(old, command)
+        argv = commands.line_of(old, command)
         if command in ("topics", "groups", "configs"):
-            given.insert(4, arguments.pop(0))
-        status, out, stderr = commands.run(tmpdir, given + arguments)
+            argv.insert(4, arguments.pop(0))
+        status, out, stderr = commands.run(tmpdir, argv + arguments)
         assert status == 0, stderr
         return out.decode("utf-8")
 
     (tmpdir / "people.csv").write("id;name\n1;Ann\n2;Bob\n")
-    created = typed("topics create people copies --partitions 2 --replication 1")
+    created = run("topics create people copies --partitions 2 --replication 1")
     assert created == "people: created\ncopies: created\n"
     wait_for_partitions([old.port], "copies", 2)
-    typed("produce people %s --key id --header-line 1" % (tmpdir / "people.csv"))
-    typed("copy people copies")
+    run("produce people %s --key id --header-line 1" % (tmpdir / "people.csv"))
+    run("copy people copies")
     records = [
-        json.loads(line) for line in typed("consume copies --from beginning --until end --format json").splitlines()
+        json.loads(line) for line in run("consume copies --from beginning --until end --format json").splitlines()
     ]
     assert sorted((each["key"], json.loads(each["value"])) for each in records) == [
         ("1", {"id": "1", "name": "Ann"}),
         ("2", {"id": "2", "name": "Bob"}),
     ]
-    assert len(typed("consume people --from beginning --until end --group readers").splitlines()) == 2
-    assert sum(int(line.split()[-1]) for line in typed("groups lag readers").splitlines()[1:]) == 0
-    assert "retention.ms" in typed("configs describe topic people --all")
+    assert len(run("consume people --from beginning --until end --group readers").splitlines()) == 2
+    assert sum(int(line.split()[-1]) for line in run("groups lag readers").splitlines()[1:]) == 0
+    assert "retention.ms" in run("configs describe topic people --all")
 
 
-# -- beside the consoles
+# -- comparison with Kafka's console producer and consumer
 
 
 @pytest.mark.slow
-def test_the_consoles_of_kafka_write_and_show_the_same(kafka, tmpdir):
+def test_cli_matches_kafka_console_producer_and_consumer(kafka, tmpdir):
     kafka.create_topic("admin-console")
     (tmpdir / "lines").write("one\ntwo words\n\u00fcber\n")
     lines = (tmpdir / "lines").read_binary()

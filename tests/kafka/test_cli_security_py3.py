@@ -30,7 +30,9 @@ def superuser(secured_kafka, kiel_cli):
     return lambda line: kiel_cli(secured_kafka, *line.split())
 
 
-def test_command_config_with_only_topic_and_group_acls(secured_kafka, superuser, kiel_cli, ini, monkeypatch, tmpdir):
+def test_cli_works_with_command_config_and_only_topic_and_group_acls(
+    secured_kafka, superuser, kiel_cli, ini, monkeypatch, tmpdir
+):
     security = secured_kafka.security
     path = tmpdir.join("client.properties")
     (address,) = security.brokers("SASL_SSL")

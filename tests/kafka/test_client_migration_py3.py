@@ -125,10 +125,10 @@ class Deployment:
 @pytest.mark.parametrize(
     "other", [with_aiokafka, with_kafka_python, with_confluent_kafka], ids=lambda consume: consume.__name__[5:]
 )
-def test_members_are_replaced_one_by_one_and_back(kafka, other, logbook):
+def test_rolling_migration_to_kiel_and_back_loses_no_records(kafka, other, logbook):
     topic = "migration-" + other.__name__
 
-    async def scene():
+    async def scenario():
         deployment = Deployment(",".join(kafka.bootstrap), topic)
         stopping = asyncio.Event()
         async with kiel.Admin(kafka.bootstrap) as admin, kiel.Producer(kafka.bootstrap) as producer:
@@ -148,4 +148,4 @@ def test_members_are_replaced_one_by_one_and_back(kafka, other, logbook):
         assert len(deployment.members) == 6 and deployment.sent and not deployment.unhandled()
 
     kafka.create_topic(topic, PARTITIONS)
-    asyncio.run(scene())
+    asyncio.run(scenario())

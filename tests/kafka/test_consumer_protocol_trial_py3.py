@@ -1,4 +1,4 @@
-"""Members of a KIP-848 group join, close, die and freeze while records flow."""
+"""Members of a KIP-848 group join, close, are killed and are suspended while records are produced."""
 
 import asyncio
 import time
@@ -78,7 +78,7 @@ class FreezingTrial(Trial):
         pytest.param(dict(comes=12, goes=7, kills=6, freezes=5), id="full", marks=pytest.mark.soak),
     ],
 )
-def test_membership_changes_lose_nothing(kafka, tmp_path, record_property, rounds):
+def test_joins_leaves_kills_and_freezes_lose_no_records(kafka, tmp_path, record_property, rounds):
     options = dict(group_protocol="consumer", session_timeout_ms=SESSION_MS)
     with closing(FreezingTrial.on_new_topic(kafka, tmp_path, SEED, **options)) as trial:
         asyncio.run(trial.run(3, **rounds))

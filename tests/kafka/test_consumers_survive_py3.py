@@ -1,6 +1,6 @@
-"""Three brokers die one after another while groups of every kind consume one topic, librdkafka's beside kiel's.
+"""Three brokers are killed in turn while kiel and librdkafka consumer groups of every kind consume one topic.
 
-The short round kills one group coordinator. The full trial kills each broker twice, in a seeded order.
+The short run kills one group coordinator. The full run kills each broker twice, in a seeded order.
 """
 
 import random
@@ -14,17 +14,17 @@ from tests.support.loop import on_loop
 from tests.support.waiting import at_most, until
 
 SEED = 60606
-# A dead broker is taken for one after 9 s: one of the sessions is over by then, and the other isn't.
-SESSIONS = (6, 30)
+# Session timeouts in seconds. Kafka detects a dead broker after 9 s: one session has expired by then, the other not.
+SESSION_SECONDS = (6, 30)
 MEMBERS = 1
 LIBRDKAFKA = "tests.support.librdkafka_member"
-# A group that hasn't caught up so long after the last death is stuck, and what it hasn't handled is lost.
-STUCK_SECONDS = 60
+# A group that has not caught up this long after the last kill is stalled, and its unhandled records count as lost.
+STALL_SECONDS = 60
 MAX_EXAMPLES = 3
 
 
 class Group:
-    """A group with members of one kind, each a process of its own."""
+    """A consumer group whose members use the same client. Each member runs in its own process."""
 
     def __init__(self, name, topic, directory, brokers, options, **program):
         self.name = name
@@ -33,7 +33,7 @@ class Group:
         settings = {"brokers": brokers, "group": name, "topic": topic, "options": options}
         if not program:
             settings.update(protocol=None, on_trial=True)
-        self._standing = Standing()
+        self._progress = Standing()
         self._members = [
             MemberProcess(directory, "%s, member %d" % (name, number), settings, **program) for number in range(MEMBERS)
         ]
@@ -42,12 +42,12 @@ class Group:
         for member in self._members:
             for event in member.news():
                 self.events.append(event)
-                self._standing.follow(event)
+                self._progress.follow(event)
 
-    def has_come_to(self, ends):
-        """Whether it has handled everything up to these {partition: offset}."""
+    def has_reached(self, ends):
+        """Whether the group has handled all records up to `ends`, which is {partition: offset}."""
         self._read()
-        return all(self._standing.handled.get(partition, (-1,))[0] >= last for partition, last in ends.items())
+        return all(self._progress.handled.get(partition, (-1,))[0] >= last for partition, last in ends.items())
 
     def terminate(self):
         for member in self._members:
@@ -60,17 +60,17 @@ class Group:
 
     @property
     def errors(self):
-        """What members were told, and what has ended any before its time."""
-        told = [event["error"] for event in self.events if event["kind"] == "told"]
+        """The errors that members reported, and the output of members that did not close gracefully."""
+        reported = [event["error"] for event in self.events if event["kind"] == "told"]
         closed = {event["member"] for event in self.events if event["kind"] == "closed"}
-        return told + [member.output()[-2000:] for member in self._members if member.name not in closed]
+        return reported + [member.output()[-2000:] for member in self._members if member.name not in closed]
 
     def uncommitted(self, servers):
-        """["[partition] so many"] of what it has handled, but not committed."""
+        """Return "[partition] count" for each partition with handled but uncommitted records."""
         port = servers.port(admin.coordinator_of(servers.port(1), self.name))
         committed = admin.committed(port, self.name, self.topic, range(PARTITIONS))
         missing = {
-            partition: last + 1 - (committed[partition] or 0) for partition, (last, _) in self._standing.handled.items()
+            partition: last + 1 - (committed[partition] or 0) for partition, (last, _) in self._progress.handled.items()
         }
         return ["[%d] %d" % each for each in sorted(missing.items()) if each[1]]
 
@@ -81,7 +81,7 @@ class Group:
 
 @pytest.fixture
 def pairs(kafka_cluster, kills, zookeeper, tmpdir):
-    """[(a group of kiel's, the one of librdkafka's to compare its stalls with)]"""
+    """A list of (kiel group, librdkafka group to compare its stalls with)."""
     topic = "survived-%d" % kills
     kafka_cluster.create_topic(topic, PARTITIONS, 3, {"message.timestamp.type": "LogAppendTime"})
     groups = []
@@ -96,12 +96,12 @@ def pairs(kafka_cluster, kills, zookeeper, tmpdir):
 
     def librdkafka(seconds):
         options = {"session.timeout.ms": seconds * 1000, "auto.offset.reset": "earliest"}
-        # As often as kiel commits
+        # Commit as often as kiel does.
         options["auto.commit.interval.ms"] = 100
         return group("librdkafka, session of %d s" % seconds, options, module=LIBRDKAFKA)
 
     try:
-        found = [(managed(seconds), librdkafka(seconds)) for seconds in SESSIONS]
+        found = [(managed(seconds), librdkafka(seconds)) for seconds in SESSION_SECONDS]
         grouped = group("GroupedConsumer", {"zk_hosts": zookeeper.address, "auto_offset_reset": "earliest"})
         yield found + [(grouped, found[-1][1])]
     finally:
@@ -109,20 +109,20 @@ def pairs(kafka_cluster, kills, zookeeper, tmpdir):
             each.close()
 
 
-class Account:
-    """What became of a group. `handled` is when the first of all groups had each record."""
+class GroupReport:
+    """The results of one group. `handled` has the time at which any group first handled each record."""
 
     def __init__(self, group, servers, flow, deaths, handled):
         events = group.events
         uncommitted = group.uncommitted(servers)
         self.name = group.name
-        # It says more of the group than the pause does, of which most is the cluster's.
+        # The delay behind the fastest group is more informative than the pause, which is mostly caused by the cluster.
         self.behind = group_log.longest(group_log.waits(events, handled))
         self.pause = group_log.longest(group_log.waits(events, flow.appended))
         self.coordinator_deaths = sum(group.name in death.coordinated for death in deaths)
         repeats = group_log.repeats(events)
         disorders = group_log.disorders(events)
-        # {what: (how much of it, as texts)}
+        # {fault kind: (count, descriptions)}
         self.faults = {
             "lost": (group_log.lost(events, flow.appended), group_log.losses(events, flow.appended)),
             "handled twice": (len(repeats), group_log.told(repeats)),
@@ -138,33 +138,33 @@ class Account:
             group_log.seconds(self.pause),
             group_log.seconds(self.behind),
         )
-        faults = ", ".join("%d %s" % (count, what) for what, (count, _) in self.faults.items())
+        faults = ", ".join("%d %s" % (count, kind) for kind, (count, _) in self.faults.items())
         return text + faults
 
     def describe_faults(self):
-        """Its faults as texts, with the first few of each kind."""
+        """Describe the group's faults, with the first few examples of each kind."""
         return [
-            "%s: %d %s:\n    %s" % (self.name, count, what, "\n    ".join(texts[:MAX_EXAMPLES]))
-            for what, (count, texts) in self.faults.items()
+            "%s: %d %s:\n    %s" % (self.name, count, kind, "\n    ".join(descriptions[:MAX_EXAMPLES]))
+            for kind, (count, descriptions) in self.faults.items()
             if count
         ]
 
 
-async def trial(servers, groups, flow, count, chance):
-    """[Death]; all else is told by the groups and the flow."""
-    flowing = flow.run()
+async def run_trial(servers, groups, flow, count, rng):
+    """Kill `count` brokers and return a list of Death. The groups and the flow record all other results."""
+    producing = flow.run()
     first = dict.fromkeys(range(PARTITIONS), 0)
-    await until(lambda: all(group.has_come_to(first) for group in groups))
-    victims = chance.sample([1, 2, 3] * 2, count)
+    await until(lambda: all(group.has_reached(first) for group in groups))
+    victims = rng.sample([1, 2, 3] * 2, count)
     if count == 1:
-        victims = [admin.coordinator_of(servers.port(1), "ManagedConsumer, session of %d s" % SESSIONS[0])]
-    deaths = await one_after_another(servers, victims, chance, groups[0].topic, [group.name for group in groups])
+        victims = [admin.coordinator_of(servers.port(1), "ManagedConsumer, session of %d s" % SESSION_SECONDS[0])]
+    deaths = await one_after_another(servers, victims, rng, groups[0].topic, [group.name for group in groups])
     flow.running = False
-    await flowing
-    await at_most(STUCK_SECONDS, lambda: all([group.has_come_to(flow.ends) for group in groups]))
+    await producing
+    await at_most(STALL_SECONDS, lambda: all([group.has_reached(flow.ends) for group in groups]))
     for group in groups:
         group.terminate()
-    await at_most(STUCK_SECONDS, lambda: all([group.has_ended() for group in groups]))
+    await at_most(STALL_SECONDS, lambda: all([group.has_ended() for group in groups]))
     return deaths
 
 
@@ -172,13 +172,15 @@ async def trial(servers, groups, flow, count, chance):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @on_loop(timeout=580)
-def test_groups_survive_broker_kills(kafka_cluster, pairs, kills, broker_outage, record_property):
+def test_groups_handle_each_record_once_and_in_order_across_broker_kills(
+    kafka_cluster, pairs, kills, broker_outage, record_property
+):
     groups = sorted({group for pair in pairs for group in pair}, key=lambda group: group.name)
     flow = Flow(kafka_cluster.bootstrap, groups[0].topic)
-    deaths = yield trial(kafka_cluster, groups, flow, kills, random.Random(SEED))
+    deaths = yield run_trial(kafka_cluster, groups, flow, kills, random.Random(SEED))
     handled = group_log.first_handled([event for group in groups for event in group.events])
-    accounts = {group: Account(group, kafka_cluster, flow, deaths, handled) for group in groups}
+    reports = {group: GroupReport(group, kafka_cluster, flow, deaths, handled) for group in groups}
     measured = ["%d records, %d brokers killed" % (len(flow.appended), len(deaths))]
-    record_property("figures", "\n".join(measured + [str(accounts[group]) for group in groups]))
-    faults = [fault for group, _ in pairs for fault in accounts[group].describe_faults()]
+    record_property("figures", "\n".join(measured + [str(reports[group]) for group in groups]))
+    faults = [fault for group, _ in pairs for fault in reports[group].describe_faults()]
     assert not faults, "\n".join(faults)

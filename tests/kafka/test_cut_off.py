@@ -1,4 +1,7 @@
-"""A member is cut off from whoever keeps its group for longer than the session, and another takes over."""
+"""A network partition separates a member from its coordinator or ZooKeeper until another member takes over.
+
+The network partition lasts longer than the session timeout.
+"""
 
 import time
 
@@ -15,16 +18,16 @@ from tests.support.waiting import at_most, until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(150), pytest.mark.usefixtures("broker_outage")]
 
-SESSION = 6  # seconds
-# The cut lasts this many seconds after the other member has taken over.
-MORE = 1
+SESSION_SECONDS = 6  # seconds
+# The network partition lasts this many seconds after the other member has taken over.
+EXTRA_SECONDS = 1
 
 
-class CutOff(object):
-    """Two members of a group. The one that is named "far" is cut off at ``cut_at``, and is so until ``mended_at``.
+class NetworkPartitionTrial(object):
+    """Two members of a consumer group. The member named "far" is isolated from ``cut_at`` until ``restored_at``.
 
-    ``share`` are the partitions that it had then. ``events`` are what was handed out when, as group_log.py has it.
-    A subclass gives ``_consumer(name)``, and ``_line()``: the Relay that is to be cut.
+    ``assignment`` is its set of partitions at ``cut_at``. ``events`` lists the deliveries, in group_log.py's format.
+    A subclass implements ``_consumer(name)``, and ``_relay_to_cut()``, which returns a Relay.
     """
 
     def __init__(self, servers, name, relays):
@@ -34,23 +37,23 @@ class CutOff(object):
         servers.create_topic(self.topic, PARTITIONS, 3, {"message.timestamp.type": "LogAppendTime"})
         self.flow = Flow(servers.bootstrap, self.topic)
         self._apps = {}
-        self.share = frozenset()
+        self.assignment = frozenset()
         self.cut_at = None
-        self.mended_at = None
+        self.restored_at = None
 
     @gen.coroutine
     def run(self):
-        flowing = self.flow.run()
+        producing = self.flow.run()
         try:
             yield [self._join("far"), self._join("near")]
-            yield until(self._is_shared)
+            yield until(self._is_balanced)
             self.committed = yield checkpoint(self._apps["near"].consumer, self.topic, self.flow)
             yield self._cut()
-            yield until(self._is_shared)
+            yield until(self._is_balanced)
             yield checkpoint(self._apps["near"].consumer, self.topic, self.flow)
         finally:
             self.flow.running = False
-            yield flowing
+            yield producing
         yield at_most(60, lambda: have_come_to(self.flow.ends, [app.notes for app in self._apps.values()]))
 
     @gen.coroutine
@@ -59,19 +62,19 @@ class CutOff(object):
         yield consumer.connect()
         self._apps[name] = NotingApp(consumer, self.topic, name)
 
-    def _is_shared(self):
+    def _is_balanced(self):
         return [len(self._apps[name].share) for name in ("far", "near")] == [PARTITIONS // 2] * 2
 
     @gen.coroutine
     def _cut(self):
-        relay = self._line()
-        self.share = {partition for _, partition in self._apps["far"].share}
+        relay = self._relay_to_cut()
+        self.assignment = {partition for _, partition in self._apps["far"].share}
         relay.cut()
         self.cut_at = time.time()
         yield until(lambda: len(self._apps["near"].share) == PARTITIONS)
         yield checkpoint(self._apps["near"].consumer, self.topic, self.flow)
-        yield gen.sleep(MORE)
-        self.mended_at = time.time()
+        yield gen.sleep(EXTRA_SECONDS)
+        self.restored_at = time.time()
         relay.mend()
 
     @property
@@ -87,27 +90,29 @@ class CutOff(object):
             relay.stop()
 
     @property
-    def stopped(self):
-        """How long after the cut the far member got its last batch."""
+    def last_delivery_seconds(self):
+        """Seconds from the cut until the far member received its last batch."""
         return max([self.cut_at] + [each.time for each in self._during_the_cut("far")]) - self.cut_at
 
     @property
-    def began(self):
-        """How long after it the near one got the first of what had been the far one's."""
+    def takeover_seconds(self):
+        """Seconds from the cut until the near member first received records from the far member's partitions."""
         return self._during_the_cut("near")[0].time - self.cut_at
 
     def _during_the_cut(self, member):
         return [
             each
             for each in group_log.handlings(self.events)
-            if each.member == member and each.partition in self.share and self.cut_at < each.time < self.mended_at
+            if each.member == member
+            and each.partition in self.assignment
+            and self.cut_at < each.time < self.restored_at
         ]
 
-    def both_at_once(self):
-        """Faults: a partition went to and fro more often than it was taken over and given back."""
+    def double_owners(self):
+        """Describe the partitions that changed members more often than one takeover and one return explain."""
         events = [event for event in self.events if event["time"] > self.cut_at]
         return [
-            "[%d] was handed out by %s"
+            "[%d] was delivered by %s"
             % (
                 partition,
                 ", ".join(
@@ -122,56 +127,56 @@ class CutOff(object):
     def figures(self):
         return "Network partition, %s: last delivery after %.2f s, takeover after %.2f s; %s" % (
             self._name,
-            self.stopped,
-            self.began,
+            self.last_delivery_seconds,
+            self.takeover_seconds,
             group_log.summary(self.events, self.flow.appended),
         )
 
-    def undue_repeats(self):
-        """Faults: what the far member could have committed came again, or it had nothing to do with the cut."""
+    def unexpected_redeliveries(self):
+        """Describe the redeliveries of committed records, and those that the network partition did not cause."""
         return group_log.told(
             [
                 each
                 for each in group_log.repeats(self.events)
                 if (each.before.member, each.again.member) != ("far", "near")
                 or each.offset < self.committed[each.partition]
-                or not self.cut_at < each.again.time < self.mended_at
+                or not self.cut_at < each.again.time < self.restored_at
             ],
             since=self.cut_at,
         )
 
 
-class FromCoordinator(CutOff):
-    """The far member reaches each broker by way of a relay."""
+class CoordinatorTrial(NetworkPartitionTrial):
+    """The far member connects to each broker through a relay."""
 
-    def __init__(self, servers, protocol):
+    def __init__(self, servers, assignor):
         self._addresses = {"near": servers.bootstrap, "far": servers.relayed}
         self._by_broker = servers.relays()
-        self._protocol = protocol
-        super(FromCoordinator, self).__init__(servers, protocol.name, list(self._by_broker.values()))
+        self._assignor = assignor
+        super(CoordinatorTrial, self).__init__(servers, assignor.name, list(self._by_broker.values()))
 
     def _consumer(self, name):
         return kiel.ManagedConsumer(
             self._addresses[name],
             "group of " + self.topic,
             [self.topic],
-            membership_protocol=self._protocol,
-            session_timeout_ms=SESSION * 1000,
+            membership_protocol=self._assignor,
+            session_timeout_ms=SESSION_SECONDS * 1000,
             auto_offset_reset="earliest",
         )
 
-    def _line(self):
+    def _relay_to_cut(self):
         return self._by_broker[self._apps["far"].consumer.coordinator_id]
 
 
-class FromZooKeeper(CutOff):
-    """The far member reaches ZooKeeper by way of a relay."""
+class ZooKeeperTrial(NetworkPartitionTrial):
+    """The far member connects to ZooKeeper through a relay."""
 
     def __init__(self, servers, zookeeper):
         self._servers = servers
         relay = Relay(zookeeper.port)
         self._addresses = {"near": zookeeper.address, "far": "127.0.0.1:%d" % relay.port}
-        super(FromZooKeeper, self).__init__(servers, "zookeeper", [relay])
+        super(ZooKeeperTrial, self).__init__(servers, "zookeeper", [relay])
 
     def _consumer(self, name):
         return kiel.GroupedConsumer(
@@ -179,45 +184,49 @@ class FromZooKeeper(CutOff):
             "group of " + self.topic,
             self._addresses[name],
             topics=[self.topic],
-            zk_session_timeout_ms=SESSION * 1000,
+            zk_session_timeout_ms=SESSION_SECONDS * 1000,
             auto_offset_reset="earliest",
         )
 
-    def _line(self):
+    def _relay_to_cut(self):
         return self._relays[0]
 
 
 @gen.coroutine
-def prove(trial, record_property):
-    """What is taken over is handed out by both at no time, nothing is lost, and nothing comes twice without need."""
+def run_and_check(trial, record_property):
+    """Check that no partition has two owners at once, no record is lost, and none is redelivered needlessly."""
     try:
         yield trial.run()
     finally:
         yield trial.stop()
     record_property("figures", trial.figures())
-    assert trial.stopped < trial.began
-    assert trial.both_at_once() == []
+    assert trial.last_delivery_seconds < trial.takeover_seconds
+    assert trial.double_owners() == []
     assert group_log.losses(trial.events, trial.flow.appended) == []
     assert group_log.disorders(trial.events) == []
-    assert trial.undue_repeats() == []
+    assert trial.unexpected_redeliveries() == []
 
 
 @pytest.mark.parametrize(
-    "protocol",
+    "assignor",
     [
         kiel.RangeProtocol,
         pytest.param(kiel.CooperativeStickyProtocol, marks=pytest.mark.soak),
     ],
 )
 @on_loop(timeout=120)
-def test_member_stops_when_cut_off_from_coordinator(kafka_cluster, protocol, logbook, record_property):
-    yield prove(FromCoordinator(kafka_cluster, protocol), record_property)
+def test_member_stops_delivery_before_takeover_when_coordinator_is_unreachable(
+    kafka_cluster, assignor, logbook, record_property
+):
+    yield run_and_check(CoordinatorTrial(kafka_cluster, assignor), record_property)
     logbook.expect("delivery is paused")
     logbook.expect("lost membership of generation")
 
 
 @on_loop(timeout=120)
-def test_member_stops_when_cut_off_from_zookeeper(kafka_cluster, zookeeper, logbook, record_property):
-    yield prove(FromZooKeeper(kafka_cluster, zookeeper), record_property)
+def test_member_stops_delivery_before_takeover_when_zookeeper_is_unreachable(
+    kafka_cluster, zookeeper, logbook, record_property
+):
+    yield run_and_check(ZooKeeperTrial(kafka_cluster, zookeeper), record_property)
     logbook.expect("has not responded for the session timeout")
     logbook.expect("ZooKeeper session expired")

@@ -66,7 +66,7 @@ def fail(record):
 
 
 @pytest.mark.parametrize("is_waiting", [False, True])
-def test_offset_reset_keeps_key_order(kafka, name, is_waiting, monkeypatch):
+def test_offset_reset_with_retry_topic_redelivers_records_in_key_order(kafka, name, is_waiting, monkeypatch):
     # Partitions then start after the rebalance, as they do after a long scan.
     monkeypatch.setattr(retry_consumer, "SCAN_SECONDS", 0)
     fill(kafka, name, range(5))
@@ -83,7 +83,7 @@ def test_offset_reset_keeps_key_order(kafka, name, is_waiting, monkeypatch):
     assert not any(each.lag for topic in admin(kafka, "lag", name).values() for each in topic.values())
 
 
-def test_stranded_and_expired_retries_are_logged(kafka, name, logbook):
+def test_unconsumed_and_expired_retry_records_log_warnings(kafka, name, logbook):
     async def wait_for_warning(text, is_processing):
         async with kiel.ManagedConsumer(kafka.bootstrap, name, [name], **SETTINGS) as consumer:
             running = consumer.process(id, **options) if is_processing else consumer.consume(name)
@@ -101,7 +101,7 @@ def test_stranded_and_expired_retries_are_logged(kafka, name, logbook):
     asyncio.run(wait_for_warning("3 records in retry topic %s[0] expired" % retries, True))
 
 
-def test_replay_uses_custom_names_of_an_unlimited_topic(kafka, name, tmp_path):
+def test_replay_uses_custom_topic_names_when_source_has_maximum_limits(kafka, name, tmp_path):
     fill(kafka, name, range(3), {"max.message.bytes": 2**31 - 1, "retention.ms": 2**63 - 1})
     options = dict(retry_later_ms=10, retry_topic="{topic}-retry-{delay}", dead_letter_topic="{group}.DLT")
     process(kafka, name, fail, "dead_lettered", 3, **options)
@@ -110,7 +110,7 @@ def test_replay_uses_custom_names_of_an_unlimited_topic(kafka, name, tmp_path):
     assert process(kafka, name, id, count=3, **options) == [0, 1, 2]
 
 
-def test_existing_dead_letter_topic_that_is_too_small(kafka, name, logbook):
+def test_too_small_dead_letter_topic_raises_configuration_error(kafka, name, logbook):
     dead = "dlq.%s.%s" % (name, name)
     kafka.create_topic(dead, config={"max.message.bytes": 1000})
     fill(kafka, name, [os.urandom(2000).hex()], {"retention.ms": -1})
@@ -121,7 +121,7 @@ def test_existing_dead_letter_topic_that_is_too_small(kafka, name, logbook):
     logbook.allow(dead)
 
 
-def test_name_that_kafka_considers_taken_is_refused(kafka, name):
+def test_colliding_dead_letter_topic_name_raises_configuration_error(kafka, name):
     kafka.create_topic("dlq.%s_%s" % (name, name))
     kafka.create_topic(name)
     with pytest.raises(kiel.ConfigurationError, match="collides.*dead_letter_topic"):
@@ -130,7 +130,7 @@ def test_name_that_kafka_considers_taken_is_refused(kafka, name):
 
 @pytest.mark.parametrize("secured_kafka", ["4.4.0"], indirect=True)
 @pytest.mark.parametrize("missing", ["Create", "Alter", "Read", "Write"])
-def test_missing_permission_is_named(secured_kafka, name, logbook, missing):
+def test_authorization_error_names_missing_retry_topic_permission(secured_kafka, name, logbook, missing):
     kafka = secured_kafka
     retries = name + "-retry-10ms"
     user = "User:" + secured.OUTSIDER

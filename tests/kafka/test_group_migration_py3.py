@@ -66,7 +66,9 @@ class MigrationTrial(Trial):
         pytest.param("CooperativeStickyProtocol", "cooperative-sticky", marks=pytest.mark.soak),
     ],
 )
-def test_group_migrates_and_rolls_back_under_traffic(kafka, tmp_path, record_property, assignor, strategy):
+def test_group_migrates_to_kip_848_and_back_without_losing_records(
+    kafka, tmp_path, record_property, assignor, strategy
+):
     earlier = earlier_version.export(str(tmp_path), earlier_version.FORMAT_2)
     with closing(MigrationTrial.on_new_topic(kafka, tmp_path, 848, assignor)) as trial:
         asyncio.run(trial.run(earlier, strategy))

@@ -57,7 +57,7 @@ async def read(consumer, topic, count):
 
 
 @pytest.mark.parametrize("template", [JAVA, LIBRDKAFKA], ids=["java", "librdkafka"])
-def test_properties_file_with_only_topic_and_group_acls(secured_kafka, tmp_path, logbook, template):
+def test_clients_work_with_properties_file_and_only_topic_and_group_acls(secured_kafka, tmp_path, logbook, template):
     name = "tenant-" + uuid.uuid4().hex
     principal = "User:" + secured.TENANT
     dead_letters = "dlq.%s.%s" % (name, name)
@@ -142,7 +142,7 @@ def test_address_map_redirects_every_connection(secured_kafka):
     assert set(seen) == set(security.brokers("EXPIRED") + security.brokers("SSL"))
 
 
-def test_documented_truststore_conversion(secured_kafka, tmp_path):
+def test_documented_truststore_conversion_yields_usable_ca_file(secured_kafka, tmp_path):
     store = secured_kafka.security.authority.path.replace(".pem", ".trust.p12")
     keytool = maven.java()[: -len("java")] + "keytool"
     pem = process.run([keytool, "-list", "-rfc", "-keystore", store, "-storepass", STORE_PASSWORD])
@@ -156,12 +156,12 @@ async def produce_one(producer):
         assert (await producer.produce("hosted", 1)).offset >= 0
 
 
-def play(marker, brokers, **names):
+def run_example(marker, brokers, **names):
     (code,) = [block for block in blocks.python("docs/hosted.rst") if marker in block]
     return run(Application(brokers).play(code, sasl=sasl, **names))["producer"]
 
 
-def test_documented_provider_settings(secured_kafka, tmp_path, monkeypatch):
+def test_documented_provider_examples_connect_and_produce(secured_kafka, tmp_path, monkeypatch):
     security = secured_kafka.security
     brokers = security.brokers("SASL_SSL")
     monkeypatch.chdir(tmp_path)
@@ -171,11 +171,11 @@ def test_documented_provider_settings(secured_kafka, tmp_path, monkeypatch):
     shutil.copy(security.authority.issue(secured.USER), "service.cert")
     shutil.copy("service.cert", "service.key")
 
-    play("properties.load", brokers)
-    run(produce_one(play("api_key", brokers, key=secured.USER, secret=PASSWORD)))
-    run(produce_one(play("$ConnectionString", brokers, connection_string=secured.CONNECTION_STRING)))
-    run(produce_one(play("service.cert", security.brokers("MUTUAL"))))
-    assert play("tunnels", brokers).address_map("kafka-1.internal:9092") == "localhost:19093"
+    run_example("properties.load", brokers)
+    run(produce_one(run_example("api_key", brokers, key=secured.USER, secret=PASSWORD)))
+    run(produce_one(run_example("$ConnectionString", brokers, connection_string=secured.CONNECTION_STRING)))
+    run(produce_one(run_example("service.cert", security.brokers("MUTUAL"))))
+    assert run_example("tunnels", brokers).address_map("kafka-1.internal:9092") == "localhost:19093"
 
 
 @pytest.mark.filterwarnings("ignore:.*utcnow:DeprecationWarning")
@@ -185,5 +185,5 @@ def test_msk_token_reaches_the_token_validator(secured_kafka, tmp_path, monkeypa
     monkeypatch.setenv("AWS_REGION", "eu-west-1")
     monkeypatch.setenv("SSL_CERT_FILE", secured_kafka.security.authority.path)
     with pytest.raises(kiel.AuthenticationError, match="invalid_token"):
-        run(produce_one(play("MskIam", secured_kafka.security.brokers("SASL_SSL"))))
+        run(produce_one(run_example("MskIam", secured_kafka.security.brokers("SASL_SSL"))))
     logbook.expect("no broker could be reached")

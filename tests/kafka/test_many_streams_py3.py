@@ -9,7 +9,7 @@ from tests.support.stream_load import StreamLoad
 
 @pytest.mark.slow
 @pytest.mark.parametrize("per_user", [False, True])
-def test_every_reader_gets_its_records_once(kafka, per_user):
+def test_every_stream_client_receives_its_records_once(kafka, per_user):
     topic = "many-streams-%s" % per_user
     kafka.create_topic(topic, partitions=4)
     load = StreamLoad(kafka.bootstrap[0], topic, rate=1000, readers=100, stalled=100, per_user=per_user)

@@ -1,6 +1,6 @@
-"""A group changes from GroupedConsumers to ManagedConsumers, or back, and goes on where it was.
+"""A consumer group migrates from GroupedConsumer to ManagedConsumer, or back, and resumes at its committed offsets.
 
-The commands are those of docs/migration.rst: kafka-consumer-groups.sh runs the class GROUPS.
+The commands come from docs/migration.rst. GROUPS_TOOL is the class that kafka-consumer-groups.sh runs.
 """
 
 import sys
@@ -17,11 +17,11 @@ from tests.support.loop import on_loop
 from tests.support.managing import App
 from tests.support.waiting import failure, until
 
-GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
+GROUPS_TOOL = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 EXPORT = "--reset-offsets --all-topics --to-current --dry-run --export"
 IMPORT = "--reset-offsets --execute --from-file "
 
-# Prints what a group has in ZooKeeper as EXPORT does what it has in Kafka.
+# Prints a group's offsets from ZooKeeper in the format that EXPORT uses for offsets in Kafka.
 FROM_ZOOKEEPER = """
 import sys
 from kazoo.client import KazooClient
@@ -36,22 +36,22 @@ zookeeper.stop()
 """
 
 
-def groups(servers, group, command):
-    """A Future of what kafka-consumer-groups.sh prints."""
+def run_groups_tool(servers, group, command):
+    """Run kafka-consumer-groups.sh and return a Future of its output."""
     arguments = ["--group", group] + command.split()
-    return ioloop.IOLoop.current().run_in_executor(None, servers.tool, GROUPS, arguments)
+    return ioloop.IOLoop.current().run_in_executor(None, servers.tool, GROUPS_TOOL, arguments)
 
 
 @gen.coroutine
-def copy(servers, group, new, path):
-    """Have the group `new` begin where another one is."""
-    path.write((yield groups(servers, group, EXPORT)))
-    yield groups(servers, new, IMPORT + str(path))
+def copy_offsets(servers, group, new, path):
+    """Copy the committed offsets of `group` to the group `new`."""
+    path.write((yield run_groups_tool(servers, group, EXPORT)))
+    yield run_groups_tool(servers, new, IMPORT + str(path))
 
 
 @gen.coroutine
-def handled_by_two(servers, topic, join, values):
-    """Have two members handle these, which are produced before they come and while they are there: what they did."""
+def consume_with_two_members(servers, topic, join, values):
+    """Produce half of `values` before two members join and half afterwards. Return the values they handled."""
     yield produce(servers, topic, values[::2])
     apps = []
     for _ in range(2):
@@ -64,7 +64,7 @@ def handled_by_two(servers, topic, join, values):
 
 
 @on_loop(timeout=110)
-def test_a_group_moves_and_returns(kafka, zookeeper, tmpdir):
+def test_group_migrates_to_managed_consumer_and_back_without_redelivery(kafka, zookeeper, tmpdir):
     topic = "moves"
     group = "g-moves"
     new = "g-moved"
@@ -76,21 +76,23 @@ def test_a_group_moves_and_returns(kafka, zookeeper, tmpdir):
     def managed():
         return member_of(kafka, group, [topic])
 
-    def grouped_anew():
+    def grouped_in_new_group():
         return grouped_member_of(kafka, zookeeper, new, [topic])
 
-    # The last partition is still empty when the offsets are copied: it has none.
-    three = [value for value in range(80) if value % 4 != 3]
-    assert (yield handled_by_two(kafka, topic, grouped, three[:30])) == three[:30]
-    assert (yield handled_by_two(kafka, topic, managed, three[30:])) == three[30:]
-    yield copy(kafka, group, new, tmpdir.join("offsets.csv"))
-    assert (yield handled_by_two(kafka, topic, grouped_anew, list(range(80, 120)))) == list(range(80, 120))
+    # The last partition is still empty when the offsets are copied, so it has no committed offset.
+    values = [value for value in range(80) if value % 4 != 3]
+    assert (yield consume_with_two_members(kafka, topic, grouped, values[:30])) == values[:30]
+    assert (yield consume_with_two_members(kafka, topic, managed, values[30:])) == values[30:]
+    yield copy_offsets(kafka, group, new, tmpdir.join("offsets.csv"))
+    assert (yield consume_with_two_members(kafka, topic, grouped_in_new_group, list(range(80, 120)))) == list(
+        range(80, 120)
+    )
 
 
 @pytest.mark.parametrize("kinds", [("grouped", "managed"), ("managed", "grouped")], ids="-then-".join)
 @on_loop(timeout=110)
-def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
-    """What a GroupedConsumer handles beside a ManagedConsumer is handled twice, and it is told so; nothing is lost."""
+def test_grouped_consumer_fails_when_managed_consumer_uses_same_group(kafka, zookeeper, logbook, kinds):
+    """A GroupedConsumer in a ManagedConsumer's group handles duplicates and raises an error. No record is lost."""
     topic = "%s-then-%s" % kinds
     group = topic
     kafka.create_topic(topic, partitions=4)
@@ -123,7 +125,7 @@ def test_both_kinds_at_once(kafka, zookeeper, logbook, kinds):
 
 @pytest.mark.slow
 @on_loop(timeout=110)
-def test_offsets_leave_zookeeper(zookeeper, tmpdir):
+def test_managed_consumer_resumes_from_offsets_imported_from_zookeeper(zookeeper, tmpdir):
     needs.kafka("3.9.2")
     hosts = zookeeper.address + "/kafka-that-moves"
     with KafkaServers("3.9.2", zookeeper=hosts) as kafka:
@@ -132,7 +134,7 @@ def test_offsets_leave_zookeeper(zookeeper, tmpdir):
         path = tmpdir.join("offsets.csv")
         kafka.create_topic(topic, partitions=4)
 
-        def stored():
+        def grouped_with_zk_offsets():
             return grouped_member_of(kafka, zookeeper, group, [topic], offset_storage="zookeeper")
 
         def managed():
@@ -140,7 +142,7 @@ def test_offsets_leave_zookeeper(zookeeper, tmpdir):
 
         # The second pair of members resumes from the offsets in ZooKeeper.
         for values in list(range(20)), list(range(20, 40)):
-            assert (yield handled_by_two(kafka, topic, stored, values)) == values
+            assert (yield consume_with_two_members(kafka, topic, grouped_with_zk_offsets, values)) == values
         path.write(process.run([sys.executable, "-c", FROM_ZOOKEEPER, hosts, group]))
-        yield groups(kafka, group, IMPORT + str(path))
-        assert (yield handled_by_two(kafka, topic, managed, list(range(40, 80)))) == list(range(40, 80))
+        yield run_groups_tool(kafka, group, IMPORT + str(path))
+        assert (yield consume_with_two_members(kafka, topic, managed, list(range(40, 80)))) == list(range(40, 80))

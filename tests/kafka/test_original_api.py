@@ -44,7 +44,7 @@ class Orders(web.RequestHandler):
 def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka, zookeeper, compression):
     topic = new_topic(kafka)
 
-    def one_and_the_rest(members, partitions):
+    def uneven_allocator(members, partitions):
         assignment = {member: {topic: []} for member in members}
         for number in range(len(partitions)):
             assignment[members[-1 if number else 0]][topic].append(number)
@@ -57,7 +57,7 @@ def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka,
         batch_size=0,
         partitioner=lambda key, partitions: partitions[key % len(partitions)],
     )
-    options = dict(topics=[topic], autocommit=False, auto_offset_reset="earliest", allocator_fn=one_and_the_rest)
+    options = dict(topics=[topic], autocommit=False, auto_offset_reset="earliest", allocator_fn=uneven_allocator)
     options["zk_session_timeout_ms"] = LONG_SESSION_MS
     consumers = [clients.GroupedConsumer(kafka.bootstrap, topic, [zookeeper.address], **options) for _ in range(2)]
     consumers.sort(key=lambda consumer: consumer.name)
@@ -87,7 +87,7 @@ def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka,
 
 
 @on_loop(timeout=60)
-def test_subclass_sends_its_own_request(kafka, examples):
+def test_consumer_subclass_sends_custom_find_coordinator_request(kafka, examples):
     consumer = yield connected(examples["LocatingConsumer"](kafka.bootstrap))
     found = None
     while found is None:
@@ -101,7 +101,7 @@ def test_subclass_sends_its_own_request(kafka, examples):
 
 
 @on_loop(timeout=60)
-def test_custom_allocator_example(kafka, zookeeper, examples):
+def test_custom_allocator_example_copartitions_two_topics(kafka, zookeeper, examples):
     topics = [new_topic(kafka), new_topic(kafka)]
     consumers = yield [connected(examples["make_joiner"](kafka.bootstrap, zookeeper.address, topics)) for _ in "ab"]
     consumers.sort(key=lambda consumer: consumer.name)
@@ -111,7 +111,7 @@ def test_custom_allocator_example(kafka, zookeeper, examples):
 
 
 @on_loop(timeout=60)
-def test_custom_assignor_example(kafka, examples):
+def test_custom_assignor_example_fails_over_to_standby(kafka, examples):
     topic = new_topic(kafka)
     consumers = yield [connected(examples["make_standby"](kafka.bootstrap, [topic])) for _ in "ab"]
     apps = [App(consumer, topic) for consumer in consumers]

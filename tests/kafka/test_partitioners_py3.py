@@ -15,12 +15,12 @@ confluent_kafka = pytest.importorskip("confluent_kafka")
     "name, their_settings", [("consistent_random", {}), ("murmur2_random", {"partitioner": "murmur2_random"})]
 )
 @on_loop(timeout=110)
-def test_keys_match_librdkafka(kafka, name, their_settings):
+def test_keys_map_to_same_partitions_as_librdkafka(kafka, name, their_settings):
     topic = "keys-" + uuid.uuid4().hex
-    chance = random.Random(1)
+    rng = random.Random(1)
     expected = {}
     kafka.create_topic(topic, partitions=7)
-    keys = [bytes(chance.choices(range(256), k=size)) for size in range(1, 300)] + ["münchen", 42, uuid.UUID(int=7)]
+    keys = [bytes(rng.choices(range(256), k=size)) for size in range(1, 300)] + ["münchen", 42, uuid.UUID(int=7)]
     theirs = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap[0], **their_settings})
     for key in keys:
         theirs.produce(

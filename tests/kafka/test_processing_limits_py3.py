@@ -33,8 +33,8 @@ class CappedServers(KafkaServers):
 
 
 @pytest.mark.slow
-def test_capped_topic_configs_and_commit_metadata(logbook):
-    async def scene(brokers):
+def test_process_completes_with_capped_topic_configs_and_commit_metadata(logbook):
+    async def scenario(brokers):
         release = asyncio.Event()
 
         async def handle(record):
@@ -70,7 +70,7 @@ def test_capped_topic_configs_and_commit_metadata(logbook):
     needs.kafka()
     with CappedServers(config=CONFIG) as servers:
         servers.create_topic("orders", config=CAPS)
-        asyncio.run(scene(servers.bootstrap))
+        asyncio.run(scenario(servers.bootstrap))
     logbook.expect("database down")
     for text in "commit failed", "metadata":
         logbook.allow(text)

@@ -1,4 +1,4 @@
-"""process() against Apache Kafka: groups by way of ZooKeeper, and processes that are killed all the time."""
+"""process() against Apache Kafka, with ZooKeeper-based groups, recreated topics and repeatedly killed members."""
 
 import asyncio
 import collections
@@ -17,22 +17,22 @@ from tests.support.zookeeper import LONG_SESSION_MS
 
 
 async def committed(brokers, group, topic):
-    """How many records are done, by what the group has committed."""
+    """Return the sum of the group's committed offsets, which is the number of finished records."""
     async with kiel.Admin(brokers) as admin:
         return sum((await admin.committed(group)).get(topic, {}).values())
 
 
 async def dead_letters(brokers, topic, count):
-    """The values that are there: `count` or more, unless it takes long."""
+    """Return the values in `topic` once there are at least `count`, or after 60 seconds."""
     found = set()
-    end = time.monotonic() + 60
+    deadline = time.monotonic() + 60
     async with kiel.SingleConsumer(brokers) as consumer:
-        while len(found) < count and time.monotonic() < end:
+        while len(found) < count and time.monotonic() < deadline:
             found.update(await consumer.consume(topic, start=consumer.BEGINNING))
     return found
 
 
-def test_zookeeper_group(kafka, zookeeper, logbook):
+def test_zookeeper_group_processes_each_record_once_across_rebalance(kafka, zookeeper, logbook):
     kafka.create_topic("tickets", 4)
     handled = collections.Counter()
     all_done = asyncio.Event()
@@ -46,21 +46,21 @@ def test_zookeeper_group(kafka, zookeeper, logbook):
         if len(handled) == 401:
             all_done.set()
 
-    def begun():
-        # The topic of the dead letters matches, too, and isn't for this group.
+    def start_member():
+        # The pattern also matches the group's dead-letter topic, which the group must not consume.
         options = dict(topics=re.compile(r"(dlq\.processed\.)?tickets$"), auto_offset_reset="earliest")
         options["zk_session_timeout_ms"] = LONG_SESSION_MS
         consumer = kiel.GroupedConsumer(kafka.bootstrap, "processed", [zookeeper.address], **options)
         return consumer, consumer.process(handle, concurrency=8)
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(kafka.bootstrap) as producer:
             await producer.produce("tickets", largest)
             await producer.produce_many("tickets", range(200))
-            first, one = begun()
+            first, first_processing = start_member()
             while len(handled) < 50:
                 await asyncio.sleep(0.01)
-            second, other = begun()
+            second, second_processing = start_member()
             while not second.allocation:
                 await asyncio.sleep(0.01)
             await producer.produce_many("tickets", range(200, 400))
@@ -70,16 +70,16 @@ def test_zookeeper_group(kafka, zookeeper, logbook):
         await first.close()
         assert second.subscribed == ["tickets"]
         await second.close()
-        await asyncio.gather(one, other)
+        await asyncio.gather(first_processing, second_processing)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("dead-letter topic: Reject: never")
     logbook.allow("commit failed; retrying")
     assert set(handled.values()) == {1}
     assert asyncio.run(committed(kafka.bootstrap, "processed", "tickets")) == 401
 
 
-def test_recreated_topic(kafka, logbook):
+def test_process_continues_after_topic_is_recreated(kafka, logbook):
     kafka.create_topic("remade", 1)
     seen = []
 
@@ -93,12 +93,12 @@ def test_recreated_topic(kafka, logbook):
             await asyncio.gather(*[producer.produce("remade", value) for value in values])
 
     async def until_seen(value):
-        end = time.monotonic() + 30
+        deadline = time.monotonic() + 30
         while value not in seen:
-            assert time.monotonic() < end
+            assert time.monotonic() < deadline
             await asyncio.sleep(0.01)
 
-    async def scene():
+    async def scenario():
         await send("first", "old")
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "remaking", ["remade"], auto_offset_reset="earliest")
         processing = consumer.process(handle, max_attempts=1000, backoff_ms=10, backoff_max_ms=10)
@@ -111,7 +111,7 @@ def test_recreated_topic(kafka, logbook):
         await processing
         assert seen.count("first") == seen.count("new") == 1
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "retry", "remade":
         logbook.allow(text)
     assert asyncio.run(committed(kafka.bootstrap, "remaking", "remade")) == 1
@@ -129,30 +129,30 @@ def test_retry_topics_grow_and_are_recreated(kafka, logbook, monkeypatch):
         if seen[record.value] == 1:
             raise ValueError("once")
 
-    async def settled(condition):
-        end = time.monotonic() + 40
+    async def wait_until(condition):
+        deadline = time.monotonic() + 40
         while not condition():
-            assert time.monotonic() < end, seen
+            assert time.monotonic() < deadline, seen
             await asyncio.sleep(0.05)
 
-    async def scene():
+    async def scenario():
         options = dict(auto_offset_reset="earliest", metadata_max_age_ms=1000, session_timeout_ms=6000)
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "widening", ["widening"], **options)
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=1000)
         async with kiel.Admin(kafka.bootstrap) as admin, kiel.Producer(kafka.bootstrap) as producer:
             await producer.produce("widening", 0)
-            await settled(lambda: seen[0] == 2)
+            await wait_until(lambda: seen[0] == 2)
             await admin.create_partitions({"widening": 3})
-            await settled(lambda: len(consumer.allocation.get("widening", ())) == 3)
+            await wait_until(lambda: len(consumer.allocation.get("widening", ())) == 3)
             await producer.produce("widening", 2, partition=2, key="two")
-            await settled(lambda: seen[2] == 2)
+            await wait_until(lambda: seen[2] == 2)
             await admin.delete_topics(retry)
             await producer.produce("widening", 3, partition=2, key="two")
-            await settled(lambda: seen[3] == 2)
+            await wait_until(lambda: seen[3] == 2)
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "retry", retry, "failure handling", "look up the retry topics":
         logbook.allow(text)
 
@@ -178,7 +178,7 @@ def earlier(request, tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("count, kills", [(RECORDS, 2), pytest.param(200000, 10, marks=pytest.mark.soak)])
-def test_killed_members_of_two_versions_lose_nothing(kafka, earlier, tmp_path, record_property, count, kills):
+def test_killed_members_of_two_kiel_versions_lose_no_records(kafka, earlier, tmp_path, record_property, count, kills):
     name = "trial-%d-%s" % (count, os.path.basename(earlier))
     kafka.create_topic(name, PARTITIONS)
     asyncio.run(fill(kafka.bootstrap, name, count))
@@ -190,7 +190,7 @@ def test_killed_members_of_two_versions_lose_nothing(kafka, earlier, tmp_path, r
     good = set(range(count)) - bad
     assert sorted(set(handled) ^ good)[:9] == []
     assert overtaken(dict.fromkeys(handled)) == []
-    twice = len(handled) - len(good)
-    record_property("figures", "%d records, %d kills, %d handled twice, %d s" % (count, kills, twice, seconds))
+    duplicates = len(handled) - len(good)
+    record_property("figures", "%d records, %d kills, %d handled twice, %d s" % (count, kills, duplicates, seconds))
     # The margin covers dead letters, and a survivor whose last commit fails during the rebalance.
-    assert twice < uncommitted + count / 10
+    assert duplicates < uncommitted + count / 10

@@ -1,4 +1,4 @@
-"""process() with transactions against Apache Kafka: what records bring about there happens once, whatever dies."""
+"""process() with transactions against Apache Kafka: output is written exactly once, even if members are killed."""
 
 import asyncio
 import collections
@@ -14,8 +14,8 @@ from tests.support.processor import is_bad
 from tests.support.processors import MEMBERS, PARTITIONS, Members, fill, kill_until_done, left, overtaken
 
 
-async def all_of(brokers, topic):
-    """The values of all records that are committed, in order of each partition."""
+async def read_committed_values(brokers, topic):
+    """Return the values of all committed records, in order within each partition."""
     found = []
     async with kiel.SingleConsumer(brokers, isolation_level="read_committed", max_wait_time=100) as consumer:
         # Waiting for the high watermarks also waits for commit markers that are still in flight.
@@ -39,61 +39,61 @@ async def send(brokers, topic, values):
 
 def test_exactly_once_despite_oversized_output(kafka, logbook):
     kafka.create_topic("orders-in", 2)
-    tries = collections.Counter()
+    attempts = collections.Counter()
 
     async def handle(record):
-        tries[record.value] += 1
+        attempts[record.value] += 1
         if record.value == 3:
             raise kiel.Reject("never")
-        if record.value % 10 == 4 and tries[record.value] == 1:
+        if record.value % 10 == 4 and attempts[record.value] == 1:
             raise ValueError("not now")
         if record.value == 77:
-            # More than the topic takes, and no less when it is compressed: its transaction is aborted.
+            # This exceeds the topic's size limit even when compressed, so its transaction is aborted.
             return kiel.Message("orders-out", random.Random(1).randbytes(3000000).hex())
         return [kiel.Message("orders-out", record.value, key=record.key), kiel.Message("orders-log", record.value)]
 
-    async def scene():
+    async def scenario():
         await send(kafka.bootstrap, "orders-in", range(200))
         consumer = member(kafka.bootstrap, "once", "orders-in")
-        end = time.monotonic() + 60
+        deadline = time.monotonic() + 60
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=100, transactional_id="once")
         while await left(kafka.bootstrap, "once", "orders-in"):
-            assert time.monotonic() < end and not processing.done()
+            assert time.monotonic() < deadline and not processing.done()
             await asyncio.sleep(0.1)
         await consumer.close()
         await processing
-        rest = [value for value in range(200) if value not in (3, 77)]
+        expected = [value for value in range(200) if value not in (3, 77)]
         for topic in "orders-out", "orders-log":
-            assert sorted(await all_of(kafka.bootstrap, topic)) == rest
-        assert sorted(await all_of(kafka.bootstrap, "dlq.once.orders-in")) == [3, 77]
+            assert sorted(await read_committed_values(kafka.bootstrap, topic)) == expected
+        assert sorted(await read_committed_values(kafka.bootstrap, "dlq.once.orders-in")) == [3, 77]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "failed and was", "were not acknowledged", "commit failed":
         logbook.allow(text)
 
 
-def test_new_producer_fences_process(kafka, logbook):
+def test_new_producer_with_same_transactional_id_fences_process(kafka, logbook):
     kafka.create_topic("taken-over")
 
-    async def scene():
+    async def scenario():
         first = member(kafka.bootstrap, "taken", "taken-over")
         processing = first.process(lambda record: kiel.Message("taken-out", record.value), transactional_id="taken")
         await send(kafka.bootstrap, "taken-over", range(10))
-        while sum(offset or 0 for offset in (await committed_of(first)).values()) < 10:
+        while sum(offset or 0 for offset in (await committed_offsets(first)).values()) < 10:
             await asyncio.sleep(0.05)
         async with kiel.Producer(kafka.bootstrap, transactional_id="taken"):
             await send(kafka.bootstrap, "taken-over", range(10, 20))
             with pytest.raises(kiel.FencedError):
                 await asyncio.wait_for(processing, 30)
         await first.close()
-        assert sorted(await all_of(kafka.bootstrap, "taken-out")) == list(range(10))
+        assert sorted(await read_committed_values(kafka.bootstrap, "taken-out")) == list(range(10))
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "process()", "final offset commit", "commit failed", "were not acknowledged", "no longer":
         logbook.allow(text)
 
 
-async def committed_of(consumer):
+async def committed_offsets(consumer):
     if not consumer.health()["assigned"]:
         return {}
     return await consumer.committed(consumer.subscribed[0])
@@ -110,8 +110,8 @@ def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_
     ids = ["exact-%d" % number for number in range(MEMBERS)]
     members = Members(tmp_path, ",".join(kafka.bootstrap), name, name, ids=ids)
     _, seconds = kill_until_done(members, kafka.bootstrap, name, 6, count, kills)
-    sent = asyncio.run(all_of(kafka.bootstrap, name + ".out"))
-    dead = asyncio.run(all_of(kafka.bootstrap, "dlq.%s.%s" % (name, name)))
+    sent = asyncio.run(read_committed_values(kafka.bootstrap, name + ".out"))
+    dead = asyncio.run(read_committed_values(kafka.bootstrap, "dlq.%s.%s" % (name, name)))
     counts = collections.Counter(sent + dead)
     figures = "%d records, %d kills, %d handled, %d s" % (count, kills, len(members.handled()), seconds)
     record_property("figures", figures)
@@ -126,7 +126,7 @@ def test_aborted_input_is_not_processed(kafka, has_prefetched, logbook):
     handled = []
     kafka.create_topic(name)
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(kafka.bootstrap, transactional_id=name + "-upstream") as producer:
             async with producer.transaction() as transaction:
                 await producer.produce_many(name, ["aborted", "aborted"])
@@ -145,6 +145,6 @@ def test_aborted_input_is_not_processed(kafka, has_prefetched, logbook):
         assert not consumer.read_committed
         await consumer.close()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert handled == ["committed"]
     logbook.allow("will be redelivered")

@@ -8,7 +8,7 @@ from tests.support.loop import on_loop
 
 
 @on_loop(timeout=100)
-def test_failed_record_cannot_follow_a_newer_one(kafka, logbook):
+def test_delayed_failed_record_is_not_written_after_newer_record(kafka, logbook):
     yield delayed_requests.check_failed_record_is_fenced(kafka.bootstrap[0], "delayed-produce")
     logbook.expect("the outcome is unknown")
 

@@ -78,7 +78,7 @@ def servers(kafka):
     """nginx and two applications, not yet started."""
     executable = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
     if not executable:
-        needs.missing("there is no nginx: install nginx-light")
+        needs.missing("nginx is not installed: install nginx-light")
     kafka.create_topic(TOPIC, partitions=3)
     (code,) = [block for block in blocks.python("docs/web.rst") if "PAGE" in block]
     code = replaced(code, {'"localhost:9092"], "flights"': "%r], %r" % (kafka.bootstrap[0], TOPIC)})
@@ -115,7 +115,7 @@ def test_browser_behind_nginx_shows_every_record_once(kafka, servers):
         expected = set(map(str, range(len(sent))))
         await until(lambda: all(map(expected.issubset, window.execute_script(SHOWN))), 60)
 
-    async def scene(window):
+    async def scenario(window):
         await asyncio.gather(*[each.listen() for each in (nginx, *applications)])
         window.get("http://127.0.0.1:%d/" % nginx.port)
         window.execute_script(ADD_WEBSOCKET)
@@ -137,7 +137,7 @@ def test_browser_behind_nginx_shows_every_record_once(kafka, servers):
         await catch_up(window)
 
     with browser() as window:
-        asyncio.run(scene(window))
+        asyncio.run(scenario(window))
         for shown in window.execute_script(SHOWN):
             assert sorted(map(int, shown)) == list(range(len(sent)))
     assert [each.log() for each in applications if "Traceback" in each.log()] == []

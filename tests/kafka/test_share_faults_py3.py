@@ -31,7 +31,7 @@ async def test_no_job_is_lost_when_workers_and_a_broker_are_killed(queue, rounds
 
 
 @scenario(KAFKA, brokers=3, record_lock_duration_ms=LOCK_SECONDS * 1000)
-async def test_partition_leaves_the_old_leaders_session(queue, logbook):
+async def test_leader_change_drops_locks_and_closes_old_share_session(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     await batch(consumer)

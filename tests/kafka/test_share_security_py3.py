@@ -62,7 +62,7 @@ def test_documented_acls_suffice_and_locks_survive_reauthentication(secured_kafk
         ("topic", [("read", "group"), ("describe", "topic")]),
     ],
 )
-def test_missing_permission_names_the_resource(secured_kafka, denied, permissions):
+def test_authorization_error_names_denied_group_or_topic(secured_kafka, denied, permissions):
     async def test(queue, settings):
         async with kiel.ShareConsumer(group=queue.group, topics=[queue.topic], **settings) as consumer:
             with pytest.raises(kiel.AuthorizationError, match=getattr(queue, denied)):

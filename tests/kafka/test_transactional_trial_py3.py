@@ -1,4 +1,4 @@
-"""Members of a group write sums by transactions, and are killed all the time, as are the brokers."""
+"""Consumer group members write sums in transactions while members and brokers are repeatedly killed."""
 
 import asyncio
 import os
@@ -11,14 +11,14 @@ from tests.support import needs
 from tests.support.relayed import RelayedServers
 from tests.support.summing_trial import CONFIG, Trial
 
-# After this a stopped member's transaction is aborted, and its session is over before.
-TRANSACTION_MS = 5000
+# A paused member's transaction is aborted after this timeout. Its session expires earlier.
+TRANSACTION_TIMEOUT_MS = 5000
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
 
 VERSIONS = ("4.4.0", "2.8.2", "1.1.1")
 # (version, group protocol, brokers) of the full trials
-FULL = [(version, "classic", 3) for version in VERSIONS] + [("4.4.0", "consumer", 3)]
+FULL_TRIALS = [(version, "classic", 3) for version in VERSIONS] + [("4.4.0", "consumer", 3)]
 SEED = int(os.environ.get("KIEL_SEED", 98447))
 
 
@@ -36,15 +36,15 @@ def servers(version, brokers, zookeeper):
     options = {}
     if not version.startswith("4"):
         options["zookeeper"] = "%s/summing-%s" % (zookeeper.address, uuid.uuid4().hex)
-        # As long as it takes Kafka 4 to find a broker dead
+        # This matches the time that Kafka 4 needs to detect a dead broker.
         config["zookeeper.session.timeout.ms"] = 9000
     with kafka_servers.KafkaServers(version, brokers, config=config, **options) as started:
         yield started
 
 
 @pytest.fixture
-def trial_of(tmp_path):
-    """A function (servers, name, settings of the members) that makes a Trial; its processes end with the test."""
+def make_trial(tmp_path):
+    """A function (servers, name, member settings) that creates a Trial. Its processes are stopped after the test."""
     trials = []
 
     def make(servers, name, **settings):
@@ -57,10 +57,10 @@ def trial_of(tmp_path):
 
 
 @pytest.mark.parametrize("disconnects", [6, pytest.param(40, marks=pytest.mark.soak)])
-def test_exactly_once_across_disconnects(one_broker, disconnects, trial_of, record_property):
-    trial = trial_of(one_broker, "hung-up-%d" % disconnects, brokers=one_broker.relayed)
+def test_exactly_once_across_disconnects(one_broker, disconnects, make_trial, record_property):
+    trial = make_trial(one_broker, "hung-up-%d" % disconnects, brokers=one_broker.relayed)
 
-    async def scene():
+    async def scenario():
         relays = one_broker.relays()
         try:
             await trial.hang_up(relays.values(), disconnects)
@@ -68,15 +68,15 @@ def test_exactly_once_across_disconnects(one_broker, disconnects, trial_of, reco
         finally:
             await asyncio.gather(*[relay.close() for relay in relays.values()])
 
-    faults = asyncio.run(scene())
+    faults = asyncio.run(scenario())
     record_property("figures", trial.figures())
     assert not faults, faults
 
 
 @pytest.fixture
-def check_kills(trial_of, broker_outage, record_property):
+def check_kills(make_trial, broker_outage, record_property):
     async def check(servers, protocol, **kills):
-        trial = trial_of(servers, "killed", group_protocol=protocol)
+        trial = make_trial(servers, "killed", group_protocol=protocol)
         await trial.run(**kills)
         faults = await trial.faults()
         record_property("figures", trial.figures())
@@ -90,21 +90,23 @@ def test_exactly_once_across_member_and_broker_kills(kafka_cluster, check_kills)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("version, protocol, brokers", FULL)
+@pytest.mark.parametrize("version, protocol, brokers", FULL_TRIALS)
 def test_exactly_once_across_many_kills(servers, protocol, check_kills):
     asyncio.run(check_kills(servers, protocol, member_kills=24, broker_kills=6))
 
 
 @pytest.fixture
-def check_pauses(trial_of, record_property):
+def check_pauses(make_trial, record_property):
     async def check(servers, protocol, moments):
-        trial = trial_of(servers, "paused-" + protocol, group_protocol=protocol, transaction_timeout_ms=TRANSACTION_MS)
+        trial = make_trial(
+            servers, "paused-" + protocol, group_protocol=protocol, transaction_timeout_ms=TRANSACTION_TIMEOUT_MS
+        )
         await trial.stop(*moments)
         faults = await trial.faults()
-        (had, written, counted) = await trial.stopped_with()
+        (pending, written, committed) = await trial.stopped_with()
         record_property("figures", trial.figures())
         assert not faults, faults
-        assert had and written == had and counted == []
+        assert pending and written == pending and committed == []
 
     return check
 
@@ -120,6 +122,6 @@ def test_paused_member_is_fenced_by_transactional_id(servers, check_pauses):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("version, protocol, brokers", FULL)
+@pytest.mark.parametrize("version, protocol, brokers", FULL_TRIALS)
 def test_exactly_once_across_many_pauses(servers, protocol, check_pauses):
     asyncio.run(check_pauses(servers, protocol, ["produced", "sent"] * 3))

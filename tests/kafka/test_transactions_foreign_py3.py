@@ -1,4 +1,4 @@
-"""Transactions of kiel, of Java's clients and of librdkafka's: all read the same, and take over from one another."""
+"""kiel, the Java client and librdkafka read each other's transactions and resume from each other's offsets."""
 
 import asyncio
 
@@ -14,7 +14,7 @@ from tests.support.foreign_transactions import JavaTransactions, LibrdkafkaTrans
 
 pytestmark = [pytest.mark.kafka, pytest.mark.slow]
 
-# (writer, what it does, or the value that it writes): their transactions lie across each other in one partition.
+# Each step is (writer, action or value to write). The two writers' transactions interleave in one partition.
 STEPS = [
     ("a", "begin"),
     ("a", 1),
@@ -39,13 +39,13 @@ STEPS = [
     ("b", "commit"),
 ]
 COMMITTED = [2, 4, 5, 7, 9, 10, 11]
-# One that is open, and one that is committed behind it, which nobody reads before the first has ended
-OPEN = [("a", "begin"), ("a", 12), ("b", "begin"), ("b", 13), ("b", "commit")]
-GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
+# An open transaction followed by a committed one. Consumers cannot read the second until the first has ended.
+OPEN_STEPS = [("a", "begin"), ("a", 12), ("b", "begin"), ("b", 13), ("b", "commit")]
+GROUPS_TOOL = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 
 
 class KielTransactions(object):
-    """Producers of kiel, by their transactional ids; as those of others in tests.support.foreign_transactions.py."""
+    """kiel producers by transactional id, with the interface of the classes in tests.support.foreign_transactions."""
 
     def __init__(self, servers):
         self._servers = servers
@@ -74,7 +74,7 @@ class KielTransactions(object):
 
 @pytest.fixture(scope="module")
 def others(kafka):
-    """{name: transactions of clients other than kiel's}"""
+    """{client name: transaction driver} for the clients other than kiel."""
     found = {"java": JavaTransactions(kafka), "librdkafka": LibrdkafkaTransactions(kafka)}
     yield found
     for each in found.values():
@@ -89,49 +89,51 @@ async def in_thread(function, *arguments):
     return await asyncio.get_running_loop().run_in_executor(None, function, *arguments)
 
 
-async def do(steps, topic, writers):
-    """Have `writers`, {"a": its transactions, "b": ...}, do the steps, one after the other."""
+async def run_steps(steps, topic, writers):
+    """Run the steps in order. `writers` is {"a": transaction driver, "b": transaction driver}."""
     for name, step in steps:
-        words = (step,) if isinstance(step, str) else ("write", topic, step)
-        method = getattr(writers[name], words[0])
-        arguments = ("%s-%s" % (topic, name),) + words[1:]
+        call = (step,) if isinstance(step, str) else ("write", topic, step)
+        method = getattr(writers[name], call[0])
+        arguments = ("%s-%s" % (topic, name),) + call[1:]
         await (method(*arguments) if asyncio.iscoroutinefunction(method) else in_thread(method, *arguments))
 
 
 @pytest.mark.parametrize("a, b", [("kiel", "kiel"), ("kiel", "java"), ("librdkafka", "kiel"), ("java", "librdkafka")])
-def test_all_read_what_is_committed(kafka, topic, others, a, b):
-    async def read_by_kiel(count):
+def test_all_clients_read_only_committed_records_of_interleaved_transactions(kafka, topic, others, a, b):
+    async def read_with_kiel(count):
         single = await consumer_of(kafka, isolation_level="read_committed")
         managed = await member_of(kafka, "%s-%d" % (topic, count), [topic], isolation_level="read_committed")
         found = [await gathered(single, topic, count), await gathered(managed, topic, count, start=None)]
-        # (Nor does more come.)
+        # No further records are delivered.
         found += [await single.consume(topic), await managed.consume(topic)]
         await single.close()
         await managed.close()
         return found
 
     async def main():
-        kiels = KielTransactions(kafka)
-        writers = {name: kiels if who == "kiel" else others[who] for name, who in (("a", a), ("b", b))}
-        await do(STEPS + OPEN, topic, writers)
-        for rest, committed in ([], COMMITTED), ([("a", "commit")], COMMITTED + [12, 13]):
-            await do(rest, topic, writers)
-            assert await read_by_kiel(len(committed)) == [committed, committed, [], []]
+        kiel_transactions = KielTransactions(kafka)
+        writers = {
+            name: kiel_transactions if client == "kiel" else others[client] for name, client in (("a", a), ("b", b))
+        }
+        await run_steps(STEPS + OPEN_STEPS, topic, writers)
+        for more_steps, committed in ([], COMMITTED), ([("a", "commit")], COMMITTED + [12, 13]):
+            await run_steps(more_steps, topic, writers)
+            assert await read_with_kiel(len(committed)) == [committed, committed, [], []]
             for other in others.values():
                 assert await in_thread(other.read, topic) == committed
-        await kiels.close()
+        await kiel_transactions.close()
 
     run(main())
 
 
 @pytest.mark.parametrize("name", ["java", "librdkafka"])
-def test_offsets_go_from_one_to_the_other(kafka, topic, others, name):
-    """Each commits by a transaction what it has taken, and the next one goes on from there."""
+def test_clients_resume_from_each_others_transactional_offset_commits(kafka, topic, others, name):
+    """Each client commits its consumed offsets in a transaction, and the next client resumes from them."""
     other = others[name]
     group = topic
 
-    async def take(producer, count, metadata):
-        """What LibrdkafkaTransactions.work does, but that a transaction that is aborted goes before it."""
+    async def consume_and_commit(producer, count, metadata):
+        """Like LibrdkafkaTransactions.work, but runs an aborted transaction first."""
         consumer = await member_of(kafka, group, [topic], isolation_level="read_committed", autocommit=False)
         before = await consumer.committed(topic)
         aborted = await producer.transaction(consumer).begin()
@@ -151,11 +153,11 @@ def test_offsets_go_from_one_to_the_other(kafka, topic, others, name):
         async with producer.transaction():
             for value in range(8):
                 await producer.produce(topic, value)
-        assert await take(producer, 2, "by-kiel") == [0, 1]
+        assert await consume_and_commit(producer, 2, "by-kiel") == [0, 1]
         assert await in_thread(other.committed, group, topic) == (2, "by-kiel")
         assert await in_thread(other.work, group, topic, 3, "by-" + name) == [2, 3, 4]
         assert await in_thread(other.committed, group, topic) == (5, "by-" + name)
-        assert await take(producer, 1, "by-kiel-again") == [5]
+        assert await consume_and_commit(producer, 1, "by-kiel-again") == [5]
         assert await in_thread(other.committed, group, topic) == (6, "by-kiel-again")
         assert await in_thread(other.work, group, topic, 2, "at-the-end") == [6, 7]
         await producer.close()
@@ -163,7 +165,7 @@ def test_offsets_go_from_one_to_the_other(kafka, topic, others, name):
     run(main())
 
 
-def test_apache_s_tool_shows_offsets_that_a_transaction_has_committed(kafka, topic):
+def test_kafka_consumer_groups_tool_shows_transactional_offset_commit(kafka, topic):
     async def main():
         producer = Producer(kafka.bootstrap, transactional_id=topic)
         await producer.connect()
@@ -178,13 +180,13 @@ def test_apache_s_tool_shows_offsets_that_a_transaction_has_committed(kafka, top
         await producer.close()
 
     run(main())
-    told = kafka.tool(GROUPS, ["--describe", "--group", topic]).decode("ascii").split("\n")
-    (row,) = [dict(zip(told[1].split(), line.split())) for line in told[2:] if line.strip()]
-    # The end is behind the transaction's marker.
+    lines = kafka.tool(GROUPS_TOOL, ["--describe", "--group", topic]).decode("ascii").split("\n")
+    (row,) = [dict(zip(lines[1].split(), line.split())) for line in lines[2:] if line.strip()]
+    # The log end offset includes the transaction marker.
     assert (row["TOPIC"], row["CURRENT-OFFSET"], row["LOG-END-OFFSET"]) == (topic, "3", "6")
 
 
-def test_lag_counts_to_the_first_open_transaction(kafka, topic):
+def test_read_committed_lag_ends_at_last_stable_offset(kafka, topic):
     async def main():
         producer = Producer(kafka.bootstrap, transactional_id=topic)
         await producer.connect()
@@ -192,7 +194,7 @@ def test_lag_counts_to_the_first_open_transaction(kafka, topic):
         uncommitted = await consumer_of(kafka)
         async with producer.transaction():
             await producer.produce_many(topic, [1, 2])
-        # What was committed ends with a marker, at offset 2.
+        # The committed transaction ends with a marker at offset 2.
         transaction = await producer.transaction().begin()
         await producer.produce_many(topic, [3, 4, 5])
         assert await gathered(uncommitted, topic, 5) == [1, 2, 3, 4, 5]

@@ -1,4 +1,4 @@
-"""Transactions that follow one another at once, while the one before is still being completed (KIP-890)."""
+"""Back-to-back transactions, each of which begins while the previous one is still completing (KIP-890)."""
 
 import asyncio
 
@@ -15,42 +15,44 @@ pytestmark = pytest.mark.kafka
 COUNT = 20
 
 
-class Asking(Producer):
-    """``asked`` counts how often it has heard whether a transaction is complete; ``refusal`` is what it hears then."""
+class CheckCountingProducer(Producer):
+    """Counts DescribeTransactions responses in ``checks``. If ``check_error`` is set, it replaces each result."""
 
-    asked = 0
-    refusal = None
+    checks = 0
+    check_error = None
 
     def handle_describe_transactions_response(self, response):
-        self.asked += 1
-        return self.refusal or super().handle_describe_transactions_response(response)
+        self.checks += 1
+        return self.check_error or super().handle_describe_transactions_response(response)
 
 
 @pytest.mark.parametrize(
-    "seconds, refusal, least, most",
+    "seconds, check_error, min_checks, max_checks",
     [
-        # Each but the first asks, once or more.
+        # Every transaction except the first checks at least once.
         (60, None, COUNT - 1, 50 * COUNT),
-        # Who may not ask goes on without.
+        # A producer that is not authorized to check continues anyway.
         (60, errors.exception(errors.named("TRANSACTIONAL_ID_AUTHORIZATION_FAILED").code), COUNT - 1, COUNT - 1),
-        # So long after the last one nobody asks.
+        # No check is needed once COMPLETION_SECONDS have passed since the previous transaction.
         (0, None, 0, 0),
     ],
 )
-def test_in_a_row(kafka, monkeypatch, seconds, refusal, least, most):
+def test_next_transaction_checks_that_recent_previous_one_completed(
+    kafka, monkeypatch, seconds, check_error, min_checks, max_checks
+):
     monkeypatch.setattr(transaction_manager, "COMPLETION_SECONDS", seconds)
-    topic = "in-a-row-%d-%d" % (seconds, most)
+    topic = "in-a-row-%d-%d" % (seconds, max_checks)
     kafka.create_topic(topic)
 
     async def main():
-        producer = Asking(kafka.bootstrap, transactional_id=topic)
-        producer.refusal = refusal
+        producer = CheckCountingProducer(kafka.bootstrap, transactional_id=topic)
+        producer.check_error = check_error
         await producer.connect()
         for value in range(COUNT):
             async with producer.transaction():
                 await producer.produce(topic, value)
         await producer.close()
-        assert least <= producer.asked <= most
+        assert min_checks <= producer.checks <= max_checks
         consumer = await consumer_of(kafka, isolation_level="read_committed")
         assert await gathered(consumer, topic, COUNT) == list(range(COUNT))
         await consumer.close()

@@ -1,4 +1,4 @@
-"""Members of a group at three ZooKeepers, one of which is cut off from the others, or dies, while records flow."""
+"""A consumer group uses a three-server ZooKeeper ensemble. One server is isolated or killed under traffic."""
 
 import time
 
@@ -17,13 +17,13 @@ from tests.support.waiting import at_most, until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(400)]
 
-# Half of the defaults: a member's session lasts as long as the servers believe in each other. But ticks are a quarter
-# of the default. The servers end sessions at whole ticks, and that much later others take over.
-SESSION = 5
+# The session timeout equals the servers' sync timeout, and both are half of their defaults. The tick is a quarter of
+# its default, because servers expire sessions only at whole ticks, which delays the takeover.
+SESSION_SECONDS = 5
 TICK_MS = 500
 SYNC_LIMIT = 10
-# So many seconds all goes on after others have taken over from a server, and after it is mended.
-MORE = 1
+# The trial continues for this many seconds after the takeover, and again after the repair.
+EXTRA_SECONDS = 1
 # ZooKeeper doubles the pause between election rounds, up to a minute.
 ELECTION_SECONDS = 180
 
@@ -35,11 +35,11 @@ def ensemble():
 
 
 class Trial(object):
-    """Members of a group at work while something happens to server `number` of the ensemble, and is mended.
+    """Runs a consumer group while server `number` of the ensemble fails and is repaired.
 
-    ``events`` are who took what, and was handed what, as group_log.py has it. A subclass says by ``_hurt`` and
-    ``_mend`` what happens, by ``_members`` which servers each member knows, {name: [address]}, and by ``near`` which of
-    them can do without that server.
+    ``events`` lists the assignments and deliveries, in group_log.py's format. A subclass defines the fault with
+    ``_inject_fault`` and ``_repair``. Its ``_members`` returns each member's servers as {name: [address]}, and
+    ``survivors`` names the members that can work without the failed server.
     """
 
     def __init__(self, kafka, ensemble, name, number):
@@ -51,48 +51,48 @@ class Trial(object):
         kafka.create_topic(self._topic, PARTITIONS, 1, {"message.timestamp.type": "LogAppendTime"})
         self.flow = Flow(kafka.bootstrap, self._topic)
         self._apps = {}
-        self._takings = {}
-        self._hurt_at = None
-        # So many seconds it took after that, and after the mending, until all was handled as it came.
-        self.without_it = None
-        self.with_it = None
+        self._assignment_logs = {}
+        self._fault_at = None
+        # Seconds until the members had caught up after the fault, and after the repair
+        self.seconds_after_fault = None
+        self.seconds_after_repair = None
 
     @gen.coroutine
     def run(self):
-        flowing = self.flow.run()
+        producing = self.flow.run()
         try:
             yield [self._join(name, addresses) for name, addresses in sorted(self._members().items())]
-            yield until(lambda: self._flows(self._apps))
-            self.checkpoint = yield checkpoint(self._apps[self.near[0]].consumer, self._topic, self.flow)
-            yield self._hurt()
-            yield until(lambda: self._flows(self.near), ELECTION_SECONDS)
-            self.without_it = time.time() - self._hurt_at
-            yield gen.sleep(MORE)
-            self._mend()
-            mended_at = time.time()
+            yield until(lambda: self._are_caught_up(self._apps))
+            self.checkpoint = yield checkpoint(self._apps[self.survivors[0]].consumer, self._topic, self.flow)
+            yield self._inject_fault()
+            yield until(lambda: self._are_caught_up(self.survivors), ELECTION_SECONDS)
+            self.seconds_after_fault = time.time() - self._fault_at
+            yield gen.sleep(EXTRA_SECONDS)
+            self._repair()
+            repaired_at = time.time()
             yield self._ensemble.until_whole(ELECTION_SECONDS)
-            yield until(lambda: self._flows(self._apps))
-            self.with_it = time.time() - mended_at
-            yield gen.sleep(MORE)
+            yield until(lambda: self._are_caught_up(self._apps))
+            self.seconds_after_repair = time.time() - repaired_at
+            yield gen.sleep(EXTRA_SECONDS)
         finally:
             self.flow.running = False
-            yield flowing
+            yield producing
         yield at_most(60, lambda: have_come_to(self.flow.ends, self._notes(self._apps)))
 
     @gen.coroutine
     def _join(self, name, addresses):
-        """It goes to the first of the addresses as long as it can."""
-        self._takings[name] = Takings(name)
+        """Start a member that uses the first of `addresses` for as long as it can."""
+        self._assignment_logs[name] = Takings(name)
         consumer = kiel.GroupedConsumer(
             self._kafka.bootstrap,
             self._topic,
             addresses,
             topics=[self._topic],
             client_id=name,
-            zk_session_timeout_ms=SESSION * 1000,
+            zk_session_timeout_ms=SESSION_SECONDS * 1000,
             zk_options={"randomize_hosts": False},
             auto_offset_reset="earliest",
-            post_rebalance_callback=self._takings[name].note,
+            post_rebalance_callback=self._assignment_logs[name].note,
         )
         yield consumer.connect()
         self._apps[name] = NotingApp(consumer, self._topic, name)
@@ -100,12 +100,12 @@ class Trial(object):
     def _notes(self, names):
         return [self._apps[name].notes for name in names]
 
-    def _flows(self, names):
-        """Whether these members have all partitions among them, each of them some, and have caught up."""
-        shares = [[partition for _, partition in self._apps[name].share] for name in names]
+    def _are_caught_up(self, names):
+        """Whether these members own all partitions, each owns at least one, and they have caught up."""
+        assignments = [[partition for _, partition in self._apps[name].share] for name in names]
         nearly = {partition: last - NEARLY for partition, last in self.flow.ends.items()}
-        is_shared = all(shares) and sorted(sum(shares, [])) == list(range(PARTITIONS))
-        return is_shared and have_come_to(nearly, self._notes(names))
+        is_assigned = all(assignments) and sorted(sum(assignments, [])) == list(range(PARTITIONS))
+        return is_assigned and have_come_to(nearly, self._notes(names))
 
     @gen.coroutine
     def stop(self):
@@ -113,15 +113,15 @@ class Trial(object):
 
     @property
     def events(self):
-        kept = list(self._takings.values()) + self._notes(self._apps)
-        return [event for each in kept for event in each.events]
+        logs = list(self._assignment_logs.values()) + self._notes(self._apps)
+        return [event for each in logs for event in each.events]
 
     def committed(self):
         return admin.committed(self._kafka.port(1), self._topic, self._topic, range(PARTITIONS))
 
-    def two_owners(self):
-        """Faults: somebody was handed records of a partition that another had taken."""
-        text = "[%d] %d to %d were handed to %s at %.3f, and %s had it from %.3f"
+    def double_owners(self):
+        """Describe the deliveries to a member from a partition that another member had taken over."""
+        text = "[%d] %d to %d were delivered to %s at %.3f, but %s owned the partition from %.3f"
         return [
             text
             % (
@@ -129,9 +129,9 @@ class Trial(object):
                 each.first,
                 each.last,
                 each.member,
-                each.time - self._hurt_at,
+                each.time - self._fault_at,
                 owner,
-                taken - self._hurt_at,
+                taken - self._fault_at,
             )
             for each, owner, taken in group_log.intrusions(self.events)
         ]
@@ -139,70 +139,71 @@ class Trial(object):
     def figures(self):
         return "ZooKeeper ensemble, %s: recovered %.1f s after the fault and %.1f s after the repair; %s" % (
             self.name,
-            self.without_it,
-            self.with_it,
+            self.seconds_after_fault,
+            self.seconds_after_repair,
             group_log.summary(self.events, self.flow.appended),
         )
 
 
-class CutOff(Trial):
-    """The member that is named "apart" knows the server that is cut off, and no other."""
+class IsolatedServerTrial(Trial):
+    """Isolates one server from the ensemble. The member named "apart" knows only that server."""
 
-    near = ("near-1", "near-2", "roaming")
+    survivors = ("near-1", "near-2", "roaming")
 
     def __init__(self, *arguments):
-        super(CutOff, self).__init__(*arguments)
-        self._line = Relay(self._ensemble.peers[self.number].port)
+        super(IsolatedServerTrial, self).__init__(*arguments)
+        self._relay = Relay(self._ensemble.peers[self.number].port)
 
     def _members(self):
         own = self._ensemble.peers[self.number].address
         others = self._ensemble.addresses_but(self.number)
         return {
-            "apart": ["127.0.0.1:%d" % self._line.port],
+            "apart": ["127.0.0.1:%d" % self._relay.port],
             "near-1": others[:1],
             "near-2": others[1:],
             "roaming": [own] + others,
         }
 
     @gen.coroutine
-    def _hurt(self):
-        # A follower tells its leader twice a tick who was there. It has just answered, and can't do so any more.
-        yield until(lambda: 0.01 < clock.now() - self._line.passed_at < 0.03)
+    def _inject_fault(self):
+        # A follower reports active sessions to its leader twice per tick. Cut just after it has responded to the
+        # member, so that it cannot report that activity.
+        yield until(lambda: 0.01 < clock.now() - self._relay.passed_at < 0.03)
         self._ensemble.cut(self.number)
-        self._hurt_at = time.time()
+        self._fault_at = time.time()
 
-    def _mend(self):
+    def _repair(self):
         self._ensemble.mend()
 
     @gen.coroutine
     def stop(self):
         self._ensemble.mend()
-        yield super(CutOff, self).stop()
-        yield self._line.close()
+        yield super(IsolatedServerTrial, self).stop()
+        yield self._relay.close()
 
 
-class CutOffAndStalled(CutOff):
-    """The server stands still from before it could notice the cut until the others have another leader.
+class IsolatedAndStalledServerTrial(IsolatedServerTrial):
+    """The isolated server is also suspended, from before it can detect the cut until the others have a new leader.
 
-    Then it is asked at once, by a member that has to connect anew, and takes a moment to find out.
+    When it resumes, a reconnecting member contacts it immediately, before it has detected the cut.
     """
 
     @gen.coroutine
-    def _hurt(self):
-        yield super(CutOffAndStalled, self)._hurt()
+    def _inject_fault(self):
+        yield super(IsolatedAndStalledServerTrial, self)._inject_fault()
         peer = self._ensemble.peers[self.number]
-        yield gen.sleep(0.8 * SESSION)
+        yield gen.sleep(0.8 * SESSION_SECONDS)
         peer.pause()
-        yield gen.sleep(0.7 * SESSION)
-        self._line.hang_up()
-        yield gen.sleep(0.1 * SESSION)
+        yield gen.sleep(0.7 * SESSION_SECONDS)
+        self._relay.hang_up()
+        yield gen.sleep(0.1 * SESSION_SECONDS)
         peer.resume()
 
 
-class Killed(Trial):
-    """All members know all servers, and two of them are at the one that is killed."""
+class KilledServerTrial(Trial):
+    """Kills one server. All members know all servers, and two of them are connected to the killed one."""
 
-    near = ("one", "two", "three", "four")
+    survivors = ("one", "two", "three", "four")
 
     def _members(self):
         own = [self._ensemble.peers[self.number].address]
@@ -210,19 +211,19 @@ class Killed(Trial):
         return {"one": own + others, "two": own + others, "three": others + own, "four": others[::-1] + own}
 
     @gen.coroutine
-    def _hurt(self):
+    def _inject_fault(self):
         self._ensemble.kill(self.number)
-        self._hurt_at = time.time()
-        # Whose session doesn't outlast that has lost it by then.
-        yield gen.sleep(SESSION + 1)
+        self._fault_at = time.time()
+        # Any session that does not survive the kill has expired after this wait.
+        yield gen.sleep(SESSION_SECONDS + 1)
 
-    def _mend(self):
+    def _repair(self):
         self._ensemble.start(self.number)
 
 
 @gen.coroutine
-def prove(kind, role, name, kafka, ensemble, record_property):
-    """No partition has two owners at a time, and whatever happens to a server, each record is handled."""
+def run_and_check(kind, role, name, kafka, ensemble, record_property):
+    """Check that no partition has two owners at once, and that every record is handled despite the fault."""
     yield ensemble.connect(ELECTION_SECONDS)
     try:
         leader = ensemble.leader
@@ -235,7 +236,7 @@ def prove(kind, role, name, kafka, ensemble, record_property):
     finally:
         yield ensemble.disconnect()
     record_property("figures", trial.figures())
-    assert trial.two_owners() == []
+    assert trial.double_owners() == []
     assert group_log.losses(trial.events, trial.flow.appended) == []
     assert group_log.disorders(trial.events) == []
     assert group_log.committed_repeats(trial.events, trial.checkpoint) == []
@@ -246,15 +247,19 @@ def prove(kind, role, name, kafka, ensemble, record_property):
 @pytest.mark.parametrize(
     "kind, role, name",
     [
-        pytest.param(CutOff, "follower", "a follower is cut off", marks=pytest.mark.soak),
-        (CutOff, "leader", "the leader is cut off"),
-        pytest.param(CutOffAndStalled, "leader", "the leader is cut off and stalls", marks=pytest.mark.soak),
+        pytest.param(IsolatedServerTrial, "follower", "a follower is cut off", marks=pytest.mark.soak),
+        (IsolatedServerTrial, "leader", "the leader is cut off"),
+        pytest.param(
+            IsolatedAndStalledServerTrial, "leader", "the leader is cut off and stalls", marks=pytest.mark.soak
+        ),
     ],
 )
 @on_loop(timeout=380)
-def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_property, kind, role, name):
+def test_isolated_zookeeper_server_causes_no_double_ownership_or_record_loss(
+    kafka, ensemble, logbook, record_property, kind, role, name
+):
     try:
-        yield prove(kind, role, name, kafka, ensemble, record_property)
+        yield run_and_check(kind, role, name, kafka, ensemble, record_property)
     finally:
         logbook.allow("took over these partitions while ZooKeeper was unreachable")
         logbook.expect("has not responded for the session timeout")
@@ -263,8 +268,8 @@ def test_a_server_is_cut_off_from_the_others(kafka, ensemble, logbook, record_pr
 
 @pytest.mark.soak
 @on_loop(timeout=380)
-def test_the_leader_is_killed_and_comes_back(kafka, ensemble, logbook, record_property):
-    yield prove(Killed, "leader", "the leader is killed", kafka, ensemble, record_property)
+def test_killed_zookeeper_leader_causes_no_double_ownership_or_record_loss(kafka, ensemble, logbook, record_property):
+    yield run_and_check(KilledServerTrial, "leader", "the leader is killed", kafka, ensemble, record_property)
     # On a busy machine the election can outlast the session timeout.
     logbook.allow("has not responded for the session timeout")
     logbook.allow("ZooKeeper session expired")
