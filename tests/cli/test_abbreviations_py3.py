@@ -1,4 +1,4 @@
-"""Every abbreviation that worked in commit 7f657d3, whose options released_options.txt lists, keeps its meaning."""
+"""Abbreviations of the options in released_options.txt (those of commit 7f657d3) keep their meaning."""
 
 import functools
 import pathlib

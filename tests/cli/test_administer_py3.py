@@ -1,4 +1,4 @@
-"""The commands that administer a cluster, as somebody types them: what they print, and their exit status."""
+"""Output and exit status of the commands that administer a cluster."""
 
 import asyncio
 import json
@@ -26,7 +26,7 @@ def rows(text):
     return [line.split() for line in text.splitlines()]
 
 
-def test_topics(run):
+def test_topic_commands_create_describe_configure_and_delete(run):
     assert run("topics create cli-a cli-b --partitions 2 --config retention.ms=60000") == (
         0,
         "cli-a: created\ncli-b: created\n",
@@ -47,25 +47,25 @@ def test_topics(run):
     assert run("configs set topic cli-a retention.ms=1000")[:2] == (0, "retention.ms: set\n")
     assert run("configs unset topic cli-a retention.ms")[:2] == (0, "retention.ms: unset\n")
     eventually(lambda: "retention.ms" not in run("configs describe topic cli-a")[1])
-    # Nobody is there to be asked.
+    # Standard input is not a terminal, so the command cannot ask for confirmation.
     status, out, err = run("topics delete cli-a cli-b")
     assert (status, out) == (1, "") and err.startswith("kiel topics: Delete cli-a, cli-b") and "--yes" in err
     assert run("topics delete cli-a cli-b --yes") == (0, "cli-a: deleted\ncli-b: deleted\n", "")
 
 
 @on_loop(timeout=60)
-def consumed(kafka, topic, group):
+def consume_and_commit(kafka, topic, group):
     member = yield member_of(kafka, group, [topic], deserializer=bytes)
     while b"two" not in (yield member.consume(topic)):
         pass
     yield member.close(acknowledge=True)
 
 
-def test_groups(run, kafka, tmp_path):
+def test_group_commands_list_show_lag_reset_and_delete(run, kafka, tmp_path):
     kafka.create_topic("cli-groups")
     (tmp_path / "two.txt").write_text("one\ntwo\n")
     assert run("produce cli-groups %s" % (tmp_path / "two.txt"))[0] == 0
-    consumed(kafka, "cli-groups", "cli-g")
+    consume_and_commit(kafka, "cli-groups", "cli-g")
     assert ["cli-g", "Empty", "classic"] in rows(run("groups list --state empty")[1])
     assert "cli-g" not in run("groups list --state STABLE")[1].split()
     assert "kiel groups: --state must be" in run("groups list --state idle")[2]
@@ -87,7 +87,7 @@ def test_groups(run, kafka, tmp_path):
     assert "GROUP_ID_NOT_FOUND" in run("groups lag cli-g")[2]
 
 
-def test_create_if_not_exists(run, kafka):
+def test_create_if_not_exists_skips_existing_topic(run, kafka):
     kafka.create_topic("cli-old")
     line = "topics create --if-not-exists --replication-factor 1 cli-old"
     assert run(line + " cli-new") == (0, "cli-new: created\ncli-old: already exists; unchanged\n", "")
@@ -109,7 +109,7 @@ def test_partly_failed_change_reports_the_changed_partitions(run, kafka, kiel_cl
         assert (status, rows(out)[-1:]) == (1, [changed.split()]) and "1 of 2 failed" in err
 
 
-def test_describe_filters_and_partial_results(run, kafka):
+def test_describe_filters_out_healthy_topic_and_prints_partial_results(run, kafka):
     kafka.create_topic("cli-healthy")
     for flag in ("--under-replicated-partitions", "--unavailable-partitions"):
         assert run("topics describe cli-healthy --json " + flag) == (0, "{}\n", "")
@@ -118,7 +118,7 @@ def test_describe_filters_and_partial_results(run, kafka):
         assert status == 1 and rows(out)[1][:2] == ["cli-healthy", "0"] and "cli/invalid" in err
 
 
-def test_config_append_subtract_and_unset(run, kafka):
+def test_config_commands_append_subtract_and_unset_values(run, kafka):
     kafka.create_topic("cli-configs")
     for action, item, expected in (("append", "compact", "delete,compact"), ("subtract", "delete", "compact")):
         assert run("configs %s topic cli-configs cleanup.policy=%s" % (action, item))[0] == 0
@@ -129,7 +129,7 @@ def test_config_append_subtract_and_unset(run, kafka):
     assert (status, err) == (0, "warning: topic cli-configs had no override for retention.ms\n")
 
 
-def test_timestamps_are_not_offsets(run, kafka):
+def test_offset_commands_distinguish_timestamps_from_offsets(run, kafka):
     kafka.create_topic("cli-epoch", config={"retention.ms": -1})
     commands.fill(kafka, "cli-epoch", [{"message": b"x", "timestamp": 1714564800000 + n} for n in range(3)])
     reset = "groups reset cli-epoch --topic cli-epoch --yes --to "
@@ -150,7 +150,7 @@ def admin_call(kafka, method, *arguments, **options):
     return asyncio.run(call())
 
 
-def test_printed_command_undoes_offset_change(run, kafka, monkeypatch):
+def test_printed_undo_command_restores_offsets_and_commit_metadata(run, kafka, monkeypatch):
     monkeypatch.setattr(offset_reset, "PARTITIONS_PER_ARGUMENT", 2)
     kafka.create_topic("cli-undo", 3)
     commands.fill(kafka, "cli-undo", [{"message": b"x"}] * 3)
@@ -171,7 +171,7 @@ def test_printed_command_undoes_offset_change(run, kafka, monkeypatch):
         assert message in run("groups reset 'cli undo' --dry-run --offsets cli-undo:" + offsets)[2]
 
 
-def test_rewind_skips_retry_topics(run, kafka):
+def test_reset_to_earliest_skips_retry_topics(run, kafka):
     topics = ["cli-rewind", "retry.cli-rewind.cli-rewind.0s"]
     for topic in topics:
         kafka.create_topic(topic)
@@ -181,7 +181,7 @@ def test_rewind_skips_retry_topics(run, kafka):
     assert list(json.loads(run("groups reset cli-rewind --to latest --dry-run --json")[1])) == topics
 
 
-def test_quotas(run):
+def test_quota_commands_set_list_and_unset(run):
     entity = "--user cli-ann --client-id <default>"
     assert run("quotas set %s producer_byte_rate=1024" % entity) == (0, "producer_byte_rate: set\n", "")
     eventually(lambda: ["cli-ann", "<default>", "-", "producer_byte_rate", "1024"] in rows(run("quotas list")[1]))
@@ -193,7 +193,7 @@ def test_quotas(run):
     assert "NAME=NUMBER" in run("quotas set --user cli-ann producer_byte_rate=1MB")[2]
 
 
-def test_the_cluster(run):
+def test_cluster_commands_describe_elect_and_list_reassignments(run):
     lines = rows(run("cluster describe")[1])
     assert lines[2][0] == "1" and lines[2][-1] == "controller"
     assert "changed leader" in run("cluster elect")[1]
@@ -201,40 +201,40 @@ def test_the_cluster(run):
     assert run("cluster reassignments --json")[1] == "{}\n"
 
 
-def test_acls_that_nobody_asks_for(run):
+def test_acl_commands_report_missing_arguments_and_disabled_authorizer(run):
     assert "--principal, --operation, --resource, --name" in run("acls add")[2]
     assert "pass a filter" in run("acls remove")[2]
     assert "SECURITY_DISABLED" in run("acls list")[2]
 
 
-def test_a_password_is_not_printed(run, monkeypatch):
+def test_set_password_creates_scram_credential_without_printing_it(run, monkeypatch):
     monkeypatch.setenv("KIEL_NEW_PASSWORD", "a long one")
     assert run("users set-password cli-ann") == (0, "cli-ann: password set\n", "")
     eventually(lambda: ["cli-ann", "SCRAM-SHA-256", "8192"] in rows(run("users list")[1]))
     assert run("users delete-password cli-ann --yes")[0] == 0
 
 
-# -- without a cluster
+# -- table output, without a cluster
 
 
-def test_a_table_on_a_terminal_has_a_line_for_each_row(monkeypatch):
+def test_table_on_terminal_is_truncated_to_width_and_escaped(monkeypatch):
     reader, writer = pty.openpty()
     monkeypatch.setenv("COLUMNS", "40")
     with os.fdopen(writer, "w") as terminal, monkeypatch.context() as patched:
         patched.setattr("sys.stdout", terminal)
         output.show_table(("NAME", "N"), [("x" * 80, 1), ("好" * 30, 22), ("a\x1b[2Jb\u202e", None)])
         terminal.flush()
-        shown = b""
-        while shown.count(b"\n") < 4:
-            shown += os.read(reader, 10000)
-    lines = shown.decode("utf-8").splitlines()
+        printed = b""
+        while printed.count(b"\n") < 4:
+            printed += os.read(reader, 10000)
+    lines = printed.decode("utf-8").splitlines()
     os.close(reader)
     assert [output._width(line) for line in lines] == [40] * 4
     assert lines[1] == "x" * 35 + "…   1" and lines[2].startswith("好" * 17 + "…")
     assert lines[3].split() == [r"a\x1b[2Jb\u202e", "-"]
 
 
-def test_a_table_in_a_pipe_is_whole(capsys):
+def test_table_in_pipe_is_not_truncated(capsys):
     output.show_table(("NAME", "N"), [("x" * 300, 1)])
     assert re.search("x{300}  1\n", capsys.readouterr().out)
     output.show_table(("NAME", "N"), [])

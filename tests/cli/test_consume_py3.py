@@ -1,4 +1,4 @@
-"""``kiel consume`` as a shell runs it: what it prints to the byte, what it commits, and how it ends."""
+"""``kiel consume``: exact output, committed offsets and exit status."""
 
 import asyncio
 import json
@@ -16,7 +16,7 @@ from kiel import Admin, ManagedConsumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 
-NOWHERE = "nowhere: UNKNOWN_TOPIC_OR_PARTITION.*kiel topics create nowhere"
+UNKNOWN_TOPIC_ERROR = "nowhere: UNKNOWN_TOPIC_OR_PARTITION.*kiel topics create nowhere"
 
 FROM_START = ("--from", "beginning", "--until", "end")
 
@@ -31,8 +31,8 @@ def cluster():
         yield running
 
 
-def consumed(cluster, kiel_cli, *arguments):
-    """stdout of a command that has to go well, and to say nothing else."""
+def consume_output(cluster, kiel_cli, *arguments):
+    """Run ``kiel consume`` and return its stdout. The command must succeed with an empty stderr."""
     status, out, err = kiel_cli(cluster, "consume", *arguments)
     assert (status, err) == (0, "")
     return out.encode("utf-8", "surrogateescape")
@@ -48,13 +48,20 @@ def committed(cluster, group, topic):
     return asyncio.run(main())
 
 
-# -- what is printed
+# -- output
 
 
 @pytest.mark.embedded
-def test_values_of_a_partition_up_to_the_end(cluster, kiel_cli):
-    assert consumed(cluster, kiel_cli, "orders", "--partition", 1, *FROM_START) == b"1\n3\nnull\n"
-    assert sorted(consumed(cluster, kiel_cli, "orders", *FROM_START).split()) == [b"0", b"1", b"2", b"3", b"4", b"null"]
+def test_prints_values_of_one_or_all_partitions_until_end_offset(cluster, kiel_cli):
+    assert consume_output(cluster, kiel_cli, "orders", "--partition", 1, *FROM_START) == b"1\n3\nnull\n"
+    assert sorted(consume_output(cluster, kiel_cli, "orders", *FROM_START).split()) == [
+        b"0",
+        b"1",
+        b"2",
+        b"3",
+        b"4",
+        b"null",
+    ]
 
 
 @pytest.mark.embedded
@@ -72,35 +79,38 @@ def test_values_of_a_partition_up_to_the_end(cluster, kiel_cli):
         (["--from", "beginning", "--until", 0], []),
     ],
 )
-def test_from_and_until(cluster, arguments, numbers, kiel_cli):
-    shown = consumed(cluster, kiel_cli, "orders", "-p", 0, *arguments)
-    assert shown == b"".join(b"%d\n" % number for number in numbers)
+def test_from_until_and_count_select_offset_range(cluster, arguments, numbers, kiel_cli):
+    printed = consume_output(cluster, kiel_cli, "orders", "-p", 0, *arguments)
+    assert printed == b"".join(b"%d\n" % number for number in numbers)
 
 
 @pytest.mark.embedded
-def test_formats_and_filters(cluster, kiel_cli):
-    asked = ("orders", "--partition", 1, *FROM_START)
-    assert consumed(cluster, kiel_cli, *asked, "--format", r"{partition}/{offset} {key}: {value}\n") == (
+def test_prints_template_or_json_format_and_applies_filter(cluster, kiel_cli):
+    arguments = ("orders", "--partition", 1, *FROM_START)
+    assert consume_output(cluster, kiel_cli, *arguments, "--format", r"{partition}/{offset} {key}: {value}\n") == (
         b"1/0 k1: 1\n1/1 k3: 3\n1/2 k5: null\n"
     )
-    (line,) = consumed(cluster, kiel_cli, *asked, "--format", "json", "--filter", "k3").splitlines()
+    (line,) = consume_output(cluster, kiel_cli, *arguments, "--format", "json", "--filter", "k3").splitlines()
     reported = json.loads(line)
     assert abs(reported.pop("timestamp") / 1000 - time.time()) < 600
     assert reported == {"topic": "orders", "partition": 1, "offset": 1, "key": "k3", "value": "3", "headers": []}
-    assert consumed(cluster, kiel_cli, "orders", "-o", "beginning", "--filter", "k", "--count", 1) in (b"0\n", b"1\n")
+    assert consume_output(cluster, kiel_cli, "orders", "-o", "beginning", "--filter", "k", "--count", 1) in (
+        b"0\n",
+        b"1\n",
+    )
 
 
 @pytest.mark.embedded
-def test_a_terminal_is_not_steered(cluster, kiel_cli, tmpdir):
+def test_control_characters_are_escaped_only_on_terminal(cluster, kiel_cli, tmpdir):
     cluster.create_topic("nasty")
     commands.fill(cluster, "nasty", [{"message": b"\x1b[2J\xff\n"}])
-    ours, theirs = pty.openpty()
+    master_fd, slave_fd = pty.openpty()
     line = commands.line_of(cluster, "consume", "nasty", *FROM_START)
-    status = subprocess.call(line, stdout=theirs, env=commands.environment(tmpdir), timeout=60)
-    os.close(theirs)
-    assert (status, os.read(ours, 1000)) == (0, b"\\x1b[2J\\xff\\n\r\n")
-    os.close(ours)
-    assert consumed(cluster, kiel_cli, "nasty", *FROM_START) == b"\x1b[2J\xff\n\n"
+    status = subprocess.call(line, stdout=slave_fd, env=commands.environment(tmpdir), timeout=60)
+    os.close(slave_fd)
+    assert (status, os.read(master_fd, 1000)) == (0, b"\\x1b[2J\\xff\\n\r\n")
+    os.close(master_fd)
+    assert consume_output(cluster, kiel_cli, "nasty", *FROM_START) == b"\x1b[2J\xff\n\n"
 
 
 @pytest.mark.embedded
@@ -109,29 +119,29 @@ def test_start_offset_outside_log_is_reported(cluster, kiel_cli):
     assert kiel_cli(cluster, "consume", "orders", "-p", 0, "--from", 99, "-e") == (0, "", warning)
 
 
-# -- how it ends
+# -- shutdown
 
 
 @pytest.mark.embedded
-@pytest.mark.parametrize("begin, reader, shown", [("beginning", "head -1", b"0\n"), ("end", "true", b"")])
-def test_a_pipe_that_is_closed(cluster, begin, reader, shown, tmpdir):
-    """Also where nothing comes that could be written."""
-    line = commands.line_of(cluster, "consume", "orders", "--from", begin, "--partition", 0)
+@pytest.mark.parametrize("start, reader, printed", [("beginning", "head -1", b"0\n"), ("end", "true", b"")])
+def test_closed_output_pipe_exits_with_141(cluster, start, reader, printed, tmpdir):
+    """The command also exits if there are no records to write."""
+    line = commands.line_of(cluster, "consume", "orders", "--from", start, "--partition", 0)
     script = '"$@" | %s; echo "${PIPESTATUS[0]}"' % reader
-    assert commands.run(tmpdir, ["bash", "-c", script, "bash"] + line) == (0, shown + b"141\n", "")
+    assert commands.run(tmpdir, ["bash", "-c", script, "bash"] + line) == (0, printed + b"141\n", "")
 
 
 @pytest.mark.embedded
-@pytest.mark.parametrize("number, status", [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
-def test_signals_commit_what_is_printed(cluster, number, status, tmpdir):
+@pytest.mark.parametrize("signal_number, status", [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
+def test_sigint_and_sigterm_commit_printed_records(cluster, signal_number, status, tmpdir):
     group = "stopped-%d" % status
     process = commands.begin(
         tmpdir, commands.line_of(cluster, "consume", "orders", "--from", "beginning", "--group", group)
     )
-    shown = [process.stdout.readline() for _ in range(6)]
-    process.send_signal(number)
+    printed = [process.stdout.readline() for _ in range(6)]
+    process.send_signal(signal_number)
     assert process.communicate(timeout=60) == (b"", b"") and process.returncode == status
-    assert sorted(shown) == [b"0\n", b"1\n", b"2\n", b"3\n", b"4\n", b"null\n"]
+    assert sorted(printed) == [b"0\n", b"1\n", b"2\n", b"3\n", b"4\n", b"null\n"]
     assert committed(cluster, group, "orders") == {0: 3, 1: 3}
 
 
@@ -147,11 +157,11 @@ def test_stalled_pipe_does_not_block_shutdown(cluster, tmpdir):
     assert process.stderr.read() == b""
     process.stdout.close()
     process.stderr.close()
-    # (The first piece wasn't written to its end.)
+    # The first chunk was only partly written, so no offset is committed.
     assert committed(cluster, "slow", "much") == {}
 
 
-# -- what can't be right
+# -- errors
 
 
 @pytest.mark.embedded
@@ -166,42 +176,45 @@ def test_stalled_pipe_does_not_block_shutdown(cluster, tmpdir):
         (["orders", "--group", "g", "--from", "2h"], "beginning or end.*groups reset"),
         (["orders", "--from", "1714564800000"], "looks like a timestamp; use --from @1714564800000 "),
         (["orders", "--until", "1714564800"], "looks like a timestamp; use --until @1714564800000 "),
-        (["nowhere"], NOWHERE),
+        (["nowhere"], UNKNOWN_TOPIC_ERROR),
     ],
 )
-def test_errors_say_what_is_wrong(cluster, arguments, problem, kiel_cli):
+def test_invalid_arguments_exit_with_one_line_error(cluster, arguments, problem, kiel_cli):
     status, out, err = kiel_cli(cluster, "consume", *arguments)
     assert (status, out) == (1, "") and re.fullmatch("kiel consume: .*%s.*\n" % problem, err)
 
 
 @pytest.mark.embedded
-def test_a_broker_that_is_not_there(kiel_cli):
-    with embedded_cluster() as gone:
-        gone.broker_down()
-        status, out, err = kiel_cli(gone, "consume", "orders")
+def test_unreachable_broker_error_names_address_and_suggests_doctor(kiel_cli):
+    with embedded_cluster() as unreachable:
+        unreachable.broker_down()
+        status, out, err = kiel_cli(unreachable, "consume", "orders")
     assert (status, out) == (1, "")
-    assert re.fullmatch("kiel consume: .*%s.*Connection refused.*kiel doctor.*\n" % gone.brokers[0], err)
+    assert re.fullmatch("kiel consume: .*%s.*Connection refused.*kiel doctor.*\n" % unreachable.brokers[0], err)
 
 
 @pytest.mark.embedded
-def test_a_full_disk(cluster, tmpdir):
+def test_full_disk_exits_with_write_error(cluster, tmpdir):
     line = commands.line_of(cluster, "consume", "orders", *FROM_START)
     with open("/dev/full", "wb") as full:
-        ended = subprocess.run(line, stdout=full, stderr=subprocess.PIPE, env=commands.environment(tmpdir), timeout=60)
-    assert (ended.returncode, ended.stderr) == (1, b"kiel consume: cannot write the output: No space left on device\n")
+        result = subprocess.run(line, stdout=full, stderr=subprocess.PIPE, env=commands.environment(tmpdir), timeout=60)
+    assert (result.returncode, result.stderr) == (
+        1,
+        b"kiel consume: cannot write the output: No space left on device\n",
+    )
 
 
-# -- a real Kafka
+# -- real Kafka
 
 
-def test_times_and_what_comes_on_a_quiet_topic(kafka, kiel_cli, tmpdir):
+def test_duration_bounds_select_by_timestamp_and_new_records_are_printed(kafka, kiel_cli, tmpdir):
     kafka.create_topic("cli-times", config={"retention.ms": -1})
     day = 86400000
     now = int(time.time() * 1000)
     records = [{"message": b"%d" % days, "timestamp": now - days * day} for days in (9, 5, 1)]
     commands.fill(kafka, "cli-times", records)
-    assert consumed(kafka, kiel_cli, "cli-times", "--from", "6d", "--until", "2d") == b"5\n"
-    assert consumed(kafka, kiel_cli, "cli-times", "--from", "1h", "--until", "end") == b""
+    assert consume_output(kafka, kiel_cli, "cli-times", "--from", "6d", "--until", "2d") == b"5\n"
+    assert consume_output(kafka, kiel_cli, "cli-times", "--from", "1h", "--until", "end") == b""
     process = commands.begin(tmpdir, commands.line_of(kafka, "consume", "cli-times", "--from", "2d"))
     assert process.stdout.readline() == b"1\n"
     for number in range(3):
@@ -211,28 +224,28 @@ def test_times_and_what_comes_on_a_quiet_topic(kafka, kiel_cli, tmpdir):
     assert process.communicate(timeout=60) == (b"", b"") and process.returncode == 130
 
 
-def test_a_group_commits_what_is_printed_and_nothing_else(kafka, kiel_cli):
+def test_group_commits_only_up_to_last_printed_record(kafka, kiel_cli):
     kafka.create_topic("cli-jobs")
     commands.fill(kafka, "cli-jobs", [{"message": b"%d" % number} for number in range(10)])
-    asked = ("cli-jobs", "--group", "workers", "--from", "beginning")
-    assert consumed(kafka, kiel_cli, *asked, "--count", 3) == b"0\n1\n2\n"
+    arguments = ("cli-jobs", "--group", "workers", "--from", "beginning")
+    assert consume_output(kafka, kiel_cli, *arguments, "--count", 3) == b"0\n1\n2\n"
     assert committed(kafka, "workers", "cli-jobs") == {0: 3}
-    assert consumed(kafka, kiel_cli, *asked, "--until", 5) == b"3\n4\n"
+    assert consume_output(kafka, kiel_cli, *arguments, "--until", 5) == b"3\n4\n"
     assert committed(kafka, "workers", "cli-jobs") == {0: 5}
-    assert consumed(kafka, kiel_cli, *asked, "--count", 1, "--filter", "7") == b"7\n"
+    assert consume_output(kafka, kiel_cli, *arguments, "--count", 1, "--filter", "7") == b"7\n"
     assert committed(kafka, "workers", "cli-jobs") == {0: 8}
-    assert consumed(kafka, kiel_cli, *asked, "--until", "end") == b"8\n9\n"
-    assert consumed(kafka, kiel_cli, *asked, "--until", "end") == b""
+    assert consume_output(kafka, kiel_cli, *arguments, "--until", "end") == b"8\n9\n"
+    assert consume_output(kafka, kiel_cli, *arguments, "--until", "end") == b""
     assert committed(kafka, "workers", "cli-jobs") == {0: 10}
 
 
-def test_a_group_that_goes_on_prints_what_has_come_to_partitions_that_were_empty(kafka, kiel_cli):
+def test_resumed_group_prints_new_records_of_previously_empty_partitions(kafka, kiel_cli):
     kafka.create_topic("cli-empty", 3)
     commands.fill(kafka, "cli-empty", [{"message": b"first", "partition": 1}])
-    asked = ("cli-empty", "--group", "late", "--until", "end")
-    assert consumed(kafka, kiel_cli, *asked, "--from-beginning") == b"first\n"
+    arguments = ("cli-empty", "--group", "late", "--until", "end")
+    assert consume_output(kafka, kiel_cli, *arguments, "--from-beginning") == b"first\n"
     commands.fill(kafka, "cli-empty", [{"message": b"%d" % number, "partition": number} for number in range(3)])
-    assert sorted(consumed(kafka, kiel_cli, *asked).splitlines()) == [b"0", b"1", b"2"]
+    assert sorted(consume_output(kafka, kiel_cli, *arguments).splitlines()) == [b"0", b"1", b"2"]
 
 
 def test_group_member_without_partitions_exits(kafka, kiel_cli):

@@ -1,4 +1,4 @@
-"""``kiel copy`` as a shell runs it: records arrive as they are, in order and once; what fails can be gone on from."""
+"""``kiel copy`` copies records unchanged, in order and without duplicates. A failed copy can be resumed."""
 
 import json
 import re
@@ -7,7 +7,7 @@ import zlib
 import pytest
 
 from kiel.cli.commands import copying
-from tests.cli.test_consume_py3 import NOWHERE
+from tests.cli.test_consume_py3 import UNKNOWN_TOPIC_ERROR
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 
@@ -29,17 +29,17 @@ def cluster():
         yield running
 
 
-def copied(kiel_cli, cluster, *arguments):
+def copy_output(kiel_cli, cluster, *arguments):
     status, out, err = kiel_cli(cluster, "copy", *arguments)
     assert (status, err) == (0, "")
     return out
 
 
-def contents(kiel_cli, cluster, topic, form="json"):
-    """The lines of a topic, sorted: they begin with the partition and the offset."""
-    status, out, err = kiel_cli(cluster, "consume", topic, "--from", "beginning", "-e", "--format", form)
+def topic_contents(kiel_cli, cluster, topic, output_format="json"):
+    """Return a topic's records: dicts sorted by partition and offset for JSON, and sorted lines otherwise."""
+    status, out, err = kiel_cli(cluster, "consume", topic, "--from", "beginning", "-e", "--format", output_format)
     assert (status, err) == (0, "")
-    if form != "json":
+    if output_format != "json":
         return sorted(out.encode().splitlines())
     found = [json.loads(line) for line in out.splitlines()]
     assert {each.pop("topic") for each in found} <= {topic}
@@ -47,11 +47,11 @@ def contents(kiel_cli, cluster, topic, form="json"):
 
 
 @pytest.mark.embedded
-def test_records_stay_as_they_are(cluster, kiel_cli):
+def test_copy_preserves_keys_values_headers_timestamps_and_partitions(cluster, kiel_cli):
     cluster.create_topic("target", 4)
-    assert copied(kiel_cli, cluster, "source", "target") == "source: 4 records copied to target\n"
-    found = contents(kiel_cli, cluster, "target")
-    assert found == contents(kiel_cli, cluster, "source")
+    assert copy_output(kiel_cli, cluster, "source", "target") == "source: 4 records copied to target\n"
+    found = topic_contents(kiel_cli, cluster, "target")
+    assert found == topic_contents(kiel_cli, cluster, "source")
     assert [(each["partition"], each["offset"], each["timestamp"]) for each in found] == [
         (0, 0, 1700000000001),
         (0, 1, 1700000000000),
@@ -64,15 +64,17 @@ def test_records_stay_as_they_are(cluster, kiel_cli):
 
 
 @pytest.mark.embedded
-def test_another_cluster_and_a_part(cluster, ini, kiel_cli):
+def test_copies_selected_offsets_or_partition_to_another_cluster(cluster, ini, kiel_cli):
     with embedded_cluster() as other:
         other.create_topic("source", 3)
-        reported = copied(kiel_cli, cluster, "source", "source", "--to-brokers", other.bootstrap, "-o", -1, "--json")
+        reported = copy_output(
+            kiel_cli, cluster, "source", "source", "--to-brokers", other.bootstrap, "-o", -1, "--json"
+        )
         assert json.loads(reported) == {"records": 2, "copied_up_to": {"0": 2, "1": 0, "2": 2}}
         ini.write("[other]\nbrokers = %s\n" % other.bootstrap)
-        out = copied(kiel_cli, cluster, "source", "source", "--to-cluster", "other", "--partition", 0)
+        out = copy_output(kiel_cli, cluster, "source", "source", "--to-cluster", "other", "--partition", 0)
         assert out == "source: 2 records copied to source\n"
-        values = contents(kiel_cli, other, "source", r"{partition} {value}\n")
+        values = topic_contents(kiel_cli, other, "source", r"{partition} {value}\n")
         assert values == [b"0 null", b"0 null", b"0 plain", b"2 "]
 
 
@@ -83,35 +85,37 @@ def test_another_cluster_and_a_part(cluster, ini, kiel_cli):
         (["source", "source"], "source onto itself"),
         (["source", "source", "--to-brokers", "{same}"], "source onto itself"),
         (["source", "small"], "too few partitions.*topics add-partitions small 3.*--any-partition"),
-        (["source", "nowhere"], NOWHERE),
-        (["nowhere", "small"], NOWHERE),
+        (["source", "nowhere"], UNKNOWN_TOPIC_ERROR),
+        (["nowhere", "small"], UNKNOWN_TOPIC_ERROR),
     ],
 )
-def test_what_is_refused_before_anything_is_copied(cluster, arguments, problem, kiel_cli):
-    is_there = "small" in arguments and "nowhere" not in arguments
-    if is_there:
+def test_invalid_source_or_target_is_rejected_before_copying(cluster, arguments, problem, kiel_cli):
+    needs_small_topic = "small" in arguments and "nowhere" not in arguments
+    if needs_small_topic:
         cluster.create_topic("small")
-    given = [each.replace("{same}", cluster.bootstrap.replace("127.0.0.1", "localhost")) for each in arguments]
-    status, out, err = kiel_cli(cluster, "copy", *given)
+    expanded = [each.replace("{same}", cluster.bootstrap.replace("127.0.0.1", "localhost")) for each in arguments]
+    status, out, err = kiel_cli(cluster, "copy", *expanded)
     assert (status, out) == (1, "") and re.fullmatch("kiel copy: .*%s.*\n" % problem, err)
-    if is_there:
-        assert contents(kiel_cli, cluster, "small") == []
-        assert copied(kiel_cli, cluster, "source", "small", "--any-partition", "--until", 0).startswith("source: 0 ")
+    if needs_small_topic:
+        assert topic_contents(kiel_cli, cluster, "small") == []
+        assert copy_output(kiel_cli, cluster, "source", "small", "--any-partition", "--until", 0).startswith(
+            "source: 0 "
+        )
 
 
 @pytest.mark.embedded
-def test_what_fails_can_be_gone_on_from(cluster, logbook, kiel_cli, monkeypatch):
-    """The target refuses some: the message says up to where it got, and the command that it names copies the rest."""
+def test_failed_copy_resumes_from_reported_offsets(cluster, logbook, kiel_cli, monkeypatch):
+    """After a produce error, the message reports the offsets reached. Passing them to --from copies the rest."""
     cluster.create_topic("numbers", 2)
     values = [b"%05d" % number for number in range(20000)]
     commands.fill(cluster, "numbers", [{"message": each, "partition": index % 2} for index, each in enumerate(values)])
     with embedded_cluster() as other:
         other.create_topic("whole", 2)
-        reported = copied(kiel_cli, cluster, "numbers", "whole", "--to-brokers", other.bootstrap)
+        reported = copy_output(kiel_cli, cluster, "numbers", "whole", "--to-brokers", other.bootstrap)
         assert reported == "numbers: 20000 records copied to whole\n"
         for number in range(2):
-            arrived = kiel_cli(other, "consume", "whole", "--from", "beginning", "-e", "-p", number)
-            assert arrived == (0, b"".join(value + b"\n" for value in values[number::2]).decode(), "")
+            received = kiel_cli(other, "consume", "whole", "--from", "beginning", "-e", "-p", number)
+            assert received == (0, b"".join(value + b"\n" for value in values[number::2]).decode(), "")
         other.create_topic("numbers", 2)
         # Otherwise all records could share the one request that succeeds.
         monkeypatch.setattr(copying, "BATCHES", 2)
@@ -123,25 +127,25 @@ def test_what_fails_can_be_gone_on_from(cluster, logbook, kiel_cli, monkeypatch)
         logbook.allow("TOPIC_AUTHORIZATION_FAILED")
         assert 0 < int(count) < 20000
         assert sum(int(each[2:]) for each in offsets.split(",")) == int(count)
-        copied(kiel_cli, cluster, "numbers", "numbers", "--to-brokers", other.bootstrap, "--from", offsets)
-        arrived = contents(kiel_cli, other, "numbers", r"{value}\n")
-        assert sorted(set(arrived)) == values
+        copy_output(kiel_cli, cluster, "numbers", "numbers", "--to-brokers", other.bootstrap, "--from", offsets)
+        received = topic_contents(kiel_cli, other, "numbers", r"{value}\n")
+        assert sorted(set(received)) == values
 
 
 @pytest.mark.embedded
-def test_only_to_cluster_inherits_default_security(cluster, ini, kiel_cli, tmpdir):
+def test_target_inherits_default_tls_settings_only_with_to_cluster_flag(cluster, ini, kiel_cli, tmpdir):
     cluster.create_topic("target", 3)
     ini.write("[DEFAULT]\nca = missing.pem\n[plain]\nca =\n[secure]\nbrokers = %s\n" % cluster.bootstrap)
     properties = tmpdir.join("target.properties")
     properties.write("bootstrap.servers=%s\n" % cluster.bootstrap)
     arguments = "source", "target", "--cluster", "plain"
-    assert "4 records" in copied(kiel_cli, cluster, *arguments, "--to-brokers", cluster.bootstrap)
-    assert "4 records" in copied(kiel_cli, cluster, *arguments, "--to-command-config", properties)
+    assert "4 records" in copy_output(kiel_cli, cluster, *arguments, "--to-brokers", cluster.bootstrap)
+    assert "4 records" in copy_output(kiel_cli, cluster, *arguments, "--to-command-config", properties)
     assert "--ca='missing.pem'" in kiel_cli(cluster, "copy", *arguments, "--to-cluster", "secure")[2]
 
 
 @pytest.mark.embedded
-def test_librdkafka_partitioner(cluster, kiel_cli):
+def test_librdkafka_partitioner_uses_crc32_in_produce_and_copy(cluster, kiel_cli):
     keys = "abcdefgh"
     for topic in ("produced", "copied"):
         cluster.create_topic(topic, 7)
@@ -149,9 +153,9 @@ def test_librdkafka_partitioner(cluster, kiel_cli):
     flags = ("--partitioner", "librdkafka")
     assert kiel_cli(cluster, "produce", "produced", "-K:", *flags, data=data)[0] == 0
     assert "requires --any-partition" in kiel_cli(cluster, "copy", "produced", "copied", *flags)[2]
-    copied(kiel_cli, cluster, "produced", "copied", "--any-partition", *flags)
+    copy_output(kiel_cli, cluster, "produced", "copied", "--any-partition", *flags)
     for topic in ("produced", "copied"):
-        found = {each["key"]: each["partition"] for each in contents(kiel_cli, cluster, topic)}
+        found = {each["key"]: each["partition"] for each in topic_contents(kiel_cli, cluster, topic)}
         assert found == {key: zlib.crc32(key.encode()) % 7 for key in keys}
 
 
@@ -169,7 +173,7 @@ def test_restore_reproduces_dump(kafka, kiel_cli):
     commands.fill(kafka, "cli-dumped", (RECORDS + [binary]) * 120)
     result = kiel_cli(kafka, "produce", "cli-restored", "--restore", data=dump(kiel_cli, kafka, "cli-dumped"))
     assert result == (0, "600 records sent to cli-restored (restored from JSON)\n", "")
-    assert contents(kiel_cli, kafka, "cli-restored") == contents(kiel_cli, kafka, "cli-dumped")
+    assert topic_contents(kiel_cli, kafka, "cli-restored") == topic_contents(kiel_cli, kafka, "cli-dumped")
 
 
 @pytest.mark.embedded
@@ -180,7 +184,7 @@ def test_restore_to_fewer_partitions_requires_flag(cluster, kiel_cli):
     assert status == 1 and out.startswith("0 records") and "no partition 2" in err and "--any-partition" in err
     for flag in ("--any-partition", "-p0"):
         assert kiel_cli(cluster, "produce", "small", "--restore", flag, data=data)[0] == 0
-    assert len(contents(kiel_cli, cluster, "small")) == 8
+    assert len(topic_contents(kiel_cli, cluster, "small")) == 8
 
 
 @pytest.mark.embedded
@@ -189,4 +193,4 @@ def test_dump_without_restore_prints_hint(cluster, kiel_cli):
     data = dump(kiel_cli, cluster, "source")
     status, _, err = kiel_cli(cluster, "produce", "lines", data=data)
     assert status == 0 and err.count("pass --restore") == 1
-    assert contents(kiel_cli, cluster, "lines", "value") == sorted(data.splitlines())
+    assert topic_contents(kiel_cli, cluster, "lines", "value") == sorted(data.splitlines())

@@ -1,4 +1,4 @@
-"""Which records --filter and --where let through."""
+"""Record selection with --filter and --where."""
 
 import argparse
 
@@ -9,19 +9,21 @@ from kiel.cli.commands.records import filters
 from kiel.exc import ConfigurationError
 
 
-def passes(value, key=None, texts=(), fields=()):
+def matches(value, key=None, texts=(), fields=()):
     (record,) = [Record("t", 0, 0, 0, "create", key, value, [])]
-    return all(holds(record) for holds in filters.of(argparse.Namespace(filter=texts, where=fields)))
+    return all(predicate(record) for predicate in filters.of(argparse.Namespace(filter=texts, where=fields)))
 
 
-def test_text_in_value_or_key():
-    assert passes(b"an order", b"ann", ["ord"]) and passes(None, b"ann", ["nn"]) and passes("ä".encode(), None, ["ä"])
-    assert not passes(b"an order", b"ann", ["x"]) and not passes(None, None, ["x"])
-    assert passes(b"an order", b"ann", ["ord", "nn"]) and not passes(b"an order", b"ann", ["ord", "x"])
+def test_filter_matches_substring_of_value_or_key():
+    assert (
+        matches(b"an order", b"ann", ["ord"]) and matches(None, b"ann", ["nn"]) and matches("ä".encode(), None, ["ä"])
+    )
+    assert not matches(b"an order", b"ann", ["x"]) and not matches(None, None, ["x"])
+    assert matches(b"an order", b"ann", ["ord", "nn"]) and not matches(b"an order", b"ann", ["ord", "x"])
 
 
 @pytest.mark.parametrize(
-    "value, field, is_let_through",
+    "value, field, expected",
     [
         (b'{"status": "paid"}', "status=paid", True),
         (b'{"status": "paid"}', "status=pai", False),
@@ -43,11 +45,11 @@ def test_text_in_value_or_key():
         (None, "ok=null", False),
     ],
 )
-def test_fields_of_json_values(value, field, is_let_through):
-    assert passes(value, fields=[field]) is is_let_through
+def test_where_matches_field_of_json_value(value, field, expected):
+    assert matches(value, fields=[field]) is expected
 
 
 @pytest.mark.parametrize("text", ["status", "=paid"])
-def test_what_is_no_field(text):
+def test_malformed_where_raises_configuration_error(text):
     with pytest.raises(ConfigurationError, match="--where must be FIELD=VALUE"):
-        passes(b"", fields=[text])
+        matches(b"", fields=[text])

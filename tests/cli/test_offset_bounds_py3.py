@@ -1,4 +1,4 @@
-"""What --from and --until take: places, and what is none."""
+"""Parsing of the --from and --until arguments."""
 
 import datetime
 
@@ -11,7 +11,7 @@ UTC = datetime.timezone.utc
 
 
 @pytest.mark.parametrize(
-    "text, place",
+    "text, bound",
     [
         ("beginning", OffsetBound(BEGINNING)),
         ("end", OffsetBound(END)),
@@ -27,8 +27,8 @@ UTC = datetime.timezone.utc
         ("1969-12-31T23:00Z", OffsetBound(datetime.datetime(1969, 12, 31, 23, tzinfo=UTC))),
     ],
 )
-def test_places(text, place):
-    assert parse("--from", text) == place
+def test_parses_keywords_offsets_and_timestamps(text, bound):
+    assert parse("--from", text) == bound
 
 
 @pytest.mark.parametrize("text, seconds", [("30s", 30), ("15m", 900), ("1.5h", 5400), ("7d", 604800), ("2w", 1209600)])
@@ -37,24 +37,24 @@ def test_durations_count_back_from_now(text, seconds):
     assert before <= parse("--from", text).time + datetime.timedelta(seconds=seconds) <= datetime.datetime.now(UTC)
 
 
-def test_times_without_a_zone_are_in_that_of_the_machine():
-    there = datetime.datetime(2024, 5, 1, 12)
-    assert parse("--from", "2024-05-01T12:00").time.timestamp() == there.timestamp()
+def test_timestamp_without_time_zone_is_local_time():
+    local_time = datetime.datetime(2024, 5, 1, 12)
+    assert parse("--from", "2024-05-01T12:00").time.timestamp() == local_time.timestamp()
 
 
 @pytest.mark.parametrize("text", ["", "now", "5x", "s", "--5", "0=1,", "12:30", "2024-13-01", "9" * 17 + "w", "٣m"])
-def test_what_is_no_place(text):
+def test_invalid_bound_raises_configuration_error(text):
     with pytest.raises(ConfigurationError) as caught:
         parse("--from", text)
     assert "--from must be beginning, end" in str(caught.value)
 
 
-def test_an_offset_that_no_partition_can_have():
+def test_offset_above_int64_maximum_is_rejected():
     with pytest.raises(ConfigurationError, match="--until .*9223372036854775807"):
         parse_until("9223372036854775808")
 
 
-def test_what_is_yet_to_come_is_no_end():
+def test_until_rejects_future_timestamp():
     with pytest.raises(ConfigurationError, match="--until 2999-01-01 is in the future"):
         parse_until("2999-01-01")
     assert parse_until("2000-01-01T00:00Z").time == datetime.datetime(2000, 1, 1, tzinfo=UTC)

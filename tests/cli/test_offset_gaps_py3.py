@@ -37,7 +37,7 @@ def begin(producer, topic, values):
     assert producer.flush(60) == 0
 
 
-def test_markers_and_aborted_records(kafka, run):
+def test_offset_bounds_and_lag_account_for_markers_and_aborted_records(kafka, run):
     kafka.create_topic("cli-markers", 2)
     producer = transactional_producer(kafka, "cli-markers")
     commit = producer.commit_transaction
@@ -79,7 +79,7 @@ def test_copy_reports_open_transaction_and_resumes(kafka, kiel_cli, run):
     assert run("consume cli-open-copy --from 0 -e") == ["before", "open", "after"]
 
 
-def test_compacted_topic(kafka, run):
+def test_consume_and_copy_handle_offset_gaps_in_compacted_topic(kafka, run):
     config = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "segment.ms": 1000}
     kafka.create_topic("cli-states", config=config)
     kafka.create_topic("cli-states-copy", config={"retention.ms": -1})

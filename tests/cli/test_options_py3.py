@@ -6,24 +6,27 @@ from kiel.cli import error_rewriting, help_examples, options
 from kiel.cli.commands import acls
 from kiel.exc import ConfigurationError
 
-TWO = "\ufeff[DEFAULT]\r\nbrokers=one\r\ntls=yes\r\n[far]\r\nbrokers=two\r\ntimeout-ms=500\r\n"
+TWO_CLUSTERS = "\ufeff[DEFAULT]\r\nbrokers=one\r\ntls=yes\r\n[far]\r\nbrokers=two\r\ntimeout-ms=500\r\n"
 
 
 @pytest.fixture
-def completed(ini, parser):
-    """Return a function that completes a command line's options from the given kiel.ini."""
+def resolve_options(ini, parser):
+    """Return a function that parses a command line and fills in the remaining options from the given kiel.ini."""
 
-    def completed(text, line, encoding="utf-8"):
+    def resolve_options(text, line, encoding="utf-8"):
         ini.write_binary(text.encode(encoding))
-        chosen = parser.parse_args(("topics list " + line).split())
-        options.complete(chosen)
-        return chosen
+        args = parser.parse_args(("topics list " + line).split())
+        options.complete(args)
+        return args
 
-    return completed
+    return resolve_options
 
 
-def test_flags_override_config_file(completed, monkeypatch):
-    found = [completed(TWO, line) for line in ("", "--cluster far", "--brokers three", "--cluster far --timeout-ms 7")]
+def test_flags_override_config_file(resolve_options, monkeypatch):
+    found = [
+        resolve_options(TWO_CLUSTERS, line)
+        for line in ("", "--cluster far", "--brokers three", "--cluster far --timeout-ms 7")
+    ]
     assert [(each.brokers, each.tls, each.timeout_ms) for each in found] == [
         ("one", True, 10000),
         ("two", True, 500),
@@ -31,13 +34,13 @@ def test_flags_override_config_file(completed, monkeypatch):
         ("two", True, 7),
     ]
     monkeypatch.setenv("KIEL_BROKERS", "four")
-    assert [completed(TWO, line).brokers for line in ("", "--cluster far")] == ["four", "two"]
+    assert [resolve_options(TWO_CLUSTERS, line).brokers for line in ("", "--cluster far")] == ["four", "two"]
 
 
 @pytest.mark.parametrize(
     "text, line, message",
     [
-        (TWO, "--cluster near", "available sections: far"),
+        (TWO_CLUSTERS, "--cluster near", "available sections: far"),
         ("[DEFAULT]\nbroker = a\n", "", "line 2 has an unknown option"),
         ("[DEFAULT]\nbrokers = a\ntls = perhaps\n", "", "tls must be yes or no"),
         ("[DEFAULT]\nbrokers = a\ntimeout-ms = soon\n", "", "timeout-ms"),
@@ -46,19 +49,19 @@ def test_flags_override_config_file(completed, monkeypatch):
         ("[DEFAULT]\npassword xyzzy\n", "", "kiel.ini: line 2 is malformed"),
     ],
 )
-def test_invalid_config_file(text, line, message, completed):
+def test_invalid_config_file_is_reported_without_password(text, line, message, resolve_options):
     with pytest.raises(ConfigurationError) as caught:
-        completed(text, line)
+        resolve_options(text, line)
     assert message in str(caught.value) and "xyzzy" not in str(caught.value)
 
 
-def test_missing_brokers(completed):
+def test_missing_brokers_error_names_environment_variable(resolve_options):
     with pytest.raises(ConfigurationError, match="KIEL_BROKERS"):
-        completed("", "")
+        resolve_options("", "")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
-def test_config_values_are_unquoted_except_passwords(completed, encoding):
+def test_config_values_are_unquoted_except_passwords(resolve_options, encoding):
     text = """[DEFAULT]
         Brokers = "a:1,b:2"  # production
         tls = 'Yes'
@@ -70,21 +73,21 @@ def test_config_values_are_unquoted_except_passwords(completed, encoding):
             a:1 = c:3
             b:2=d:4, e:5=f:6
     """
-    chosen = completed(text, "", encoding)
-    assert (chosen.brokers, chosen.tls, chosen.sasl_mechanism) == ("a:1,b:2", True, "SCRAM-SHA-512")
-    assert (chosen.username, chosen.password, chosen.key_password) == ("ann #1", '"x" #1', "'y'")
-    assert options.client_settings(chosen)["address_map"] == {"a:1": "c:3", "b:2": "d:4", "e:5": "f:6"}
+    args = resolve_options(text, "", encoding)
+    assert (args.brokers, args.tls, args.sasl_mechanism) == ("a:1,b:2", True, "SCRAM-SHA-512")
+    assert (args.username, args.password, args.key_password) == ("ann #1", '"x" #1', "'y'")
+    assert options.client_settings(args)["address_map"] == {"a:1": "c:3", "b:2": "d:4", "e:5": "f:6"}
 
 
-def test_command_config_replaces_defaults_and_flags_override_it(completed, tmpdir, monkeypatch):
+def test_command_config_replaces_defaults_and_flags_override_it(resolve_options, tmpdir, monkeypatch):
     tmpdir.join("client.properties").write("bootstrap.servers=hosted:1\nclient.id=ops\n")
     monkeypatch.setenv("HOME", str(tmpdir))
     monkeypatch.setenv("KIEL_BROKERS", "variable")
-    text = TWO + "[hosted]\ncommand-config = ~/client.properties\n"
+    text = TWO_CLUSTERS + "[hosted]\ncommand-config = ~/client.properties\n"
     for line in ("--command-config ~/client.properties", "--cluster hosted"):
-        found = options.client_settings(completed(text, line))
+        found = options.client_settings(resolve_options(text, line))
         assert (found["brokers"], found["client_id"], found["ssl_options"]) == ("hosted:1", "ops", None)
-        found = options.client_settings(completed(text, line + " -b flag --api-timeout-ms 5"))
+        found = options.client_settings(resolve_options(text, line + " -b flag --api-timeout-ms 5"))
         assert (found["brokers"], found["api_timeout_ms"]) == ("flag", 5)
 
 
@@ -97,19 +100,19 @@ def test_command_config_replaces_defaults_and_flags_override_it(completed, tmpdi
         "--tls -b groups produce orders orders.csv",
     ],
 )
-def test_options_before_command(parser, line):
-    chosen = parser.parse_args(line.split())
-    assert (chosen.brokers, chosen.tls) == ("groups", True)
+def test_connection_options_may_precede_subcommand(parser, line):
+    args = parser.parse_args(line.split())
+    assert (args.brokers, args.tls) == ("groups", True)
 
 
-def test_flag_replaces_unsupported_mechanism(kiel_cli, completed, tmpdir):
+def test_flag_replaces_unsupported_mechanism(kiel_cli, resolve_options, tmpdir):
     path = tmpdir.join("client.properties")
     path.write("security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n")
     assert "pass --sasl-mechanism OAUTHBEARER" in kiel_cli(None, "doctor", "-F", path)[2]
-    assert completed("", "-b a --sasl-mechanism oauthbearer -F %s" % path).properties["ssl_options"] is True
+    assert resolve_options("", "-b a --sasl-mechanism oauthbearer -F %s" % path).properties["ssl_options"] is True
 
 
-def test_properties_without_brokers_name_the_flag(kiel_cli, tmpdir):
+def test_properties_file_without_brokers_suggests_brokers_flag(kiel_cli, tmpdir):
     status, _, err = kiel_cli(None, "topics", "list", "-F", tmpdir.ensure("client.properties"))
     assert status == 1 and err.endswith("has no bootstrap.servers; add it, or pass --brokers\n")
 
@@ -123,8 +126,8 @@ def test_ignored_properties_are_reported(kiel_cli, tmpdir, logbook):
 
 
 def test_acl_and_kerberos_principals_are_distinguished(parser):
-    chosen = parser.parse_args("acls list --sasl-mechanism gssapi --principal ops@REALM --principal User:ann".split())
-    assert acls._run(lambda parsed: (parsed.principal, parsed.who), chosen) == ("ops@REALM", ["User:ann"])
+    args = parser.parse_args("acls list --sasl-mechanism gssapi --principal ops@REALM --principal User:ann".split())
+    assert acls._run(lambda parsed: (parsed.principal, parsed.who), args) == ("ops@REALM", ["User:ann"])
 
 
 def test_help_starts_with_example_and_own_options(parser):
@@ -149,11 +152,11 @@ def test_help_starts_with_example_and_own_options(parser):
         ("(keyfile='/etc/keyfile'); set sasl.username", "(--tls-key='/etc/keyfile'); set sasl.username"),
     ],
 )
-def test_messages_name_flags(text, expected):
+def test_error_messages_name_flags_instead_of_settings(text, expected):
     assert error_rewriting.with_flags(text) == expected
 
 
-def test_huge_config_file_is_refused_unread(ini, kiel_cli):
+def test_huge_config_file_is_rejected_without_reading_it(ini, kiel_cli):
     with ini.open("wb") as huge:
         huge.truncate(2**36)
     status, _, errors = kiel_cli(None, "topics", "list")

@@ -56,7 +56,7 @@ def check(kiel_cli, monkeypatch):
         ("acls add --who {} --operation read --resource cluster", 1, "principal"),
     ],
 )
-def test_rejected_argument_is_hidden(kiel_cluster, check, line, status, hint):
+def test_secret_in_rejected_argument_is_not_printed(kiel_cluster, check, line, status, hint):
     check(kiel_cluster.bootstrap, line, status, hint)
 
 
@@ -69,7 +69,7 @@ def test_rejected_argument_is_hidden(kiel_cluster, check, line, status, hint):
         "configs set broker 1 ssl.key.password={}",
     ],
 )
-def test_value_rejected_by_broker_is_hidden(kafka, check, line):
+def test_secret_in_config_value_rejected_by_broker_is_not_printed(kafka, check, line):
     check(kafka.bootstrap[0], line, 1, "INVALID_")
 
 
@@ -88,7 +88,7 @@ def test_value_rejected_by_broker_is_hidden(kafka, check, line):
         ("password = {0}\xff", "UTF-8"),
     ],
 )
-def test_malformed_config_line_is_hidden(ini, text, hint):
+def test_secret_in_malformed_config_line_is_not_in_traceback(ini, text, hint):
     ini.write_binary(("[DEFAULT]\n" + text.format(PASSWORD)).encode("latin-1"))
     with pytest.raises(ConfigurationError, match=hint) as caught:
         config.read(None, options.NAMES, ["tls"])
