@@ -120,7 +120,7 @@ def test_union_of_identical_records_keeps_branch(reader):
 
 
 @async_test
-async def test_diamond_references_in_top_level_union(kiel_registry, registry):
+async def test_diamond_references_resolve_per_version_in_top_level_union(kiel_registry, registry):
     reader = Avro(registry)
     # Both versions use the same names for different types.
     for version, (kind, cents) in enumerate([("int", 5), ("string", "five")], 1):
@@ -155,12 +155,12 @@ def test_reader_defaults_are_decoded_and_not_shared():
     )
 
 
-def test_reader_drops_array():
+def test_reader_schema_skips_removed_array_field():
     old = record("R", scores=array("double"), id="int")
     assert read(old, write(old, {"scores": [0.5], "id": 1}), record("R", id="int")) == {"id": 1}
 
 
-def test_aliases_and_enum_default():
+def test_reader_schema_applies_aliases_and_enum_default():
     reader = dict(record("New", status=dict(STATE, symbols=["NEW"], default="NEW")), aliases=["Old"])
     reader["fields"][0]["aliases"] = ["state"]
     assert read(record("Old", state=STATE), b"\2", reader) == {"status": "NEW"}
@@ -170,7 +170,7 @@ def test_aliases_and_enum_default():
     assert read(record("Old", state=STATE), b"\2", ["null", reader]) == {"status": "NEW"}
 
 
-def test_named_type_moves_between_versions():
+def test_named_type_resolves_when_its_definition_moves_between_fields():
     old = record("R", second=["null", ORDER], state=STATE)
     new = record("R", first=(["null", ORDER, STATE], None), second=["null", "shop.Order"], state="State")
     value = {"second": {"id": 1, "note": None}, "state": "PAID"}
@@ -203,7 +203,7 @@ def test_named_type_moves_between_versions():
     ],
 )
 @async_test
-async def test_invalid_payload(kiel_registry, registry, schema, data, reader, message):
+async def test_invalid_payload_raises_schema_mismatch_error(kiel_registry, registry, schema, data, reader, message):
     with pytest.raises(kiel.SchemaMismatchError, match=message):
         await decode(Avro(registry, reader), framed(kiel_registry.register("s", schema), data))
 
@@ -218,7 +218,7 @@ def test_any_payload_yields_value_or_error(data):
 
 @pytest.mark.parametrize("schema, value, payload", [(record("Empty"), {}, b""), ("bytes", b"raw", b"raw")])
 @async_test
-async def test_payload_without_length(registry, schema, value, payload):
+async def test_empty_record_and_top_level_bytes_have_no_length_prefix(registry, schema, value, payload):
     assert await encode(Avro(registry, schema), value) == framed(1, payload)
     assert await decode(Avro(registry), framed(1, payload)) == value
 

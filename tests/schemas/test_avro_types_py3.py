@@ -1,4 +1,4 @@
-"""Logical types, union branches and event types keep their values and their meaning."""
+"""Avro logical types, union branches and event types are preserved in encoding and decoding."""
 
 import dataclasses
 import datetime
@@ -54,7 +54,7 @@ DURATION = fixed("Span", 12, logicalType="duration")
         (logical("bytes", "decimal", precision=60, scale=20), decimal.Decimal("1" * 40 + "." + "2" * 20)),
     ],
 )
-def test_extreme_value_round_trip(schema, value):
+def test_extreme_values_and_invalid_logical_types_round_trip(schema, value):
     schema = record("R", x=schema)
     assert repr(read(schema, write(schema, {"x": value}))["x"]) == repr(value)
 
@@ -79,7 +79,7 @@ def test_value_that_violates_its_logical_type_is_delivered():
         ("string", "a", ["bytes", "string"], "a"),
     ],
 )
-def test_reader_schema_decides_the_type(writer, value, reader, result):
+def test_reader_schema_determines_python_type(writer, value, reader, result):
     writer = record("R", x=writer)
     reader = record("R", x=reader)
     assert repr(read(writer, write(writer, {"x": value}), reader)["x"]) == repr(result)
@@ -87,7 +87,7 @@ def test_reader_schema_decides_the_type(writer, value, reader, result):
 
 @each_library
 @async_test
-async def test_model_decides_the_type(registry, define):
+async def test_model_annotations_determine_python_type(registry, define):
     schema = record(
         "R",
         at=array(TIMESTAMP),
@@ -97,9 +97,15 @@ async def test_model_decides_the_type(registry, define):
         exact=logical("long", "timestamp-nanos"),
         key=fixed("Key", 16, logicalType="uuid"),
     )
-    moment = Union[datetime.datetime, int]
+    datetime_or_int = Union[datetime.datetime, int]
     model = define(
-        "R", at=List[Optional[int]], id=str, end=moment, start=moment, exact=datetime.datetime, key=uuid.UUID
+        "R",
+        at=List[Optional[int]],
+        id=str,
+        end=datetime_or_int,
+        start=datetime_or_int,
+        exact=datetime.datetime,
+        key=uuid.UUID,
     )
     value = model(
         at=[5],
@@ -109,12 +115,12 @@ async def test_model_decides_the_type(registry, define):
         exact=EPOCH.replace(year=2020, microsecond=1),
         key=uuid.UUID(int=2),
     )
-    form = Avro(registry, schema, model)
-    assert await decode(form, await encode(form, value)) == value
+    serde = Avro(registry, schema, model)
+    assert await decode(serde, await encode(serde, value)) == value
 
 
 @async_test
-async def test_model_never_takes_days_for_seconds(registry):
+async def test_out_of_range_date_is_rejected_instead_of_read_as_seconds(registry):
     data = await encode(Avro(registry, record("R", day=logical("int", "date"))), {"day": 35 * 86400})
     with pytest.raises(kiel.SchemaMismatchError, match=r"field day: .*Union\[date, int\]"):
         await decode(Avro(registry, model=base_model("R", day=datetime.date)), data)
@@ -122,10 +128,10 @@ async def test_model_never_takes_days_for_seconds(registry):
 
 @pytest.mark.parametrize("legacy_bytes, payload", [(False, b"\2\x26"), (True, b"\4\2\x26")])
 @async_test
-async def test_top_level_decimal(registry, legacy_bytes, payload):
-    form = Avro(registry, MONEY, legacy_bytes=legacy_bytes)
-    assert await encode(form, decimal.Decimal("5.5")) == framed(1, payload)
-    assert await decode(form, framed(1, payload)) == decimal.Decimal("5.50")
+async def test_top_level_decimal_has_length_prefix_only_with_legacy_bytes(registry, legacy_bytes, payload):
+    serde = Avro(registry, MONEY, legacy_bytes=legacy_bytes)
+    assert await encode(serde, decimal.Decimal("5.5")) == framed(1, payload)
+    assert await decode(serde, framed(1, payload)) == decimal.Decimal("5.50")
     assert await encode(Avro(registry, "bytes", legacy_bytes=legacy_bytes), b"raw") == framed(2, b"raw")
 
 
@@ -142,13 +148,13 @@ async def test_top_level_decimal(registry, legacy_bytes, payload):
         ([MONEY, fixed("Rate", 4, logicalType="decimal", precision=5, scale=3)], "bytes", decimal.Decimal("1.50")),
     ],
 )
-def test_consumed_value_keeps_its_branch(union, name, value):
+def test_consumed_value_keeps_union_branch_when_reencoded(union, name, value):
     data = write(union, (name, value))
     consumed = pickle.loads(pickle.dumps(read(union, data)))
     assert consumed == value and write(union, consumed) == data
 
 
-def test_value_of_another_type_does_not_take_the_first_branch():
+def test_ambiguous_union_value_is_rejected():
     for union, value in (EVENTS, dataclass("Shipment", id=int)(1)), ([record("a.S"), record("b.S")], ("S", {})):
         with pytest.raises(ValueError, match="fits .* and .*name its branch"):
             write(union, value)
@@ -167,7 +173,7 @@ async def test_record_name_selects_model(registry, define):
 
 
 @async_test
-async def test_event_without_a_class_is_not_given_another(registry):
+async def test_record_without_matching_model_class_raises_error(registry):
     sale = dataclass("Sale", id=int)
     refund = dataclass("Refund", id=int)
     shipment = record("shop.Shipment", id="int")
@@ -175,7 +181,7 @@ async def test_event_without_a_class_is_not_given_another(registry):
         value = {"id": 1} if schema is shipment else ("Shipment", {"id": 1})
         data = await encode(Avro(registry, schema), value)
         for each in model, Union[model, Dict[str, Any]]:
-            # A class that accepts the record and stands for no other branch may only be misnamed.
+            # If a class accepts the record and matches no other branch, it may just be misnamed.
             error = kiel.SchemaError if schema is shipment else kiel.SchemaMismatchError
             with pytest.raises(error, match="no class for shop.Shipment"):
                 await decode(Avro(registry, model=each), data)
@@ -187,28 +193,28 @@ async def test_event_without_a_class_is_not_given_another(registry):
 
 @each_library
 @async_test
-async def test_class_without_a_branch_does_not_take_that_of_another(registry, define):
+async def test_model_class_without_union_branch_is_rejected(registry, define):
     paid = define("Paid", id=int)
     refunded = define("Refunded", id=int)
-    form = Avro(registry, [record("shop.Paid", id="int")], Union[paid, refunded])
+    serde = Avro(registry, [record("shop.Paid", id="int")], Union[paid, refunded])
     with pytest.raises(kiel.SchemaMismatchError, match="no branch for Refunded"):
-        await encode(form, refunded(id=1))
+        await encode(serde, refunded(id=1))
 
 
 @async_test
-async def test_strict_model_reads_its_own_records(registry):
+async def test_strict_pydantic_model_round_trips_and_rejects_wrong_types(registry):
     class Point(pydantic.BaseModel, strict=True):
         at: Tuple[int, int]
 
-    form = Avro(registry, record("Point", at=array("int")), Point)
-    assert await decode(form, await encode(form, Point(at=(1, 2)))) == Point(at=(1, 2))
+    serde = Avro(registry, record("Point", at=array("int")), Point)
+    assert await decode(serde, await encode(serde, Point(at=(1, 2)))) == Point(at=(1, 2))
     data = await encode(Avro(registry, record("Point", at=array("string"))), {"at": ["1", "2"]}, "other")
     with pytest.raises(kiel.SchemaMismatchError, match="valid integer"):
         await decode(Avro(registry, model=Point), data)
 
 
 @async_test
-async def test_discriminated_union_needs_no_names(registry):
+async def test_discriminated_union_selects_model_without_matching_record_name(registry):
     cat = base_model("Cat", kind=Literal["cat"])
     dog = base_model("Dog", kind=Literal["dog"])
     data = await encode(Avro(registry, record("Pet", kind="string")), {"kind": "dog"})
@@ -228,18 +234,18 @@ class NewSale:
 
 
 @async_test
-async def test_class_names_its_record(registry):
+async def test_avro_name_attribute_selects_union_branch(registry):
     union = [record("v1.Sale", id="int"), record("v2.Sale", id="int")]
     model = base_model("Batch", sales=Dict[str, List[Union[OldSale, NewSale]]])
-    form = Avro(registry, record("Batch", sales={"type": "map", "values": array(union)}), model)
+    serde = Avro(registry, record("Batch", sales={"type": "map", "values": array(union)}), model)
     value = model(sales={"a": [NewSale(1), OldSale(1)]})
-    assert await decode(form, await encode(form, value)) == value
+    assert await decode(serde, await encode(serde, value)) == value
 
 
 @async_test
-async def test_schema_with_comments(kiel_registry, registry):
+async def test_schema_text_may_contain_comments(kiel_registry, registry):
     text = '/* "a" */ {"type": "record", "name": "R", "doc": "\\"//", // x\n "fields": [{"name": "id", "type": "int"}]}'
     kiel_registry.register("comments", text)
-    form = Avro(registry, '["R"] // a union', references={"R": ("comments", 1)})
-    assert await decode(Avro(registry), await encode(form, {"id": 1})) == {"id": 1}
+    serde = Avro(registry, '["R"] // a union', references={"R": ("comments", 1)})
+    assert await decode(Avro(registry), await encode(serde, {"id": 1})) == {"id": 1}
     assert await encode(Avro(registry, text, subject="record"), {"id": 1}) == framed(1, b"\2")

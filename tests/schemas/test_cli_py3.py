@@ -20,7 +20,7 @@ VALUE = {"id": 7, "at": "2024-05-06T12:00:00+00:00", "raw": "/w==", "price": "1.
 
 
 @pytest.mark.parametrize("name", sorted(SCHEMAS))
-def test_round_trip_reports_invalid_records(kiel_cluster, tmp_path, name):
+def test_produce_and_consume_round_trip_and_report_invalid_records(kiel_cluster, tmp_path, name):
     def run(command, *arguments):
         line = commands.line_of(kiel_cluster, command, "orders", *arguments, "--schema-registry", server.url)
         return commands.run(tmp_path, line + ["--schema-keys"], KIEL_REGISTRY_AUTH="ada:a:b")
@@ -41,13 +41,13 @@ def test_round_trip_reports_invalid_records(kiel_cluster, tmp_path, name):
 
 @pytest.fixture
 def shell(kiel_cluster, kiel_registry, tmp_path):
-    """Runs a command with the registry. `text` is its input file, whose name ends with `ending`."""
+    """Return a function that runs a command with the registry. `text` and `extension` define the input file."""
 
-    def run(command, topic, *arguments, text=None, ending="jsonl"):
+    def run(command, topic, *arguments, text=None, extension="jsonl"):
         if command == "produce":
             kiel_cluster.create_topic(topic)
-            (tmp_path / f"in.{ending}").write_text(text)
-            arguments = (tmp_path / f"in.{ending}", *arguments)
+            (tmp_path / f"in.{extension}").write_text(text)
+            arguments = (tmp_path / f"in.{extension}", *arguments)
         else:
             arguments = ("--from=beginning", "--until=end", *arguments)
         line = commands.line_of(kiel_cluster, command, topic, *arguments, "--schema-registry", kiel_registry.url)
@@ -58,12 +58,12 @@ def shell(kiel_cluster, kiel_registry, tmp_path):
 
 
 def transcode(registry, schema, text, origin="json", kind="AVRO"):
-    """Return the JSON that a text is displayed as once it has been encoded, and the names of its branches."""
+    """Encode `text` and decode it again. Return the displayed JSON and the names of its union branches."""
     transcoder = json_transcoder.JsonTranscoder(registry)
     schema = ResolvedSchema(kind, json.dumps(schema))
     data = transcoder._compile_writer(schema)(json_transcoder.json_text(text.encode(), origin, None))
-    shown = transcoder._compile_reader(schema)(data)
-    return shown.decode(), list(getattr(shown, "types", {}).values())
+    displayed = transcoder._compile_reader(schema)(data)
+    return displayed.decode(), list(getattr(displayed, "types", {}).values())
 
 
 EVENTS = [record("shop.Sale", id="int"), record("shop.Refund", id="int")]
@@ -73,7 +73,7 @@ DATE = {"type": "int", "logicalType": "date"}
 
 
 @pytest.mark.parametrize(
-    "schema, text, shown, names",
+    "schema, text, displayed, names",
     [
         (WIDE, "1.123456789012345678", '"1.123456789012345678"', []),
         ("string", "1.10", '"1.10"', []),
@@ -85,8 +85,8 @@ DATE = {"type": "int", "logicalType": "date"}
         ([COUNTS, "long"], '{"map": {"long": 1}}', '{"long": 1}', ["map"]),
     ],
 )
-def test_json_keeps_digits_and_branches(registry, schema, text, shown, names):
-    assert transcode(registry, schema, text) == (shown, names)
+def test_json_transcoding_keeps_decimal_digits_and_union_branches(registry, schema, text, displayed, names):
+    assert transcode(registry, schema, text) == (displayed, names)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ def test_json_keeps_digits_and_branches(registry, schema, text, shown, names):
         ([record("A", x=["string", "bytes"]), record("B", x="string")], '{"x": "abcd"}'),
     ],
 )
-def test_ambiguous_json_is_refused(registry, schema, text):
+def test_json_matching_several_union_branches_is_rejected(registry, schema, text):
     with pytest.raises(ValueError, match="name its branch"):
         transcode(registry, schema, text)
 
@@ -140,10 +140,10 @@ def test_csv_cell_gets_the_type_of_its_field(registry, kind, cell, value):
         assert transcode(*arguments)[0] == json.dumps({"x": value})
 
 
-def test_csv_with_an_avro_schema_in_a_json_file(shell, kiel_cluster, registry, tmp_path):
+def test_produce_encodes_csv_with_avro_schema_from_json_file(shell, kiel_cluster, registry, tmp_path):
     (tmp_path / "order.json").write_text("// Avro\n" + json.dumps(record("Order", id="int", zip="string")))
     options = "--schema-file", tmp_path / "order.json", "--schema-header", "target-sr-cluster=lsrc-1"
-    status, _, errors = shell("produce", "orders", *options, text="id,zip\n7,01234\nx,1\n", ending="csv")
+    status, _, errors = shell("produce", "orders", *options, text="id,zip\n7,01234\nx,1\n", extension="csv")
     assert status == 1 and "line 3" in errors and "field id" in errors
     assert kiel_cluster.values("orders", Avro(registry)) == [{"id": 7, "zip": "01234"}]
 
@@ -161,11 +161,11 @@ def test_csv_with_an_avro_schema_in_a_json_file(shell, kiel_cluster, registry, t
         ({"type": "array", "items": {"type": "object"}}, False),
     ],
 )
-def test_schema_type_is_recognized(schema, is_avro):
+def test_schema_file_is_detected_as_avro_or_json_schema(schema, is_avro):
     assert json_transcoder.is_avro_text(json.dumps(schema)) is is_avro
 
 
-def test_dump_restores_types_and_older_dump_still_restores(shell, kiel_cluster, kiel_registry, registry):
+def test_restore_keeps_union_branches_and_accepts_older_dumps(shell, kiel_cluster, kiel_registry, registry):
     for topic in "orders", "copy", "old":
         kiel_registry.register(topic + "-value", record("Entry", event=EVENTS))
     header = "__value_schema_id", b"\1" + uuid.UUID(int=1).bytes
@@ -183,11 +183,11 @@ def test_dump_restores_types_and_older_dump_still_restores(shell, kiel_cluster, 
     assert kiel_cluster.values("old", bytes) == [framed(1, b"\0\2")]
 
 
-def test_migration_of_top_level_decimals(shell, kiel_cluster, kiel_registry, tmp_path):
+def test_dump_and_restore_migrates_legacy_top_level_decimals(shell, kiel_cluster, kiel_registry, tmp_path):
     for subject in "old-key", "old-value", "new-key":
         kiel_registry.register(subject, MONEY)
     (tmp_path / "amount.avsc").write_text(json.dumps(MONEY))
-    # 5.50 and 12.30 with the length prefix that earlier versions wrote
+    # These are 5.50 and 12.30, with the length prefix that earlier versions wrote.
     kiel_cluster.produce("old", framed(1, b"\4\4\xce"), key=framed(1, b"\4\2\x26"), serializer=bytes)
     dump = shell("consume", "old", "--format=json", "--schema-keys", "--schema-legacy-bytes")[1]
     options = "--restore", "--any-partition", "--schema-keys", "--schema-file", tmp_path / "amount.avsc"

@@ -22,7 +22,7 @@ def no_timeout(monkeypatch):
 
 @contextlib.asynccontextmanager
 async def silent_server():
-    """Yield (address, the open connections)."""
+    """Run a server that never responds. Yield its address and the set of open connections."""
     connections = set()
 
     class SilentProtocol(asyncio.Protocol):
@@ -42,22 +42,22 @@ async def poll(consumer):
         await (consumer.consume() if isinstance(consumer, kiel.ShareConsumer) else consumer.consume("orders"))
 
 
-async def start(kind, cluster, form):
-    """Return a client, and its call that needs the registry."""
+async def start(kind, cluster, serde):
+    """Return a client of the given kind, and a pending call that needs the registry."""
     if kind == "produce":
-        client = kiel.Producer(cluster.brokers, form)
+        client = kiel.Producer(cluster.brokers, serde)
         await client.connect()
         return client, client.produce("orders", 1)
     if kind == "stream":
-        client = TopicStream(cluster.brokers, "orders", deserializer=form)
+        client = TopicStream(cluster.brokers, "orders", deserializer=serde)
         return client, client.connect()
     if kind == "output":
         client = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], bytes, **EARLIEST)
-        return client, client.process(lambda _: kiel.Message("invoices", 1), transactional_id="t", serializer=form)
+        return client, client.process(lambda _: kiel.Message("invoices", 1), transactional_id="t", serializer=serde)
     if kind.startswith("share"):
-        client = await share_member(cluster, form)
+        client = await share_member(cluster, serde)
     else:
-        client = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], form, **EARLIEST)
+        client = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], serde, **EARLIEST)
     return client, client.process(print) if kind.endswith("process") else poll(client)
 
 
@@ -75,7 +75,7 @@ async def start(kind, cluster, form):
     ],
 )
 @async_test
-async def test_close_cancels_requests(kiel_cluster, kind, scheme, logbook, monkeypatch):
+async def test_close_cancels_pending_registry_requests(kiel_cluster, kind, scheme, logbook, monkeypatch):
     monkeypatch.setattr("kiel.processing.rebalance_listener.LAST_SECONDS", 0.05)
     kiel_cluster.produce_many("orders", [framed(each, b"\0") for each in range(8)], serializer=bytes)
     async with silent_server() as (address, connections):
@@ -92,7 +92,7 @@ async def test_close_cancels_requests(kiel_cluster, kind, scheme, logbook, monke
 
 
 @async_test
-async def test_other_client_repeats_cancelled_request(kiel_cluster, kiel_registry, logbook):
+async def test_second_producer_retries_registry_request_cancelled_by_close(kiel_cluster, kiel_registry, logbook):
     events = []
 
     async def token():
@@ -102,10 +102,10 @@ async def test_other_client_repeats_cancelled_request(kiel_cluster, kiel_registr
         finally:
             events.append("ended")
 
-    form = Avro(Registry(kiel_registry.url, token), "int")
-    first, abandoned = await start("produce", kiel_cluster, form)
+    serde = Avro(Registry(kiel_registry.url, token), "int")
+    first, abandoned = await start("produce", kiel_cluster, serde)
     await until(lambda: events)
-    async with kiel.Producer(kiel_cluster.brokers, form) as second:
+    async with kiel.Producer(kiel_cluster.brokers, serde) as second:
         await second.produce("orders", None)
         waiting = second.produce("orders", 2)
         with pytest.raises(kiel.DeadlineError):

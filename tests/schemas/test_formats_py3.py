@@ -47,8 +47,8 @@ async def test_nested_model_round_trip(registry, define):
     lines = record("Line", sku="string", state={"type": "enum", "name": "State", "symbols": ["NEW"]})
     schema = record("Order", at=TIMESTAMP, lines={"type": "array", "items": lines}, note=["null", "string"])
     value = order(at=NOON, lines=[line(sku=uuid.UUID(int=1), state=State.NEW)], note=None)
-    for form in Json(order), Avro(registry, schema, order), JsonSchema(registry, JSON_ORDER, order):
-        assert await decode(form, await encode(form, value)) == value
+    for serde in Json(order), Avro(registry, schema, order), JsonSchema(registry, JSON_ORDER, order):
+        assert await decode(serde, await encode(serde, value)) == value
 
 
 @each_library
@@ -58,41 +58,41 @@ async def test_class_name_selects_union_branch(registry, define):
     refund = define("Refund", id=int)
     event = define("Event", body=Union[sale, refund])
     union = [record("a.Sale", id="int"), record("a.Refund", id="int")]
-    for form, value in (
+    for serde, value in (
         (Avro(registry, record("Event", body=union), event), event(body=refund(id=1))),
         (Avro(registry, union, Union[sale, refund]), refund(id=1)),
     ):
-        data = await encode(form, value)
-        assert data[5:] == b"\2\2" and await decode(form, data) == value
+        data = await encode(serde, value)
+        assert data[5:] == b"\2\2" and await decode(serde, data) == value
 
 
 @each_library
 def test_model_rejects_value_in_both_directions(define):
     order = define("Order", total=int)
-    form = Json(order)
+    serde = Json(order)
     changed = order(total=1)
     changed.total = "many"
     with pytest.raises(kiel.SchemaMismatchError, match="model Order.*total"):
-        form(b'{"total": "many"}')
+        serde(b'{"total": "many"}')
     for value in {"total": "many"}, changed:
         with pytest.raises(kiel.SchemaMismatchError, match="model Order"):
-            form.encode(value, "orders", False)
+            serde.encode(value, "orders", False)
 
 
 @async_test
-async def test_field_aliases(registry):
+async def test_model_field_aliases_round_trip(registry):
     aliased = pydantic.create_model("Order", order_id=(int, pydantic.Field(alias="orderId")))
     renamed = msgspec.defstruct("Order", [("order_id", int)], rename="camel")
     for value in aliased(orderId=1), renamed(1):
-        for form in Json(type(value)), Avro(registry, record("Order", orderId="int"), type(value)):
-            assert await decode(form, await encode(form, value)) == value
+        for serde in Json(type(value)), Avro(registry, record("Order", orderId="int"), type(value)):
+            assert await decode(serde, await encode(serde, value)) == value
 
 
 @async_test
 async def test_json_schema_validates_both_directions(registry):
-    form = JsonSchema(registry, JSON_ORDER)
-    assert await encode(form, {"id": 1, "at": NOON}) == framed(1, b'{"id":1,"at":"2024-05-06T12:00:00+00:00"}')
-    for attempt in encode(form, {"id": "x"}), decode(JsonSchema(registry), framed(1, b'{"id": "x"}')):
+    serde = JsonSchema(registry, JSON_ORDER)
+    assert await encode(serde, {"id": 1, "at": NOON}) == framed(1, b'{"id":1,"at":"2024-05-06T12:00:00+00:00"}')
+    for attempt in encode(serde, {"id": "x"}), decode(JsonSchema(registry), framed(1, b'{"id": "x"}')):
         with pytest.raises(kiel.SchemaMismatchError, match="subject orders-value: field id: the value is not"):
             await attempt
     with pytest.raises(kiel.SchemaMismatchError, match="has type JSON, not AVRO"):
@@ -115,31 +115,31 @@ async def test_json_references_are_never_downloaded(kiel_registry, registry, nam
         JsonSchema(registry, {"$ref": name})
     assert kiel_registry.requests() == []
     kiel_registry.register("order", JSON_ORDER, "JSON")
-    form = JsonSchema(registry, {"items": {"$ref": name}}, references={name: ("order", 1)})
-    assert await decode(JsonSchema(registry), await encode(form, [{"id": 1}])) == [{"id": 1}]
+    serde = JsonSchema(registry, {"items": {"$ref": name}}, references={name: ("order", 1)})
+    assert await decode(JsonSchema(registry), await encode(serde, [{"id": 1}])) == [{"id": 1}]
     with pytest.raises(kiel.SchemaMismatchError, match="field 0.id"):
-        await encode(form, [{"id": "x"}])
+        await encode(serde, [{"id": "x"}])
 
 
 @async_test
-async def test_nested_protobuf_message(kiel_registry, registry):
+async def test_nested_protobuf_message_is_framed_with_message_indexes(kiel_registry, registry):
     order = nested_message()
-    form = Protobuf(registry, order, subject="record")
-    assert form(framed(9, b"\4\2\2")) == order() and kiel_registry.requests() == []
-    assert await encode(form, order(id=1)) == framed(2, b"\4\2\2\x08\1")
+    serde = Protobuf(registry, order, subject="record")
+    assert serde(framed(9, b"\4\2\2")) == order() and kiel_registry.requests() == []
+    assert await encode(serde, order(id=1)) == framed(2, b"\4\2\2\x08\1")
     assert kiel_registry.subjects() == {"shop/money.proto": [1], "shop.Events.Order": [2]}
     header = "__value_schema_id", b"\1" + bytes(16) + b"\4\2\2"
-    assert await decode(form, b"\x08\1", [header]) == order(id=1)
-    assert form.to_json(order(id=1)) == b'{"id": 1}'
+    assert await decode(serde, b"\x08\1", [header]) == order(id=1)
+    assert serde.to_json(order(id=1)) == b'{"id": 1}'
     for data in b"", b"\x08\1", framed(1), framed(-1, b"\0"), framed(1, b"\1"), framed(1, b"\0\x08"):
         with pytest.raises(kiel.SchemaMismatchError):
-            form(data)
+            serde(data)
     with pytest.raises(kiel.SchemaMismatchError, match="expected a shop.Events.Order"):
-        await encode(form, {"id": 1})
+        await encode(serde, {"id": 1})
 
 
 @pytest.mark.parametrize("invalid", [float("nan"), {1}])
-def test_value_without_json_form_names_field(registry, invalid):
+def test_non_json_serializable_value_error_names_field(registry, invalid):
     with pytest.raises(kiel.SchemaMismatchError, match="subject orders-value: field lines.1.price: "):
         JsonSchema(registry, JSON_ORDER).encode({"at": NOON, "lines": [None, {"price": invalid}]}, "orders", False)
 
@@ -184,19 +184,19 @@ def test_any_protobuf_payload_yields_message_or_error(payload, depth):
 
 
 @pytest.mark.parametrize("path, data", [([0], b"\0"), ([1], b"\2\2"), ([0, 64], b"\4\0\x80\1")])
-def test_message_indexes(path, data):
+def test_protobuf_message_indexes_are_encoded_and_skipped(path, data):
     assert wire_format.message_indexes(path) == data
     assert wire_format.skip_message_indexes(data + b"\x08", 0) == len(data)
 
 
 @pytest.mark.parametrize("module, build", [("fastavro", Avro), ("jsonschema_rs", JsonSchema)])
-def test_missing_library_fails_at_construction(registry, monkeypatch, module, build):
+def test_missing_optional_dependency_raises_at_construction(registry, monkeypatch, module, build):
     monkeypatch.setitem(sys.modules, module, None)
     with pytest.raises(kiel.MissingDependencyError, match="pip install"):
         build(registry)
 
 
-def test_invalid_arguments(kiel_registry, registry):
+def test_invalid_arguments_raise_errors_without_credentials(kiel_registry, registry):
     for build, message in [
         (lambda: Avro(kiel_registry.url), "must be a kiel.schemas.Registry"),
         (lambda: Avro(registry, "order.avsc"), "JSON text.*not its path"),

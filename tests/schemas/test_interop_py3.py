@@ -53,8 +53,8 @@ def with_reference(peer, kind, name, referenced, schemas):
     return {name: (name, 1)}, [Schema(json.dumps(each), kind, [SchemaReference(name, name, 1)]) for each in schemas]
 
 
-# Each returns ([(format, serializer, deserializer)], values) for an old and a new version.
-# values[reader][writer] is what one version reads of the other's value.
+# Each of these functions returns ([(format, serializer, deserializer)], values) for an old and a new schema version.
+# values[reader][writer] is the writer version's value as the reader version decodes it.
 
 
 def avro_versions(registry, peer):
@@ -99,14 +99,14 @@ def protobuf_versions(registry, peer):
     ], [[each.FromString(value.SerializeToString()) for value in values] for each in classes]
 
 
-async def produce(kafka, topic, form, value):
-    async with kiel.Producer(kafka.bootstrap, form, key_serializer=form) as producer:
+async def produce(kafka, topic, serde, value):
+    async with kiel.Producer(kafka.bootstrap, serde, key_serializer=serde) as producer:
         await producer.produce(topic, value, key=value)
 
 
-async def consume(kafka, topic, form, count):
+async def consume(kafka, topic, serde, count):
     records = []
-    options = {"deserializer": form, "key_deserializer": form, "on_error": "raise"}
+    options = {"deserializer": serde, "key_deserializer": serde, "on_error": "raise"}
     async with kiel.SingleConsumer(kafka.bootstrap, **options) as consumer:
         while len(records) < count:
             records += await consumer.consume_records(topic, consumer.BEGINNING)
@@ -114,40 +114,42 @@ async def consume(kafka, topic, form, count):
 
 
 @pytest.mark.parametrize("build", [avro_versions, json_versions, protobuf_versions])
-def test_both_directions_with_references_and_evolution(kafka, url, peer, topic, build):
+def test_kiel_and_confluent_read_each_others_records_across_schema_versions(kafka, url, peer, topic, build):
     import confluent_kafka
     from confluent_kafka.serialization import SerializationContext
 
     versions, values = build(Registry(url), peer)
-    keys = SerializationContext(topic, "key")
-    bodies = SerializationContext(topic, "value")
+    key_context = SerializationContext(topic, "key")
+    value_context = SerializationContext(topic, "value")
     config = {"bootstrap.servers": ",".join(kafka.bootstrap)}
     producer = confluent_kafka.Producer(dict(config, **{"enable.idempotence": True}))
-    for number, (form, serialize, _) in enumerate(versions):
+    for number, (serde, serialize, _) in enumerate(versions):
         value = values[number][number]
-        asyncio.run(produce(kafka, topic, form, value))
-        producer.produce(topic, serialize(value, bodies), serialize(value, keys))
+        asyncio.run(produce(kafka, topic, serde, value))
+        producer.produce(topic, serialize(value, value_context), serialize(value, key_context))
         assert producer.flush(60) == 0
     consumer = confluent_kafka.Consumer(dict(config, **{"group.id": topic, "enable.auto.commit": False}))
     consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
     messages = consumer.consume(4, 60)
     consumer.close()
-    for (form, _, deserialize), (old, new) in zip(versions, values):
+    for (serde, _, deserialize), (old, new) in zip(versions, values):
         expected = [(old, old)] * 2 + [(new, new)] * 2
-        assert asyncio.run(consume(kafka, topic, form, 4)) == expected
-        assert [(deserialize(each.key(), keys), deserialize(each.value(), bodies)) for each in messages] == expected
+        assert asyncio.run(consume(kafka, topic, serde, 4)) == expected
+        assert [
+            (deserialize(each.key(), key_context), deserialize(each.value(), value_context)) for each in messages
+        ] == expected
     # Both clients got the same schema ids.
     assert [each.key()[:5] for each in messages[::2]] == [each.key()[:5] for each in messages[1::2]]
 
 
 @async_test
-async def test_lookup_latest_and_refusals(url):
+async def test_apicurio_resolves_registered_schema_and_rejects_invalid_requests(url):
     registry = Registry(url, missing_ms=0)
     data = await encode(Avro(registry, ORDER), {"id": 1})
-    for form in Avro(registry), Avro(registry, json.dumps(ORDER, indent=4), register=False):
-        assert await encode(form, {"id": 1}) == data
+    for serde in Avro(registry), Avro(registry, json.dumps(ORDER, indent=4), register=False):
+        assert await encode(serde, {"id": 1}) == data
         with pytest.raises(kiel.SchemaError, match="cannot find"):
-            await encode(form, {"id": 1}, "unknown")
+            await encode(serde, {"id": 1}, "unknown")
     apicurio.request(url + "/config/orders-value", "PUT", {"compatibility": "BACKWARD"})
     with pytest.raises(kiel.SchemaError, match="as incompatible"):
         await encode(Avro(registry, record("shop.Order", total="int")), {"total": 1})

@@ -1,4 +1,4 @@
-"""What Java reads, kiel reads with the same meaning; what kiel writes, kiel and Java read back unchanged."""
+"""kiel decodes Avro data to the same values as Java, and both read back what kiel writes unchanged."""
 
 import datetime
 import decimal
@@ -19,7 +19,7 @@ from tests.support import avro_peer
 from tests.support.random_avro import RandomAvro
 from tests.support.schemas import record
 
-# It needs Java and Maven.
+# These tests need Java and Maven.
 pytestmark = pytest.mark.kafka
 SEEDS = int(os.environ.get("KIEL_AVRO_SEEDS", "400"))
 VALUES_PER_SCHEMA = 4
@@ -54,8 +54,8 @@ def cases():
         )
     return [
         Case(seed, resolved(request["writer"]), resolved(request["reader"]), bytes.fromhex(payload), java)
-        for seed, (request, answers) in enumerate(zip(requests, avro_peer.ask(requests)))
-        for payload, java in zip(request["payloads"], answers)
+        for seed, (request, responses) in enumerate(zip(requests, avro_peer.ask(requests)))
+        for payload, java in zip(request["payloads"], responses)
     ]
 
 
@@ -87,7 +87,7 @@ def expected(described, names_branches):
 
 
 def logical_value(name, text):
-    """Parse the text of a Java object. Return None for a year that Python does not have."""
+    """Parse a Java object's string form. Return None for a year outside Python's range."""
     if name in ("decimal", "uuid"):
         return decimal.Decimal(text) if name == "decimal" else uuid.UUID(text)
     if text.startswith(("+", "-", "0000")):
@@ -127,15 +127,15 @@ def test_kiel_reads_what_java_writes(cases, names_branches):
 
 
 def test_consumed_value_is_produced_with_the_same_branches(cases):
-    def meaning(read, payload):
+    def normalized(read, payload):
         """Python has one type for int and long, and one for float and double."""
         return repr(read(payload)).replace("name='long'", "name='int'").replace("name='double'", "name='float'")
 
     for case in cases:
         schema = AvroSchema(case.writer)
-        again = writing.compile_writer(schema)(reading.compile_reader(schema)(case.payload))
+        reencoded = writing.compile_writer(schema)(reading.compile_reader(schema)(case.payload))
         read = reading.compile_reader(schema, names_branches=True)
-        assert meaning(read, again) == meaning(read, case.payload), case
+        assert normalized(read, reencoded) == normalized(read, case.payload), case
 
 
 def test_dump_restores_to_the_same_bytes(cases):

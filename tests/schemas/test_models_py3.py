@@ -45,23 +45,23 @@ def wallet_schema(**fields):
 
 @pytest.mark.parametrize("model", [Wallet, None])
 @async_test
-async def test_masked_excluded_and_computed_fields(registry, model):
-    shown = {"number": "*56", "issuer": "bank"}
+async def test_pydantic_masked_excluded_and_computed_fields_apply_in_every_format(registry, model):
+    dumped = {"number": "*56", "issuer": "bank"}
     schema = wallet_schema(issuer="string", pin=("string", ""))
     data = await encode(Avro(registry, schema, model), WALLET)
-    assert await decode(Avro(registry), data) == {"cards": [dict(shown, pin="")]}
+    assert await decode(Avro(registry), data) == {"cards": [dict(dumped, pin="")]}
     assert await decode(Avro(registry, model=Wallet), data) == MASKED
-    assert json.loads((await encode(JsonSchema(registry, {}, model), WALLET))[5:]) == {"cards": [shown]}
+    assert json.loads((await encode(JsonSchema(registry, {}, model), WALLET))[5:]) == {"cards": [dumped]}
     data = await encode(Json(Wallet), WALLET)
-    assert json.loads(data) == {"cards": [shown]} and Json(Wallet)(data) == MASKED
+    assert json.loads(data) == {"cards": [dumped]} and Json(Wallet)(data) == MASKED
 
 
 @async_test
 async def test_computed_field_is_omitted_if_schema_lacks_it(registry):
     closed = {"properties": {"cards": {"items": {"properties": {"number": {}}, "additionalProperties": False}}}}
-    for form in Avro(registry, wallet_schema(), Wallet), JsonSchema(registry, closed, Wallet):
-        data = await encode(form, WALLET)
-        assert b"bank" not in data and await decode(form, data) == MASKED
+    for serde in Avro(registry, wallet_schema(), Wallet), JsonSchema(registry, closed, Wallet):
+        data = await encode(serde, WALLET)
+        assert b"bank" not in data and await decode(serde, data) == MASKED
 
 
 @async_test
@@ -90,13 +90,13 @@ async def test_serializer_may_return_time_or_decimal_as_text(registry):
         def as_text(self, value):
             return str(value)
 
-    form = Avro(registry, record("Sale", at=["null", TIMESTAMP], price=MONEY), Sale)
+    serde = Avro(registry, record("Sale", at=["null", TIMESTAMP], price=MONEY), Sale)
     value = Sale(at=EPOCH, price=2)
-    assert await decode(form, await encode(form, value)) == value
+    assert await decode(serde, await encode(serde, value)) == value
 
 
 @async_test
-async def test_struct_tag_and_unset_field(registry):
+async def test_msgspec_tag_is_encoded_and_unset_field_uses_schema_default(registry):
     model = msgspec.defstruct("Sale", [("note", Union[str, msgspec.UnsetType], msgspec.UNSET)], tag=True)
     data = await encode(Avro(registry, record("Sale", type="string", note=("string", "none")), model), model())
     assert await decode(Avro(registry), data) == {"type": "Sale", "note": "none"}
@@ -111,19 +111,19 @@ async def test_struct_tag_and_unset_field(registry):
     ],
 )
 @async_test
-async def test_none_is_omitted_only_where_null_is_forbidden(registry, define):
+async def test_none_field_is_omitted_only_if_json_schema_forbids_null(registry, define):
     user = define([("nick", Optional[str], None), ("note", Optional[str], None), ("role", Optional[str], "guest")])
     model = dataclass("Team", users=Dict[int, List[user]])
     text = {"type": "string"}
     fields = {"properties": {"nick": text, "note": {"type": ["string", "null"]}, "role": text}, "required": ["note"]}
     users = {"additionalProperties": {"items": {"oneOf": [{"type": "null"}, dict(fields, type="object")]}}}
-    form = JsonSchema(registry, {"properties": {"users": users}}, model)
+    serde = JsonSchema(registry, {"properties": {"users": users}}, model)
     value = model({7: [user()]})
-    data = await encode(form, value)
-    assert data[5:] == b'{"users":{"7":[{"note":null,"role":"guest"}]}}' and await decode(form, data) == value
+    data = await encode(serde, value)
+    assert data[5:] == b'{"users":{"7":[{"note":null,"role":"guest"}]}}' and await decode(serde, data) == value
     # A consumer would get the default instead.
     with pytest.raises(kiel.SchemaMismatchError, match="field users.7.0"):
-        await encode(form, model({7: [user(role=None)]}))
+        await encode(serde, model({7: [user(role=None)]}))
 
 
 @each_library
@@ -142,7 +142,7 @@ def test_binary_fields_are_displayed_as_base64(registry, define):
     assert [(each["digest"], each["more"]) for each in parts] == [("YQ==", [None]), ("//8=", ["YQ=="])]
 
 
-def test_display_keeps_masks_and_encodings_of_binary_fields(registry):
+def test_to_json_keeps_masks_and_encodings_of_binary_fields(registry):
     class Hex(pydantic.BaseModel, ser_json_bytes="hex"):
         data: bytes
 
@@ -158,20 +158,20 @@ def test_display_keeps_masks_and_encodings_of_binary_fields(registry):
             return "***"
 
     value = Key(pub=b"\xff", private=b"\xff", seed=b"\xff", own=Hex(data=b"\xff"), encoded=b"/w==")
-    shown = json.loads(Avro(registry, model=Key).to_json(value))
-    assert shown == {"pub": "/w==", "private": "***", "own": {"data": "ff"}, "encoded": "/w=="}
+    dumped = json.loads(Avro(registry, model=Key).to_json(value))
+    assert dumped == {"pub": "/w==", "private": "***", "own": {"data": "ff"}, "encoded": "/w=="}
 
 
 @pytest.mark.parametrize("field", [{"pattern": "("}, {"examples": "abc"}, {"allOf": [{"$ref": "unknown.json"}]}])
 @async_test
-async def test_uncompilable_json_schema_is_not_validated(kiel_registry, registry, logbook, field):
+async def test_uncompilable_json_schema_decodes_unvalidated_and_fails_encoding(kiel_registry, registry, logbook, field):
     schema = {"properties": {"nick": dict(field, type="integer")}}
     data = framed(kiel_registry.register("orders-value", schema, "JSON"), b'{"nick": "abc"}')
-    form = JsonSchema(registry)
+    serde = JsonSchema(registry)
     model = dataclass("User", nick=str)
-    assert [await decode(form, data), await decode(form, data)] == [{"nick": "abc"}] * 2
+    assert [await decode(serde, data), await decode(serde, data)] == [{"nick": "abc"}] * 2
     assert len(logbook.expect("without validation")) == 1
     assert await decode(JsonSchema(registry, model=model), data) == model("abc")
     logbook.expect("without validation")
     with pytest.raises(kiel.SchemaError, match="cannot compile"):
-        await encode(form, {"nick": "abc"})
+        await encode(serde, {"nick": "abc"})

@@ -1,4 +1,4 @@
-"""Records that wait for their schema id."""
+"""Producing records whose schema id is not known yet."""
 
 import asyncio
 import contextlib
@@ -14,7 +14,7 @@ from tests.support.waiting import until
 
 @pytest.fixture
 def outage(kiel_cluster, kiel_registry, logbook):
-    """Takes the registry down. Await its result to wait for three more failed requests."""
+    """Take the registry down. Return a function to await, which waits for three more failed requests."""
     kiel_cluster.create_topic("orders")
     kiel_registry.down()
 
@@ -32,7 +32,7 @@ def ids(cluster, registry):
 
 @pytest.mark.parametrize("schema", [ORDER, None])
 @async_test
-async def test_outage_preserves_order_and_values(kiel_cluster, kiel_registry, registry, outage, schema):
+async def test_registry_outage_preserves_record_order_and_values(kiel_cluster, kiel_registry, registry, outage, schema):
     kiel_registry.register("orders-value", ORDER)
     async with kiel.Producer(kiel_cluster.brokers, Avro(registry, schema)) as producer:
         await producer.produce("orders", None)
@@ -52,7 +52,7 @@ async def test_outage_preserves_order_and_values(kiel_cluster, kiel_registry, re
 
 
 @async_test
-async def test_outage_applies_backpressure(kiel_cluster, kiel_registry, registry, outage):
+async def test_registry_outage_applies_backpressure(kiel_cluster, kiel_registry, registry, outage):
     async with kiel.Producer(kiel_cluster.brokers, Avro(registry, ORDER), buffer_bytes=4096) as producer:
         await producer.produce("orders", None)
         sending = producer.produce_many("orders", ({"id": number} for number in range(1000)))
@@ -67,9 +67,9 @@ async def test_outage_applies_backpressure(kiel_cluster, kiel_registry, registry
 
 
 @async_test
-async def test_delivery_timeout_names_registry(kiel_cluster, kiel_registry, registry, outage, logbook):
-    form = Avro(registry, ORDER)
-    async with kiel.Producer(kiel_cluster.brokers, form) as producer:
+async def test_delivery_timeout_error_names_unresolved_subject(kiel_cluster, kiel_registry, registry, outage, logbook):
+    avro = Avro(registry, ORDER)
+    async with kiel.Producer(kiel_cluster.brokers, avro) as producer:
         await producer.produce("orders", None)
         other = producer.produce("other", {"id": 1})
         await outage()
@@ -80,12 +80,12 @@ async def test_delivery_timeout_names_registry(kiel_cluster, kiel_registry, regi
             await producer.close(10)
         assert isinstance(other.exception(), kiel.ProduceError)
     kiel_registry.up()
-    await asyncio.gather(*[encode(form, {"id": 1}, topic) for topic in ("orders", "other")])
+    await asyncio.gather(*[encode(avro, {"id": 1}, topic) for topic in ("orders", "other")])
     logbook.expect("not acknowledged")
 
 
 @async_test
-async def test_transaction_includes_waiting_records(kiel_cluster, kiel_registry, registry, outage):
+async def test_transaction_includes_records_waiting_for_schema_id(kiel_cluster, kiel_registry, registry, outage):
     async with kiel.Producer(kiel_cluster.brokers, Avro(registry, ORDER), transactional_id="shop") as producer:
         with contextlib.suppress(KeyError):
             async with producer.transaction() as aborted:
@@ -105,7 +105,9 @@ async def test_transaction_includes_waiting_records(kiel_cluster, kiel_registry,
 
 @pytest.mark.parametrize("code", [409, 42201, 40401])
 @async_test
-async def test_refusal_has_registry_message(kiel_cluster, kiel_registry, registry, code, logbook):
+async def test_rejected_registration_is_cached_and_reports_registry_message(
+    kiel_cluster, kiel_registry, registry, code, logbook
+):
     kiel_registry.push_errors([code], "field id was removed")
     async with kiel.Producer(kiel_cluster.brokers, Avro(registry, ORDER)) as producer:
         for _ in range(2):
@@ -117,7 +119,7 @@ async def test_refusal_has_registry_message(kiel_cluster, kiel_registry, registr
 
 @pytest.mark.parametrize("schema", [ORDER, None])
 @async_test
-async def test_invalid_value_fails_alone(kiel_cluster, kiel_registry, registry, schema, logbook):
+async def test_invalid_value_does_not_fail_other_records(kiel_cluster, kiel_registry, registry, schema, logbook):
     kiel_registry.register("orders-value", ORDER)
     async with kiel.Producer(kiel_cluster.brokers, Avro(registry, schema)) as producer:
         with pytest.raises(kiel.ProduceError, match="record for orders.*subject orders-value: field id"):
@@ -129,16 +131,16 @@ async def test_invalid_value_fails_alone(kiel_cluster, kiel_registry, registry, 
 @async_test
 async def test_key_schema_id_determines_partition(kiel_cluster, registry):
     kiel_cluster.create_topic("orders", 50)
-    chosen = []
+    partitions = []
     for schema in "int", "long":
         async with kiel.Producer(kiel_cluster.brokers, key_serializer=Avro(registry, schema)) as producer:
-            chosen += [(await producer.produce("orders", "value", key=1)).partition for _ in range(2)]
-    assert chosen == [partitioner.keyed(framed(each, b"\2"), range(50)) for each in (1, 1, 2, 2)]
-    assert chosen[0] != chosen[2]
+            partitions += [(await producer.produce("orders", "value", key=1)).partition for _ in range(2)]
+    assert partitions == [partitioner.keyed(framed(each, b"\2"), range(50)) for each in (1, 1, 2, 2)]
+    assert partitions[0] != partitions[2]
 
 
 @async_test
-async def test_outage_leaves_the_buffer_to_other_topics(kiel_cluster, kiel_registry, registry, outage):
+async def test_registry_outage_leaves_buffer_space_for_other_topics(kiel_cluster, kiel_registry, registry, outage):
     async with kiel.Producer(kiel_cluster.brokers, Avro(registry, ORDER), buffer_bytes=4096) as producer:
         await producer.produce("orders", None)
         await producer.produce("other", None)

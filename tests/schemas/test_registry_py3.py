@@ -17,11 +17,11 @@ from tests.support.certificates import Authority, server_context
 from tests.support.schemas import ORDER, async_test, decode, encode, framed
 
 
-async def failure_after(attempts, form):
+async def failure_after(attempts, avro):
     """Return the NotReady that schema id 1 raises after that many failed attempts."""
     while True:
         with pytest.raises(NotReady) as caught:
-            form(framed(1, b"\2"))
+            avro(framed(1, b"\2"))
         if caught.value.attempts >= attempts:
             await caught.value.future
             return str(caught.value)
@@ -36,16 +36,16 @@ async def test_concurrent_callers_share_one_request(kiel_registry, registry):
 
 
 def test_schema_is_registered_per_subject_across_event_loops(kiel_registry, registry):
-    form = Avro(registry, ORDER)
+    avro = Avro(registry, ORDER)
     for topic, is_key in ("a", False), ("b", False), ("a", True):
-        asyncio.run(encode(form, {"id": 1}, topic, is_key))
+        asyncio.run(encode(avro, {"id": 1}, topic, is_key))
     for strategy in "record", "topic-record":
         asyncio.run(encode(Avro(registry, ORDER, subject=strategy), {"id": 1}, "a"))
     assert list(kiel_registry.subjects()) == ["a-value", "b-value", "a-key", "shop.Order", "a-shop.Order"]
 
 
 @async_test
-async def test_ids_belong_to_one_registry(registry):
+async def test_schema_ids_are_cached_per_registry(registry):
     with EmbeddedRegistry() as other:
         other.register("s", '"string"')
         assert await encode(Avro(registry, "int"), 0) == framed(1, b"\0")
@@ -56,15 +56,15 @@ async def test_ids_belong_to_one_registry(registry):
 @async_test
 async def test_lookup_sends_original_text_then_normalizes(kiel_registry, registry, indent, queries):
     kiel_registry.register("orders-value", json.dumps(ORDER, indent=2))
-    form = Avro(registry, json.dumps(ORDER, indent=indent), register=False)
-    assert await encode(form, {"id": 1}) == framed(1, b"\2\0")
+    avro = Avro(registry, json.dumps(ORDER, indent=indent), register=False)
+    assert await encode(avro, {"id": 1}) == framed(1, b"\2\0")
     assert kiel_registry.requests() == [("POST", "/subjects/orders-value" + query) for query in queries]
     with pytest.raises(kiel.SchemaError, match="subject other-value.*Subject not found"):
-        await encode(form, {"id": 1}, "other")
+        await encode(avro, {"id": 1}, "other")
 
 
 @pytest.mark.parametrize("data", [b"", b"\0\0\0", b'{"id": 1}', framed(-5, b"\2")])
-def test_foreign_bytes_cause_no_request(kiel_registry, registry, data):
+def test_data_without_schema_id_causes_no_request(kiel_registry, registry, data):
     with pytest.raises(kiel.SchemaMismatchError, match="no valid schema id"):
         Avro(registry)(data)
     assert kiel_registry.requests() == []
@@ -99,26 +99,26 @@ def test_push_errors_requires_a_list(kiel_registry):
 
 
 @async_test
-async def test_wrong_path_is_an_outage(kiel_registry, logbook):
+async def test_wrong_url_path_is_retried_with_hint(kiel_registry, logbook):
     assert "check the URL" in await failure_after(2, Avro(Registry(kiel_registry.url + "/wrong", missing_ms=0)))
     logbook.expect("HTTP 404")
 
 
 @async_test
-async def test_unknown_id_names_registry_and_is_remembered(kiel_registry, monkeypatch):
-    form = Avro(Registry(kiel_registry.url, missing_ms=20))
+async def test_unknown_schema_id_error_names_registry_and_is_cached(kiel_registry, monkeypatch):
+    avro = Avro(Registry(kiel_registry.url, missing_ms=20))
     for _ in range(2):
         with pytest.raises(kiel.SchemaMismatchError, match=f"schema id 1.*{kiel_registry.url}.*missing_ms=None"):
-            await decode(form, framed(1, b"\2"))
+            await decode(avro, framed(1, b"\2"))
         kiel_registry.register("s", '"int"')
     assert len(kiel_registry.requests()) > 1
     now = clock.now
     monkeypatch.setattr(clock, "now", lambda: now() + lookup_cache.REFUSAL_SECONDS + 1)
-    assert await decode(form, framed(1, b"\2")) == 1
+    assert await decode(avro, framed(1, b"\2")) == 1
 
 
 @async_test
-async def test_slow_caller_sees_refusal(kiel_registry, monkeypatch):
+async def test_lookup_error_reaches_caller_even_after_cache_expiry(kiel_registry, monkeypatch):
     monkeypatch.setattr(lookup_cache, "REFUSAL_SECONDS", 0)
     with pytest.raises(kiel.SchemaMismatchError):
         await decode(Avro(Registry(kiel_registry.url, missing_ms=20)), framed(1))
@@ -126,25 +126,25 @@ async def test_slow_caller_sees_refusal(kiel_registry, monkeypatch):
 
 @async_test
 async def test_missing_ms_none_waits_for_schema(kiel_registry, logbook):
-    form = Avro(Registry(kiel_registry.url, missing_ms=None))
-    assert "Schema not found" in await failure_after(4, form)
+    avro = Avro(Registry(kiel_registry.url, missing_ms=None))
+    assert "Schema not found" in await failure_after(4, avro)
     kiel_registry.register("s", '"int"')
-    assert await decode(form, framed(1, b"\2")) == 1
+    assert await decode(avro, framed(1, b"\2")) == 1
     assert len(logbook.expect("schema id 1")) == 1
 
 
 @async_test
-async def test_refusal_cache_is_bounded(kiel_registry, monkeypatch):
+async def test_failed_lookup_cache_is_bounded(kiel_registry, monkeypatch):
     monkeypatch.setattr(lookup_cache, "MAX_UNRESOLVED", 4)
-    form = Avro(Registry(kiel_registry.url, missing_ms=0))
+    avro = Avro(Registry(kiel_registry.url, missing_ms=0))
     for schema_id in [*range(1, 11), 10, 1]:
         with pytest.raises(kiel.SchemaMismatchError):
-            await decode(form, framed(schema_id))
+            await decode(avro, framed(schema_id))
     assert len(kiel_registry.requests()) == 11
 
 
 @async_test
-async def test_missing_reference_is_not_a_bad_record(kiel_registry):
+async def test_missing_reference_raises_schema_error(kiel_registry):
     kiel_registry.register("s", ["Money"], references={"Money": ("money", 1)})
     with pytest.raises(kiel.SchemaError):
         await decode(Avro(Registry(kiel_registry.url, missing_ms=0)), framed(1))
@@ -155,8 +155,8 @@ async def test_failover_keeps_working_url(kiel_registry, logbook):
     with EmbeddedRegistry() as broken, socket.socket() as refusing:
         broken.down()
         refusing.bind(("127.0.0.1", 0))
-        form = Avro(Registry([broken.url, "http://%s:%d" % refusing.getsockname(), kiel_registry.url]), "int")
-        assert await decode(form, await encode(form, 1)) == 1
+        avro = Avro(Registry([broken.url, "http://%s:%d" % refusing.getsockname(), kiel_registry.url]), "int")
+        assert await decode(avro, await encode(avro, 1)) == 1
         assert len(broken.requests()) == 1
     logbook.expect("unreachable")
 
@@ -165,8 +165,8 @@ async def test_failover_keeps_working_url(kiel_registry, logbook):
 async def test_queued_requests_avoid_failed_url(kiel_registry, logbook):
     with EmbeddedRegistry() as broken:
         broken.down()
-        form = Avro(Registry([broken.url, kiel_registry.url]), "int")
-        await asyncio.gather(*[encode(form, 1, f"topic-{number}") for number in range(12)])
+        avro = Avro(Registry([broken.url, kiel_registry.url]), "int")
+        await asyncio.gather(*[encode(avro, 1, f"topic-{number}") for number in range(12)])
         assert len(broken.requests()) == transport.MAX_CONCURRENT_REQUESTS
     logbook.expect("unreachable")
 
@@ -181,16 +181,16 @@ async def test_unknown_id_is_requested_from_every_url(kiel_registry, logbook):
     logbook.expect("permission")
 
 
-def test_each_event_loop_has_one_request(registry):
+def test_each_event_loop_starts_its_own_request_once(registry):
     async def poll():
         with pytest.raises(NotReady) as caught:
-            form(framed(1))
+            avro(framed(1))
         return caught.value
 
     async def cancel(waiting):
         await waiting.cancel()
 
-    form = Avro(registry)
+    avro = Avro(registry)
     loops = [asyncio.new_event_loop() for _ in range(2)]
     errors = [loop.run_until_complete(poll()) for loop in loops * 2]
     for loop, error in zip(loops, errors):
@@ -200,7 +200,7 @@ def test_each_event_loop_has_one_request(registry):
 
 
 @async_test
-async def test_silent_registry_times_out(monkeypatch, logbook):
+async def test_unresponsive_registry_times_out(monkeypatch, logbook):
     monkeypatch.setattr(transport, "TIMEOUT_SECONDS", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         assert "Timeout" in await failure_after(1, Avro(Registry("http://%s:%d" % silent.getsockname())))
@@ -208,7 +208,7 @@ async def test_silent_registry_times_out(monkeypatch, logbook):
 
 
 @async_test
-async def test_basic_authentication(logbook, caplog):
+async def test_basic_auth_works_and_wrong_password_is_not_logged(logbook, caplog):
     with EmbeddedRegistry(auth=("ada", "pä:ss")) as server:
         assert await encode(Avro(Registry(server.url, ("ada", "pä:ss")), "int"), 1) == framed(1, b"\2")
         text = await failure_after(2, Avro(Registry(server.url, ("ada", "hunter2"))))
@@ -231,8 +231,8 @@ async def test_bearer_token_is_cached_until_rejected(logbook, caplog, is_async):
         return token()
 
     with EmbeddedRegistry(auth="fresh") as server:
-        form = Avro(Registry(server.url, async_token if is_async else token), "int")
-        assert await decode(form, await encode(form, 1)) == 1
+        avro = Avro(Registry(server.url, async_token if is_async else token), "int")
+        assert await decode(avro, await encode(avro, 1)) == 1
     logbook.expect("auth() raised OSError")
     assert "hunter2" not in caplog.text
 
