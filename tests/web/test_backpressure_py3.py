@@ -1,4 +1,4 @@
-"""Producing from handlers: where there is no room for a record, the answer says when to come again."""
+"""Backpressure in request handlers: when the producer's buffer is full, the response is 503 with Retry-After."""
 
 import asyncio
 
@@ -23,14 +23,14 @@ class Orders(ProducingMixin, web.RequestHandler):
         self.finish("a page of its own")
 
 
-async def on_a_cluster(scene):
+async def run_on_cluster(scenario):
     with ScriptedCluster() as cluster:
         cluster.topics["t"] = {0: 1}
-        await scene(cluster)
+        await scenario(cluster)
 
 
 def test_full_buffer_responds_with_503(logbook):
-    async def scene(cluster):
+    async def scenario(cluster):
         async with kiel.Producer(cluster.addresses, bytes, buffer_bytes=20000) as producer:
             await producer.produce("t", b"first")
             cluster.brokers[0].on("produce", Never())
@@ -38,12 +38,12 @@ def test_full_buffer_responds_with_503(logbook):
             server = HTTPServer(web.Application([("/", Orders)], producer=producer))
             server.add_socket(listener)
             fetch = httpclient.AsyncHTTPClient().fetch
-            sent = dict(method="POST", body=b"x" * 2000, raise_error=False)
-            answers = [await fetch("http://127.0.0.1:%d/" % port, **sent) for _ in range(20)]
+            request_options = dict(method="POST", body=b"x" * 2000, raise_error=False)
+            responses = [await fetch("http://127.0.0.1:%d/" % port, **request_options) for _ in range(20)]
             server.stop()
-            codes = [answer.code for answer in answers]
+            codes = [response.code for response in responses]
             assert codes == sorted(codes) and set(codes) == {200, 503}
-            assert answers[-1].headers["Retry-After"] == "7" and answers[-1].body == b"a page of its own"
+            assert responses[-1].headers["Retry-After"] == "7" and responses[-1].body == b"a page of its own"
             with pytest.raises(kiel.BufferFullError, match="buffer_bytes=20000"):
                 producer.try_produce("t", b"x")
             cluster.brokers[0].on("produce", None)
@@ -51,22 +51,22 @@ def test_full_buffer_responds_with_503(logbook):
             assert (await producer.produce("t", b"last")).offset == codes.count(200) + 1
             assert producer.try_produce("t", b"x") is not None
 
-    asyncio.run(on_a_cluster(scene))
+    asyncio.run(run_on_cluster(scenario))
     logbook.expect("503 POST")
 
 
 def test_records_awaiting_metadata_fill_buffer(logbook):
-    async def scene(cluster):
+    async def scenario(cluster):
         producer = kiel.Producer(cluster.addresses, buffer_bytes=20000)
         await producer.connect()
-        taken = []
+        accepted = []
         with pytest.raises(kiel.BufferFullError):
-            while len(taken) < 100:
-                taken.append(producer.try_produce("unheard-of", "x" * 1000))
-        assert 10 < len(taken) < 30
+            while len(accepted) < 100:
+                accepted.append(producer.try_produce("unheard-of", "x" * 1000))
+        assert 10 < len(accepted) < 30
         with pytest.raises(kiel.DeadlineError):
             await producer.close(timeout_ms=0)
         assert not producer.unsent_count
 
-    asyncio.run(on_a_cluster(scene))
+    asyncio.run(run_on_cluster(scenario))
     logbook.expect("unheard-of")

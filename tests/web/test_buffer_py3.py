@@ -32,7 +32,7 @@ def test_buffer_and_key_index_hold_newest_entries(records, max_records, max_byte
         assert read_mark(added[-1].mark) == offsets
 
 
-def test_raw_size_counts_but_event_id_does_not():
+def test_record_size_counts_toward_byte_limit_but_event_id_does_not():
     buffer = StreamBuffer(100, 1000)
     buffer.begin(dict.fromkeys(range(300), 0))
     for offset in range(30):
@@ -40,13 +40,13 @@ def test_raw_size_counts_but_event_id_does_not():
     assert len(buffer) == 10 and buffer.size == 1000
 
 
-def test_any_text_is_one_event():
+def test_text_with_newlines_or_lone_surrogate_is_one_event():
     buffer = StreamBuffer(1, 1)
     assert buffer.add(Record(0, 0), "a\r\nb\rid: 7\n").event == b"id: 1\ndata: a\ndata: b\ndata: id: 7\ndata: \n\n"
     assert buffer.add(Record(1, 1), "half a pair: \ud83d").event == b"id: 1.2\ndata: half a pair: ?\n\n"
 
 
-def test_evicted_records_of_new_partition_are_missed():
+def test_evicted_records_of_new_partition_count_as_missed():
     buffer = StreamBuffer(10, 1000)
     buffer.begin({0: 3})
     for offset in range(30):
@@ -73,11 +73,11 @@ def test_idle_and_unknown_partitions_need_no_duplicate_check():
     assert buffer.seen_here(read_mark("8.7.3")) == {0: 8}
 
 
-def test_position_only_moves_forward():
+def test_event_id_offsets_only_move_forward():
     assert encode(advance(("5..7",), {0: 4, 1: 0, 2: 9, 4: 1})) == "5.0.9..1"
 
 
-def test_id_is_plain_while_it_fits():
+def test_event_id_is_not_compacted_within_length_limit():
     assert as_mark(dict.fromkeys(range(1000), 1234567)) == ".".join(["1234567"] * 1000)
 
 
@@ -88,13 +88,13 @@ def test_compact_id_fits_1000_partitions_with_12_digits():
 
 
 @given(st.dictionaries(st.integers(0, 800), st.integers(0, 2**63 - 1)))
-def test_compact_id_round_trip(changes):
+def test_compact_event_id_round_trips(changes):
     offsets = {**dict.fromkeys(range(100, 600), 10**18), **changes}
     assert read_mark(as_mark(offsets)) == offsets
 
 
 @pytest.mark.parametrize("mark", ["", "x", "1\n", "-1", "~", "~1.AAA", "~.AAAAAAAA", "~1." + "_" * 520, "1" * 20])
-def test_invalid_id_is_ignored(mark):
+def test_invalid_event_id_is_ignored(mark):
     assert read_mark(mark) is None
 
 

@@ -44,8 +44,8 @@ async def status(target, **headers):
     return page.code
 
 
-def test_authorize_refuses_false_results(brokers, logbook):
-    async def scene():
+def test_falsy_authorize_result_responds_with_403(brokers, logbook):
+    async def scenario():
         async with TopicStream(brokers, "orders") as stream:
             target = Site(stream, authorize=lambda self: wrap(result))
             for wrap in [lambda result: result, *AWAITABLES]:
@@ -53,41 +53,41 @@ def test_authorize_refuses_false_results(brokers, logbook):
                     assert await status(target) == (200 if result else 403), (wrap, result)
             assert await status(Site(stream, authorize=generator)) == 500
 
-    run(scene())
+    run(scenario())
     for text in "403 GET", "500 GET", "Uncaught exception":
         logbook.expect(text)
 
 
-def test_authorize_none_admits_and_warns_once(brokers, logbook, caplog):
-    async def scene():
+def test_authorize_returning_none_allows_access_and_warns_once(brokers, logbook, caplog):
+    async def scenario():
         async with TopicStream(brokers, "orders") as stream:
             target = Site(stream, authorize=lambda self: None)
             assert [await status(each) for each in (target, target, Site(stream))] == [200] * 3
 
-    run(scene())
+    run(scenario())
     assert caplog.text.count("returned None") == 1
     logbook.expect("returned None")
 
 
-def test_async_check_origin_is_refused(brokers, logbook):
-    async def scene():
+def test_async_check_origin_responds_with_500(brokers, logbook):
+    async def scenario():
         async with TopicStream(brokers, "orders") as stream:
             target = Site(stream, check_origin=lambda self, origin: coroutine(False))
             for headers in {}, UPGRADE:
                 assert await status(target, Origin="http://other.example", **headers) == 500
 
-    run(scene())
+    run(scenario())
     for text in "500 GET", "Uncaught exception":
         logbook.expect(text)
 
 
-def test_unusable_filter_or_render_result_hides_record(brokers, logbook, caplog):
+def test_awaitable_filter_or_render_result_hides_record(brokers, logbook, caplog):
     wrappers = [*AWAITABLES[:3], generator, bool, bool]
 
     def render(record):
         return coroutine("4") if record.value == 4 else str(record.value)
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 6)
         async with TopicStream(brokers, "orders", render=render) as stream:
             page = Page(Site(stream, accepts=lambda self, record: wrappers[record.value](True)))
@@ -95,14 +95,14 @@ def test_unusable_filter_or_render_result_hides_record(brokers, logbook, caplog)
         await page.ended
         assert page.data == ["5"]
 
-    run(scene())
+    run(scenario())
     assert "render returned an awaitable" in caplog.text
     logbook.expect("accepts")
     logbook.expect("render")
 
 
 def test_filter_set_on_open_connection_applies(brokers):
-    async def scene():
+    async def scenario():
         handlers = []
         async with TopicStream(brokers, "orders") as stream:
             page = Page(Site(stream, prepare=lambda self: handlers.append(self)))
@@ -113,7 +113,7 @@ def test_filter_set_on_open_connection_applies(brokers):
         await page.ended
         assert page.data == ["1", "3"]
 
-    run(scene())
+    run(scenario())
 
 
 @pytest.mark.parametrize("on_error", ["skip", "raise"])
@@ -126,7 +126,7 @@ def test_stream_survives_deserializer_outage(brokers, logbook, on_error):
             raise ConnectionError("registry down")
         return int(raw)
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 3)
         options = dict(deserializer=deserialize, on_error=on_error, retry_backoff_ms=1, max_wait_time=50)
         async with TopicStream(brokers, "orders", **options) as stream:
@@ -140,7 +140,7 @@ def test_stream_survives_deserializer_outage(brokers, logbook, on_error):
         await page.ended
         assert page.data == list("012345")
 
-    run(scene())
+    run(scenario())
     logbook.expect("registry down")
 
 
@@ -148,19 +148,19 @@ def test_deserializer_outage_does_not_fail_liveness(brokers, logbook):
     def deserialize(raw):
         raise ConnectionError("registry down")
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 1)
         async with member(brokers, deserializer=deserialize) as consumer:
             while not consumer.health()["held"]:
                 await consumer.consume("orders")
             assert problems(consumer, stuck_ms=-1) == []
 
-    run(scene())
+    run(scenario())
     logbook.expect("registry down")
 
 
 def test_cancelled_close_still_closes_stream(brokers):
-    async def scene():
+    async def scenario():
         for count in range(1, 6):
             stream = TopicStream(brokers, "orders")
             await stream.connect()
@@ -173,12 +173,12 @@ def test_cancelled_close_still_closes_stream(brokers):
             await asyncio.wait_for(page.ended, 20)
             await until(lambda stream=stream: stream.client.cluster.stopped)
 
-    run(scene())
+    run(scenario())
 
 
 @pytest.mark.parametrize("cancel", [False, True])
 def test_interrupted_connect_leaves_nothing_open(brokers, cancel):
-    async def scene():
+    async def scenario():
         await sent(brokers, 3)
         before = asyncio.all_tasks()
         for count in [*range(10), *range(10, 200, 7)]:
@@ -194,24 +194,24 @@ def test_interrupted_connect_leaves_nothing_open(brokers, cancel):
             assert client.cluster is None or client.cluster.stopped
             await until(lambda: asyncio.all_tasks() <= before)
 
-    run(scene())
+    run(scenario())
 
 
 def test_cancelled_run_until_stopped_cancels_only_its_own_tasks():
-    async def scene():
-        given = asyncio.Future()
+    async def scenario():
+        caller_future = asyncio.Future()
         before = asyncio.all_tasks()
-        running = asyncio.ensure_future(kiel.run_until_stopped(None, given, asyncio.Event().wait()))
+        running = asyncio.ensure_future(kiel.run_until_stopped(None, caller_future, asyncio.Event().wait()))
         await asyncio.sleep(0)
         running.cancel()
         await until(lambda: asyncio.all_tasks() <= before)
-        assert not given.done()
+        assert not caller_future.done()
 
-    run(scene())
+    run(scenario())
 
 
 def test_shutdown_continues_after_cancellation(brokers):
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "orders") as stream, kiel.Producer(brokers) as producer:
             running = asyncio.ensure_future(kiel.run_until_stopped(None, stream, producer, asyncio.sleep(0)))
             while not stream.client.closing:
@@ -219,4 +219,4 @@ def test_shutdown_continues_after_cancellation(brokers):
             assert running.cancel()
             await until(lambda: producer.closing)
 
-    run(scene())
+    run(scenario())

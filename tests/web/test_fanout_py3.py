@@ -1,4 +1,4 @@
-"""Browsers are isolated from each other, only slow ones miss records, and routing reaches only the right ones."""
+"""Fan-out: browsers are isolated from each other, only slow ones miss records, and routing keys select recipients."""
 
 import asyncio
 import contextlib
@@ -55,11 +55,11 @@ both_selections = pytest.mark.parametrize(
 
 @both_transports
 @pytest.mark.parametrize("method", ["close", "finish", "end", "cut_off", "send_error"])
-def test_ending_one_stream_leaves_others_running(transport, method):
+def test_closing_one_browser_leaves_others_connected(transport, method):
     handlers = []
     closed = []
 
-    async def scene():
+    async def scenario():
         async with streaming() as (stream, append):
             site = Site(stream, prepare=lambda self: handlers.append(self), on_close=lambda self: closed.append(self))
             ending, other = await connected(transport(site), transport(Site(stream)))
@@ -73,7 +73,7 @@ def test_ending_one_stream_leaves_others_running(transport, method):
             handlers[0].finish()
             handlers[0].close()
 
-    run(scene())
+    run(scenario())
 
 
 def test_close_during_authorize_makes_browser_reconnect():
@@ -83,7 +83,7 @@ def test_close_during_authorize_makes_browser_reconnect():
         asyncio.get_running_loop().call_soon(self.close, 4001, "logged out")
         return await asyncio.sleep(0, True)
 
-    async def scene():
+    async def scenario():
         async with streaming() as (stream, append):
             append([1])
             await until(lambda: stream.offsets[0])
@@ -98,12 +98,12 @@ def test_close_during_authorize_makes_browser_reconnect():
             assert (socket.close_code, socket.close_reason, stream.spectator_count) == (4001, "logged out", 0)
             await until(lambda: len(closed) == 2)
 
-    run(scene())
+    run(scenario())
 
 
 @both_transports
 def test_filter_may_close_its_own_stream(transport):
-    async def scene():
+    async def scenario():
         async with streaming() as (stream, append):
             site = Site(stream, accepts=lambda self, _: self.close() or True)
             ending, other = await connected(transport(site), transport(Site(stream)))
@@ -112,15 +112,15 @@ def test_filter_may_close_its_own_stream(transport):
             await ending.ended
             assert ending.data == []
 
-    run(scene())
+    run(scenario())
 
 
 @pytest.mark.parametrize("error", [RuntimeError, asyncio.CancelledError])
-def test_failing_handler_is_disconnected_alone(logbook, error):
+def test_failing_handler_disconnects_only_its_browser(logbook, error):
     def fail(*_):
         raise error()
 
-    async def scene():
+    async def scenario():
         async with streaming() as (stream, append):
             other = Page(Site(stream))
             await Page(Site(stream, send=fail)).ended
@@ -128,13 +128,13 @@ def test_failing_handler_is_disconnected_alone(logbook, error):
             await other.until(1)
             assert stream.spectator_count == 1 and not problems(stream)
 
-    run(scene())
+    run(scenario())
     logbook.expect("writing to a browser failed for topic flights")
 
 
 @pytest.mark.parametrize("job", range(3))
-def test_dead_shared_task_fails_liveness_and_disconnects(logbook, job):
-    async def scene():
+def test_cancelled_background_task_fails_liveness_and_disconnects_browsers(logbook, job):
+    async def scenario():
         async with streaming() as (stream, _):
             (page,) = await connected(Page(Site(stream)))
             stream._jobs[job].cancel()
@@ -142,14 +142,14 @@ def test_dead_shared_task_fails_liveness_and_disconnects(logbook, job):
             assert [each.is_fatal for each in problems(stream)] == [True]
             await Page(Site(stream)).ended
 
-    run(scene())
+    run(scenario())
     assert len(logbook.expect("the stream of topic flights stopped")) == 1
 
 
 @both_transports
 @both_selections
 def test_fast_browsers_get_whole_burst(transport, options, methods):
-    async def scene():
+    async def scenario():
         async with streaming(kept=5, slow="disconnect", **options) as (stream, append):
             everything = Site(stream, routing_keys=lambda self: self.ALL_RECORDS)
             mine, admin = await connected(transport(Site(stream, **methods)), transport(everything))
@@ -158,13 +158,13 @@ def test_fast_browsers_get_whole_burst(transport, options, methods):
             await admin.until(1000)
             assert (mine.data, admin.data) == (texts(range(0, 1000, 100)), texts(range(1000)))
 
-    run(scene())
+    run(scenario())
 
 
 @both_selections
 @pytest.mark.parametrize("own, missed", [(5, 0), (12, 7)])
 def test_stalled_browser_misses_only_its_own_backlog(options, methods, own, missed):
-    async def scene():
+    async def scenario():
         writable = asyncio.Future()
 
         def send(self, *arguments):
@@ -172,7 +172,7 @@ def test_stalled_browser_misses_only_its_own_backlog(options, methods, own, miss
 
         async with streaming(kept=5, **options) as (stream, append):
             (page,) = await connected(Page(Site(stream, send=send, **methods)))
-            # The stream takes the second batch once it has dealt with the first.
+            # The stream fetches the second batch only after it has dispatched the first.
             for numbers, end in (range(100 * own), 100 * own), ([1], 100 * own + 1):
                 append(numbers)
                 await until(lambda end=end: stream.offsets[0] == end)
@@ -180,14 +180,14 @@ def test_stalled_browser_misses_only_its_own_backlog(options, methods, own, miss
             await until(lambda: len(page.data) + page.missed == own)
             assert (page.data, page.missed) == (texts(range(100 * missed, 100 * own, 100)), missed)
 
-    run(scene())
+    run(scenario())
 
 
 @both_transports
 @both_selections
 @pytest.mark.parametrize("count, buffered", [(101, ["100"]), (99, [])])
-def test_gap_is_reported_once_without_other_users_count(transport, options, methods, count, buffered):
-    async def scene():
+def test_gap_is_reported_once_without_revealing_other_users_record_count(transport, options, methods, count, buffered):
+    async def scenario():
         async with streaming(kept=10, **options) as (stream, append):
             append(range(1, count + 1))
             await until(lambda: stream.offsets[0] == count)
@@ -195,14 +195,14 @@ def test_gap_is_reported_once_without_other_users_count(transport, options, meth
             page = transport(site, "0")
             await until(lambda: page.has_gap and page.data == buffered)
             assert page.missed == 1
-            again = transport(site, page.last)
+            resumed = transport(site, page.last)
             # The next record evicts one, which would be another gap for a browser that is not connected yet.
             await until(lambda: stream.spectator_count == 2)
             append([200])
-            await again.until(1)
-            assert (again.data, again.missed, again.has_gap) == (["200"], 0, False)
+            await resumed.until(1)
+            assert (resumed.data, resumed.missed, resumed.has_gap) == (["200"], 0, False)
 
-    run(scene())
+    run(scenario())
 
 
 def test_expensive_filter_yields_to_other_browsers(monkeypatch):
@@ -210,7 +210,7 @@ def test_expensive_filter_yields_to_other_browsers(monkeypatch):
     real_time = clock.now
     monkeypatch.setattr(clock, "now", lambda: real_time() + len(calls) / 1000)
 
-    async def scene():
+    async def scenario():
         async with streaming() as (stream, append):
             site = Site(stream, accepts=lambda self, record: calls.append(self) or True)
             pages = await connected(Page(site), Page(site))
@@ -218,7 +218,7 @@ def test_expensive_filter_yields_to_other_browsers(monkeypatch):
             await until(lambda: all(page.data == texts(range(20)) for page in pages))
             assert len(set(calls[:4])) == 2
 
-    run(scene())
+    run(scenario())
 
 
 def test_routing_visits_only_matching_records(logbook):
@@ -233,7 +233,7 @@ def test_routing_visits_only_matching_records(logbook):
             visited.append(record.value)
             return record.value != 5
 
-    async def scene():
+    async def scenario():
         async with streaming(route=lambda record: routes[record.value], latest=2) as (stream, append):
             site = Site(stream, Feed)
             (live,) = await connected(Page(site))
@@ -245,19 +245,19 @@ def test_routing_visits_only_matching_records(logbook):
                 assert page.data == ["2", "7"]
             assert set(visited) == {0, 2, 5, 7}
 
-    run(scene())
+    run(scenario())
     logbook.expect("flights[0] at offset 4 has no routing key")
 
 
 @pytest.mark.parametrize("route, keys", [(by_hundred, None), (by_hundred, "ann"), (None, ["ann"]), (None, [])])
-def test_routing_mistake_fails_closed(logbook, caplog, route, keys):
-    async def scene():
+def test_invalid_routing_keys_respond_with_500(logbook, caplog, route, keys):
+    async def scenario():
         async with streaming(route=route) as (stream, _):
             page = Page(Site(stream, routing_keys=lambda _: keys))
             await page.ended
             assert page.code == 500
 
-    run(scene())
+    run(scenario())
     assert "UsageError: Handler.routing_keys()" in caplog.text
     for text in "Uncaught exception", "500 GET":
         logbook.expect(text)
@@ -269,7 +269,7 @@ def test_idle_browser_receives_current_position(monkeypatch, transport, occasion
     for module in (fanout, subscriber) if occasion == "heartbeat" else ():
         monkeypatch.setattr(module, "HEARTBEAT_SECONDS", 0.03)
 
-    async def scene():
+    async def scenario():
         async with streaming(route=by_hundred) as (stream, append):
             (page,) = await connected(transport(Site(stream, routing_keys=lambda _: [])))
             append(range(3))
@@ -279,14 +279,14 @@ def test_idle_browser_receives_current_position(monkeypatch, transport, occasion
             await until(lambda: page.last == "3")
             assert page.data == []
 
-    run(scene())
+    run(scenario())
 
 
 @both_transports
-def test_long_id_is_compacted_and_logged_once(monkeypatch, logbook, transport):
+def test_long_event_id_is_compacted_and_logged_once(monkeypatch, logbook, transport):
     monkeypatch.setattr(event_ids, "MAX_LENGTH", 10)
 
-    async def scene():
+    async def scenario():
         async with streaming(partitions=50, latest=0) as (stream, append):
             (page,) = await connected(transport(Site(stream)))
             compact = page.last
@@ -296,7 +296,7 @@ def test_long_id_is_compacted_and_logged_once(monkeypatch, logbook, transport):
             for mark in compact, ".".join("0" * 50):
                 await transport(Site(stream), mark).until(3)
 
-    run(scene())
+    run(scenario())
     assert len(logbook.expect("large_client_header_buffers")) == 1
 
 
@@ -309,7 +309,7 @@ def test_backfill_memory_is_bounded():
             alive.add(self)
             counts.append(len(alive))
 
-    async def scene():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics["flights"] = dict.fromkeys(range(10), 1)
             for number in range(100):
@@ -320,13 +320,13 @@ def test_backfill_memory_is_bounded():
                 assert kept == [(partition, offset) for partition in (7, 8, 9) for offset in range(90, 100)]
                 assert stream.offsets == dict.fromkeys(range(10), 100) and stream.window.missed({}) == 970
 
-    run(scene())
+    run(scenario())
     assert max(counts) <= 120
 
 
 @pytest.mark.parametrize("headers, accepted", [({}, 200), (UPGRADE, 101)])
 def test_only_own_origin_is_allowed_by_default(logbook, headers, accepted):
-    async def scene():
+    async def scenario():
         async with streaming() as (stream, _):
             site = Site(stream)
             own = "http://" + site.address.split("/")[0]
@@ -334,7 +334,7 @@ def test_only_own_origin_is_allowed_by_default(logbook, headers, accepted):
             await until(lambda: all(page.code for page in pages))
             assert [page.code for page in pages] == [accepted, 403, 403]
 
-    run(scene())
+    run(scenario())
     logbook.expect("403 GET")
 
 
@@ -355,10 +355,12 @@ def test_only_allowed_origins_get_cors_headers(logbook):
 
     async def preflight(site, origin):
         fetch = httpclient.AsyncHTTPClient().fetch
-        answer = await fetch("http://" + site.address, method="OPTIONS", headers={"Origin": origin}, raise_error=False)
-        return answer.code, answer.headers.get(allow)
+        response = await fetch(
+            "http://" + site.address, method="OPTIONS", headers={"Origin": origin}, raise_error=False
+        )
+        return response.code, response.headers.get(allow)
 
-    async def scene():
+    async def scenario():
         async with streaming() as (stream, _):
             site = Site(stream, Shared)
             own = Site(stream, type("Own", (Shared, OwnCors), {}))
@@ -369,5 +371,5 @@ def test_only_allowed_origins_get_cors_headers(logbook):
             assert await preflight(own, origin) == (200, "*")
             assert await preflight(site, "https://other.example") == (403, None)
 
-    run(scene())
+    run(scenario())
     logbook.expect("403 OPTIONS")

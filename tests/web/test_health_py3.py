@@ -16,8 +16,8 @@ from tests.support.handling import member, sent, until
 from tests.support.scripted import Never, ScriptedCluster
 
 
-class Monitor:
-    """Asks about clients as Kubernetes does."""
+class HealthProber:
+    """Serves HealthHandler for the given clients, and probes it as Kubernetes does."""
 
     def __init__(self, *clients, **options):
         listener, self._port = bind_unused_port()
@@ -25,14 +25,14 @@ class Monitor:
         self._server = HTTPServer(web.Application(routes))
         self._server.add_socket(listener)
 
-    async def ask(self, question):
-        """(status, problems)"""
-        url = "http://127.0.0.1:%d/health/%s" % (self._port, question)
-        answer = await httpclient.AsyncHTTPClient().fetch(url, raise_error=False)
-        report = json.loads(answer.body)
-        assert report["status"] == ("ok" if answer.code == 200 else "unavailable")
-        assert bool(report["problems"]) == (answer.code == 503)
-        return answer.code, report["problems"]
+    async def probe(self, endpoint):
+        """Request the "alive" or "ready" endpoint. Return (HTTP status, problems)."""
+        url = "http://127.0.0.1:%d/health/%s" % (self._port, endpoint)
+        response = await httpclient.AsyncHTTPClient().fetch(url, raise_error=False)
+        report = json.loads(response.body)
+        assert report["status"] == ("ok" if response.code == 200 else "unavailable")
+        assert bool(report["problems"]) == (response.code == 503)
+        return response.code, report["problems"]
 
     def close(self):
         self._server.stop()
@@ -47,124 +47,124 @@ def brokers(kiel_cluster):
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_readiness_requires_connection_and_membership(brokers, logbook):
-    async def scene():
+    async def scenario():
         consumer = member(brokers)
         producer = kiel.Producer(brokers)
-        monitor = Monitor(consumer, producer)
-        assert await monitor.ask("alive") == (200, [])
-        assert await monitor.ask("ready") == (
+        prober = HealthProber(consumer, producer)
+        assert await prober.probe("alive") == (200, [])
+        assert await prober.probe("ready") == (
             503,
             ["ManagedConsumer: not connected yet", "Producer: not connected yet"],
         )
         await producer.connect()
         await consumer.connect()
         await consumer.determine_offsets("orders")
-        assert await monitor.ask("ready") == (200, [])
+        assert await prober.probe("ready") == (200, [])
         await consumer.close()
-        assert await monitor.ask("ready") == (503, ["ManagedConsumer: closed"])
-        assert await monitor.ask("alive") == (200, [])
+        assert await prober.probe("ready") == (503, ["ManagedConsumer: closed"])
+        assert await prober.probe("alive") == (200, [])
         await producer.close()
-        monitor.close()
+        prober.close()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.allow("503 GET")
 
 
-def test_connecting_client_is_alive(on_scripted_cluster, logbook):
-    async def scene(cluster):
+def test_connecting_client_is_live_but_not_ready(on_scripted_cluster, logbook):
+    async def scenario(cluster):
         brokers = cluster.addresses
         (broker,) = cluster.brokers
         responding = asyncio.Future()
         broker.on("metadata", responding)
         clients = member(brokers), kiel.Producer(brokers), TopicStream(brokers, "orders")
-        monitor = Monitor(*clients, details=True)
+        prober = HealthProber(*clients, details=True)
         connecting = [asyncio.ensure_future(each.connect()) for each in clients]
         await until(lambda: len(broker.seen("metadata")) == 3)
-        assert await monitor.ask("alive") == (200, [])
+        assert await prober.probe("alive") == (200, [])
         unconnected = ["%s: not connected yet" % type(each).__name__ for each in clients]
-        assert await monitor.ask("ready") == (503, unconnected)
+        assert await prober.probe("ready") == (503, unconnected)
         responding.set_result(None)
         await asyncio.gather(*connecting)
         await clients[0].determine_offsets("orders")
-        assert await monitor.ask("ready") == (200, [])
+        assert await prober.probe("ready") == (200, [])
         for each in clients:
             await each.close()
-        monitor.close()
+        prober.close()
 
-    on_scripted_cluster(scene)
+    on_scripted_cluster(scenario)
     logbook.allow("503 GET")
 
 
 def test_idle_client_becomes_ready_after_outage(brokers, kiel_cluster, logbook):
-    async def scene():
+    async def scenario():
         stream = TopicStream(brokers, "orders")
         producer = kiel.Producer(brokers, delivery_timeout_ms=300)
-        monitor = Monitor(stream, producer)
+        prober = HealthProber(stream, producer)
         unconnected = ["TopicStream: not connected yet", "Producer: not connected yet"]
-        assert await monitor.ask("ready") == (503, unconnected)
+        assert await prober.probe("ready") == (503, unconnected)
         async with stream, producer:
-            assert await monitor.ask("ready") == (200, [])
+            assert await prober.probe("ready") == (200, [])
             kiel_cluster.broker_down()
             with pytest.raises(kiel.ProduceError):
                 await producer.produce("orders", 1)
-            away = ["TopicStream: no broker is reachable", "Producer: no broker is reachable"]
-            while await monitor.ask("ready") != (503, away):
+            unreachable = ["TopicStream: no broker is reachable", "Producer: no broker is reachable"]
+            while await prober.probe("ready") != (503, unreachable):
                 await asyncio.sleep(0.05)
-            assert await monitor.ask("alive") == (200, [])
+            assert await prober.probe("alive") == (200, [])
             kiel_cluster.broker_up()
-            # Nobody produces anything meanwhile.
-            while await monitor.ask("ready") != (200, []):
+            # The producer must recover without sending another record.
+            while await prober.probe("ready") != (200, []):
                 await asyncio.sleep(0.05)
-        assert await monitor.ask("ready") == (503, ["TopicStream: closed", "Producer: closed"])
-        monitor.close()
+        assert await prober.probe("ready") == (503, ["TopicStream: closed", "Producer: closed"])
+        prober.close()
 
-    asyncio.run(asyncio.wait_for(scene(), 90))
+    asyncio.run(asyncio.wait_for(scenario(), 90))
     for text in "503 GET", "no broker could be reached", "not acknowledged", "unreachable":
         logbook.allow(text)
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_stalled_partition_fails_liveness(brokers, logbook):
-    async def scene():
+    async def scenario():
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer, stuck_ms=200)
+            prober = HealthProber(consumer, stuck_ms=200)
             await sent(brokers, 3)
             while not await consumer.consume("orders", max_records=1):
                 pass
-            # (Two are left, and nobody asks for them.)
+            # Two records remain, and the application does not consume them.
             await until(lambda: consumer.lag("orders") == {0: 2})
-            assert await monitor.ask("alive") == (200, [])
+            assert await prober.probe("alive") == (200, [])
             await asyncio.sleep(0.3)
-            code, (problem,) = await monitor.ask("alive")
+            code, (problem,) = await prober.probe("alive")
             assert code == 503 and "orders[0] is stalled" in problem
             while not await consumer.consume("orders"):
                 pass
-            assert await monitor.ask("alive") == (200, [])
-            monitor.close()
+            assert await prober.probe("alive") == (200, [])
+            prober.close()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.allow("503 GET")
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_paused_partition_is_not_a_stall(brokers):
-    async def scene():
+    async def scenario():
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer, stuck_ms=-1)
+            prober = HealthProber(consumer, stuck_ms=-1)
             await sent(brokers, 3)
             while not await consumer.consume("orders", max_records=1):
                 pass
             consumer.pause("orders")
             await until(lambda: consumer.lag("orders") == {0: 2})
-            assert await monitor.ask("alive") == (200, [])
-            monitor.close()
+            assert await prober.probe("alive") == (200, [])
+            prober.close()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_slow_progress_is_not_a_stall(brokers):
-    async def scene():
+    async def scenario():
         found = []
 
         async def handle(record):
@@ -178,104 +178,104 @@ def test_slow_progress_is_not_a_stall(brokers):
             assert not any(found)
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_open_circuit_breaker_is_not_a_stall(brokers, logbook):
-    async def scene():
+    async def scenario():
         async def handle(record):
             raise OSError("the database is away")
 
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer, stuck_ms=-1)
+            prober = HealthProber(consumer, stuck_ms=-1)
             processing = consumer.process(handle, max_attempts=1000, backoff_ms=100)
             await sent(brokers, 50, keys=None)
             await until(lambda: consumer.health()["processing"]["is_outage"])
             for _ in range(5):
-                assert await monitor.ask("alive") == (200, [])
+                assert await prober.probe("alive") == (200, [])
                 await asyncio.sleep(0.05)
-            monitor.close()
+            prober.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "retry", "circuit breaker":
         logbook.allow(text)
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_failed_process_fails_readiness_then_liveness(brokers, logbook):
-    async def scene():
+def test_failed_process_call_fails_readiness_then_liveness(brokers, logbook):
+    async def scenario():
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer, stuck_ms=300)
-            patient = Monitor(consumer)
+            prober = HealthProber(consumer, stuck_ms=300)
+            default_prober = HealthProber(consumer)
             await sent(brokers, 1)
             with pytest.raises(ZeroDivisionError):
                 await consumer.process(lambda record: 1 / 0, max_attempts=1, on_failure="raise")
             failed = 503, ["ManagedConsumer: process() failed with ZeroDivisionError; see the log"]
-            assert await patient.ask("ready") == failed and await patient.ask("alive") == (200, [])
+            assert await default_prober.probe("ready") == failed and await default_prober.probe("alive") == (200, [])
             await asyncio.sleep(0.4)
-            assert await monitor.ask("alive") == failed
-            # Called again it is at work.
+            assert await prober.probe("alive") == failed
+            # Calling process() again clears the failure.
             processing = consumer.process(lambda record: None)
-            assert await monitor.ask("alive") == (200, [])
-            monitor.close()
-            patient.close()
+            assert await prober.probe("alive") == (200, [])
+            prober.close()
+            default_prober.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "503 GET", "process()":
         logbook.expect(text)
 
 
 def test_uncancellable_handler_fails_liveness(brokers, logbook):
-    async def scene():
+    async def scenario():
         async with member(brokers) as consumer:
-            monitor = Monitor(consumer)
-            may_end = asyncio.Event()
+            prober = HealthProber(consumer)
+            may_finish = asyncio.Event()
 
-            async def stubborn(record):
-                while not may_end.is_set():
+            async def ignore_cancellation(record):
+                while not may_finish.is_set():
                     try:
-                        await may_end.wait()
+                        await may_finish.wait()
                     except asyncio.CancelledError:
                         continue
 
-            processing = consumer.process(stubborn, timeout_ms=100)
+            processing = consumer.process(ignore_cancellation, timeout_ms=100)
             await sent(brokers, 1)
-            while (await monitor.ask("alive"))[0] == 200:
+            while (await prober.probe("alive"))[0] == 200:
                 await asyncio.sleep(0.05)
-            assert await monitor.ask("ready") == (
+            assert await prober.probe("ready") == (
                 503,
                 ["ManagedConsumer: the handler for orders[0] at 0 is still running after cancellation"],
             )
-            may_end.set()
-            while (await monitor.ask("alive"))[0] == 503:
+            may_finish.set()
+            while (await prober.probe("alive"))[0] == 503:
                 await asyncio.sleep(0.05)
-            monitor.close()
+            prober.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "503 GET", "took longer", "retry":
         logbook.allow(text)
 
 
 @pytest.fixture
 def on_scripted_cluster():
-    """Runs `scene(cluster)`; the topic "orders" has three records."""
+    """Return a function that runs `scenario(cluster)`. The topic "orders" has three records."""
 
-    async def run(scene):
+    async def run(scenario):
         with ScriptedCluster() as cluster:
             cluster.topics = {"orders": {0: 1}}
             cluster.append("orders", 0, batches.batch([b"1"] * 3))
-            await scene(cluster)
+            await scenario(cluster)
 
-    return lambda scene: asyncio.run(run(scene))
+    return lambda scenario: asyncio.run(run(scenario))
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_hung_consumer_fails_liveness_after_leaving_group(on_scripted_cluster, logbook):
-    async def scene(cluster):
+    async def scenario(cluster):
         async with member(cluster.addresses, max_poll_interval_ms=300) as consumer:
             while not await consumer.consume("orders", max_records=1):
                 pass
@@ -285,12 +285,12 @@ def test_hung_consumer_fails_liveness_after_leaving_group(on_scripted_cluster, l
             while health.problems(consumer, stuck_ms=300):
                 await consumer.consume("orders")
 
-    on_scripted_cluster(scene)
+    on_scripted_cluster(scenario)
     logbook.expect("left the group")
 
 
 def test_hung_single_consumer_fails_liveness(on_scripted_cluster):
-    async def scene(cluster):
+    async def scenario(cluster):
         async with kiel.SingleConsumer(cluster.addresses) as consumer:
             while not await consumer.consume("orders", start=consumer.BEGINNING, max_records=1):
                 pass
@@ -303,12 +303,12 @@ def test_hung_single_consumer_fails_liveness(on_scripted_cluster):
                 await consumer.consume("orders")
             assert not health.problems(consumer, stuck_ms=-1)
 
-    on_scripted_cluster(scene)
+    on_scripted_cluster(scenario)
 
 
 @pytest.mark.parametrize("outage", ["refuses", "is silent"])
-def test_idle_producer_notices_outage(on_scripted_cluster, monkeypatch, logbook, outage):
-    async def scene(cluster):
+def test_idle_producer_reports_unreachable_broker_and_recovers(on_scripted_cluster, monkeypatch, logbook, outage):
+    async def scenario(cluster):
         (broker,) = cluster.brokers
         async with kiel.Producer(cluster.addresses) as producer:
             await producer.produce("orders", 1)
@@ -325,13 +325,13 @@ def test_idle_producer_notices_outage(on_scripted_cluster, monkeypatch, logbook,
             broker.up()
             await until(lambda: not health.problems(producer))
 
-    on_scripted_cluster(scene)
+    on_scripted_cluster(scenario)
     logbook.allow("no broker could be reached")
 
 
 @pytest.mark.parametrize("assignor", [kiel.RangeProtocol, kiel.CooperativeStickyProtocol])
-def test_waiting_for_dead_member_keeps_readiness(on_scripted_cluster, assignor):
-    async def scene(cluster):
+def test_consumer_stays_ready_while_rebalance_waits_for_dead_member(on_scripted_cluster, assignor):
+    async def scenario(cluster):
         async with member(cluster.addresses, membership_protocol=assignor, session_timeout_ms=9000) as consumer:
             processing = consumer.process(lambda record: None, on_failure="skip")
             await until(lambda: not health.problems(consumer))
@@ -350,11 +350,11 @@ def test_waiting_for_dead_member_keeps_readiness(on_scripted_cluster, assignor):
             assert health.problems(consumer) == []
         await processing
 
-    on_scripted_cluster(scene)
+    on_scripted_cluster(scenario)
 
 
 def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
-    async def scene(cluster):
+    async def scenario(cluster):
         cluster.topics["orders"][1] = 1
         options = dict(topics=["orders"], rebalance_drain_ms=100000)
         busy, waiting = [grouped_consumer_of(cluster, zookeeper, "readiness", **options) for _ in range(2)]
@@ -367,20 +367,20 @@ def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
                 busy.acknowledge()
                 await until(lambda: waiting.health()["is_member"])
 
-    on_scripted_cluster(scene)
+    on_scripted_cluster(scenario)
 
 
 @pytest.mark.parametrize("kind", [HealthHandler, MetricsHandler])
 @pytest.mark.parametrize("wrap", [lambda client: client, lambda client: filter(None, [client]), lambda _: [None]])
-def test_invalid_clients_are_refused(kind, wrap):
-    async def scene():
+def test_invalid_clients_argument_is_rejected(kind, wrap):
+    async def scenario():
         with pytest.raises(kiel.ConfigurationError, match="clients must be a list"):
             kind.initialize(object.__new__(kind), wrap(kiel.Producer(["127.0.0.1:1"])))
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_invalid_stuck_ms_is_refused_before_a_stall():
+def test_invalid_stuck_ms_is_rejected_at_initialization():
     with pytest.raises(kiel.ConfigurationError, match="stuck_ms must be a number"):
         HealthHandler.initialize(object.__new__(HealthHandler), [], stuck_ms="5 minutes")
 

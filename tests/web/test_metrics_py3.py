@@ -1,4 +1,4 @@
-"""What Prometheus and OpenTelemetry get of clients."""
+"""Export of client metrics to Prometheus and OpenTelemetry."""
 
 import asyncio
 import gc
@@ -29,28 +29,28 @@ from tests.support.handling import until
 from tests.support.scripted import ScriptedCluster
 
 
-async def scraped(**options):
-    """{name: {labels of a sample as a frozenset: value}}, as Prometheus reads it."""
+async def scrape(**options):
+    """Scrape a MetricsHandler as Prometheus does. Return {name: {frozenset of labels: value}}."""
     listener, port = bind_unused_port()
     server = HTTPServer(web.Application([("/metrics", MetricsHandler, options)]))
     server.add_socket(listener)
     try:
-        answer = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/metrics" % port)
+        response = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/metrics" % port)
     finally:
         server.stop()
-    assert answer.headers["Content-Type"].startswith("text/plain; version=")
+    assert response.headers["Content-Type"].startswith("text/plain; version=")
     found = {}
-    for family in text_string_to_metric_families(answer.body.decode("utf-8")):
+    for family in text_string_to_metric_families(response.body.decode("utf-8")):
         for sample in family.samples:
-            same = found.setdefault(sample.name, {})
+            series = found.setdefault(sample.name, {})
             labels = frozenset(sample.labels.items())
-            assert labels not in same, "Prometheus takes each series once"
-            same[labels] = sample.value
+            assert labels not in series, "Prometheus rejects duplicate series"
+            series[labels] = sample.value
     return found
 
 
 def value(samples, **labels):
-    """The one sample with these labels. Error series match only if the error type is among them."""
+    """Return the value of the one sample with these labels. Error series match only if an error type is given."""
     unwanted = {"error_type", "error.type"}.difference(labels)
     (found,) = [each for key, each in samples.items() if set(labels.items()) <= key and unwanted.isdisjoint(dict(key))]
     return found
@@ -60,7 +60,7 @@ def test_prometheus_exports_all_clients(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
     brokers = kiel_cluster.brokers
 
-    async def scene():
+    async def scenario():
         registry = prometheus_client.CollectorRegistry()
         prometheus_client.Counter("votes", "The application's own", registry=registry).inc(3)
         stream = TopicStream(brokers, "orders", max_wait_time=200)
@@ -70,27 +70,32 @@ def test_prometheus_exports_all_clients(kiel_cluster):
                 await other.produce("orders", 1)
                 while stream.metrics()["consumed"]["orders"][0]["records"] < 11:
                     await asyncio.sleep(0.01)
-                found = await scraped(clients=[producer, other, stream], registry=registry)
+                found = await scrape(clients=[producer, other, stream], registry=registry)
         assert value(found["votes_total"]) == 3
         sent = found["messaging_client_sent_messages_total"]
-        place = dict(messaging_destination_name="orders", messaging_destination_partition_id="0")
-        assert value(sent, messaging_client_id="web", **place) == 10
-        assert value(sent, messaging_client_id="web-2", **place) == 1
-        assert value(found["messaging_client_consumed_messages_total"], messaging_client_id="kiel", **place) == 11
-        times = found["messaging_client_operation_duration_seconds_bucket"]
-        of_produce = dict(messaging_client_id="web-2", messaging_operation_name="produce", server_address="127.0.0.1")
-        assert value(times, le="+Inf", **of_produce) == 1
+        partition_labels = dict(messaging_destination_name="orders", messaging_destination_partition_id="0")
+        assert value(sent, messaging_client_id="web", **partition_labels) == 10
+        assert value(sent, messaging_client_id="web-2", **partition_labels) == 1
+        assert (
+            value(found["messaging_client_consumed_messages_total"], messaging_client_id="kiel", **partition_labels)
+            == 11
+        )
+        durations = found["messaging_client_operation_duration_seconds_bucket"]
+        produce_labels = dict(
+            messaging_client_id="web-2", messaging_operation_name="produce", server_address="127.0.0.1"
+        )
+        assert value(durations, le="+Inf", **produce_labels) == 1
         assert value(found["kiel_stream_browsers"], messaging_destination_name="orders") == 0
         assert "kiel_loop_delay_seconds_count" in found
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_many_partitions_are_written_in_parts():
+def test_chunked_scrape_exports_all_partitions_or_their_sum():
     count = 2 * prometheus.SAMPLES_AT_A_TIME + 1
 
-    class Crowded:
-        """A client that has much to tell."""
+    class ManyPartitionsClient:
+        """A fake client with more partitions than fit in one chunk of the response."""
 
         client_id = 'a "name"\nof two lines'
 
@@ -98,20 +103,25 @@ def test_many_partitions_are_written_in_parts():
             counts = {number: {"records": number, "bytes": 1, "batches": 1, "lag": None} for number in range(count)}
             return {"client_id": self.client_id, "brokers": {}, "requests": {}, "consumed": {"orders": counts}}
 
-    async def scene():
-        found = await scraped(clients=[Crowded()], registry=prometheus_client.CollectorRegistry())
+    async def scenario():
+        found = await scrape(clients=[ManyPartitionsClient()], registry=prometheus_client.CollectorRegistry())
         records = found["messaging_client_consumed_messages_total"]
         assert sorted(records.values()) == list(range(count))
-        assert value(records, messaging_client_id=Crowded.client_id, messaging_destination_partition_id="7") == 7
+        assert (
+            value(records, messaging_client_id=ManyPartitionsClient.client_id, messaging_destination_partition_id="7")
+            == 7
+        )
         assert "kiel_consumer_lag" not in found
-        found = await scraped(clients=[Crowded()], registry=prometheus_client.CollectorRegistry(), by_partition=False)
+        found = await scrape(
+            clients=[ManyPartitionsClient()], registry=prometheus_client.CollectorRegistry(), by_partition=False
+        )
         assert list(found["messaging_client_consumed_messages_total"].values()) == [sum(range(count))]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_broker_with_new_id_keeps_its_series():
-    async def scene():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics = {"orders": {0: 1}}
             async with kiel.Producer(cluster.addresses, retry_backoff_ms=20) as producer:
@@ -123,15 +133,15 @@ def test_broker_with_new_id_keeps_its_series():
                 cluster.move("orders", 0, 7)
                 broker.up()
                 await producer.produce("orders", 2)
-                found = await scraped(clients=[producer], registry=prometheus_client.CollectorRegistry())
-        times = found["messaging_client_operation_duration_seconds_count"]
-        answered = {key: count for key, count in times.items() if "error_type" not in dict(key)}
-        assert value(answered, messaging_operation_name="produce", server_port=str(broker.port)) == 2
+                found = await scrape(clients=[producer], registry=prometheus_client.CollectorRegistry())
+        durations = found["messaging_client_operation_duration_seconds_count"]
+        successful = {key: count for key, count in durations.items() if "error_type" not in dict(key)}
+        assert value(successful, messaging_operation_name="produce", server_port=str(broker.port)) == 2
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_non_client_is_rejected():
+def test_metrics_handler_rejects_non_client_argument():
     handler = web.Application([("/metrics", MetricsHandler, {"clients": ["localhost:9092"]})])
     assert handler is not None
     with pytest.raises(ConfigurationError, match="clients must be a list"):
@@ -139,7 +149,7 @@ def test_non_client_is_rejected():
 
 
 def read_metrics(data):
-    """{name: {attributes of a point as a frozenset: value, or number of durations}}"""
+    """Return {name: {frozenset of attributes: value}}. The value of a histogram is its count."""
     found = {}
     for resource in data.resource_metrics if data is not None else ():
         for metric in resource.scope_metrics[0].metrics:
@@ -150,7 +160,7 @@ def read_metrics(data):
 
 
 class Exporter(MetricExporter):
-    """Keeps what it was given last."""
+    """Keeps the most recent export."""
 
     def __init__(self):
         super().__init__()
@@ -175,32 +185,32 @@ def exporter():
 
 @pytest.fixture
 def provider(exporter):
-    """It exports when it is told to, and on a thread of its own at its end."""
+    """A MeterProvider that exports only on force_flush() and, from its own thread, on shutdown."""
     reader = PeriodicExportingMetricReader(exporter, export_interval_millis=3600000)
-    made = MeterProvider([reader], shutdown_on_exit=False)
-    yield made
+    meter_provider = MeterProvider([reader], shutdown_on_exit=False)
+    yield meter_provider
     if not exporter.is_shut_down:
-        made.shutdown()
+        meter_provider.shutdown()
 
 
-def test_opentelemetry_gets_the_same_from_any_thread(kiel_cluster, exporter, provider):
+def test_opentelemetry_exports_same_values_from_any_thread(kiel_cluster, exporter, provider):
     kiel_cluster.create_topic("orders", 1)
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             instrument(producer, meter_provider=provider)
-            # Who is known already isn't counted twice.
+            # Instrumenting a client twice must not count its records twice.
             instrument(producer, meter_provider=provider)
             for number in range(10):
                 await producer.produce("orders", number)
-            for flushed in provider.force_flush, lambda: in_thread(provider.force_flush):
-                answer = flushed()
-                if asyncio.isfuture(answer):
-                    await answer
+            for flush in provider.force_flush, lambda: in_thread(provider.force_flush):
+                result = flush()
+                if asyncio.isfuture(result):
+                    await result
                 assert value(exporter.found["messaging.client.sent.messages"]) == 10
                 produced = {"messaging.operation.name": "produce", "messaging.client.id": "kiel"}
                 assert value(exporter.found["messaging.client.operation.duration"], **produced) == 10
-            # One that is made later, and has the same name
+            # A later client with the same client id gets its own series.
             async with kiel.Producer(kiel_cluster.brokers) as other:
                 instrument(other, meter_provider=provider)
                 await other.produce("orders", 1)
@@ -208,28 +218,28 @@ def test_opentelemetry_gets_the_same_from_any_thread(kiel_cluster, exporter, pro
             sent = exporter.found["messaging.client.sent.messages"]
             assert [value(sent, **{"messaging.client.id": name}) for name in ("kiel", "kiel-2")] == [10, 1]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_new_client_with_same_id_continues_counter(kiel_cluster):
-    """Each reader gets each record once, whether it wants sums or what has come since it asked last."""
+    """Each reader counts each record once, with either cumulative or delta temporality."""
     kiel_cluster.create_topic("orders", 1)
-    growth = InMemoryMetricReader(preferred_temporality={ObservableCounter: AggregationTemporality.DELTA})
-    readers = growth, InMemoryMetricReader()
+    delta_reader = InMemoryMetricReader(preferred_temporality={ObservableCounter: AggregationTemporality.DELTA})
+    readers = delta_reader, InMemoryMetricReader()
     provider = MeterProvider(readers, shutdown_on_exit=False)
 
     def sent():
         found = [read_metrics(reader.get_metrics_data())["messaging.client.sent.messages"] for reader in readers]
         return [value(each) for each in found]
 
-    async def one_after_the_other():
+    async def export_after_each_client():
         for count, expected in (10, [10, 10]), (3, [3, 13]), (20, [20, 33]):
             async with kiel.Producer(kiel_cluster.brokers) as producer:
                 instrument(producer, meter_provider=provider)
                 await producer.produce_many("orders", range(count))
             assert sent() == expected
 
-    asyncio.run(one_after_the_other())
+    asyncio.run(export_after_each_client())
 
     async def on_another_loop():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
@@ -240,38 +250,38 @@ def test_new_client_with_same_id_continues_counter(kiel_cluster):
     asyncio.run(on_another_loop())
     assert sent() == [0, 34]
 
-    async def before_anybody_looks():
+    async def close_before_export():
         for count in 2, 3, 4:
             async with kiel.Producer(kiel_cluster.brokers) as producer:
                 instrument(producer, meter_provider=provider)
                 await producer.produce_many("orders", range(count))
 
-    asyncio.run(before_anybody_looks())
+    asyncio.run(close_before_export())
     assert sent() == [9, 43]
 
 
-def test_totals_are_monotonic_and_bounded(monkeypatch):
+def test_counter_totals_are_monotonic_and_old_series_are_evicted(monkeypatch):
     monkeypatch.setattr(otel_metrics, "MOST_PAST", 2)
     total = otel_metrics.Total()
-    crowd = object()
+    loop_clients = object()
 
     def samples(counts):
         return [({"messaging.client.id": name}, count) for name, count in counts.items()]
 
     def totals(counts, **last):
-        total.take(crowd, samples(counts), samples(last))
+        total.take(loop_clients, samples(counts), samples(last))
         return {attributes["messaging.client.id"]: count for attributes, count in total.samples()}
 
     assert totals({"a": 5, "b": 1}) == {"a": 5, "b": 1}
-    # It counts anew, as of a topic that was forgotten.
+    # The counter of "a" restarts, as it does after a topic's counters are evicted.
     assert totals({"a": 2, "b": 1}) == {"a": 7, "b": 1}
-    # One is closed, and another has its name already.
+    # Client "b" has closed, and a new client already uses its name.
     assert totals({"a": 3, "b": 9}, b=2) == {"a": 8, "b": 11}
     assert totals({"a": 3}, b=9, c=1, d=1) == {"a": 8, "c": 1, "d": 1}
     assert totals({}) == {"d": 1, "a": 8}
 
 
-def test_clients_work_where_opentelemetry_fails(kiel_cluster, logbook):
+def test_opentelemetry_error_is_logged_once_and_does_not_break_client(kiel_cluster, logbook):
     class Meter(metrics.NoOpMeter):
         def create_histogram(self, name, *arguments, **options):
             return Broken(name)
@@ -284,7 +294,7 @@ def test_clients_work_where_opentelemetry_fails(kiel_cluster, logbook):
         def get_meter(self, name, *arguments, **options):
             return Meter(name)
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             instrument(producer, meter_provider=Provider())
             delays = producer.metrics()["loop_delay"]["count"]
@@ -292,12 +302,12 @@ def test_clients_work_where_opentelemetry_fails(kiel_cluster, logbook):
             await until(lambda: producer.metrics()["loop_delay"]["count"] > delays + 1)
 
     kiel_cluster.create_topic("orders", 1)
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert len(logbook.expect("no metrics today")) == 1
 
 
 def test_stream_is_instrumented_after_failed_connect(kiel_cluster, exporter, provider):
-    async def scene():
+    async def scenario():
         stream = TopicStream(kiel_cluster.brokers, "orders", max_wait_time=200)
         instrument(stream, meter_provider=provider)
         with pytest.raises(kiel.UnknownTopicError):
@@ -307,15 +317,15 @@ def test_stream_is_instrumented_after_failed_connect(kiel_cluster, exporter, pro
             provider.force_flush()
         return exporter.found["messaging.client.operation.duration"]
 
-    operations = {dict(each)["messaging.operation.name"] for each in asyncio.run(scene())}
+    operations = {dict(each)["messaging.operation.name"] for each in asyncio.run(scenario())}
     assert "offset" in operations
 
 
-def test_attributes_are_those_of_the_conventions(kiel_cluster, exporter, provider):
-    """Each metric of messaging has to name the operation, and a port is a number."""
+def test_attributes_follow_opentelemetry_semantic_conventions(kiel_cluster, exporter, provider):
+    """Every messaging metric must name its operation, and the port must be an integer."""
     kiel_cluster.create_topic("orders", 1)
 
-    async def scene():
+    async def scenario():
         producer = kiel.Producer(kiel_cluster.brokers)
         consumer = kiel.SingleConsumer(kiel_cluster.brokers)
         async with producer, consumer:
@@ -326,7 +336,7 @@ def test_attributes_are_those_of_the_conventions(kiel_cluster, exporter, provide
             provider.force_flush()
         return producer.metrics()["brokers"][1][1]
 
-    port = asyncio.run(scene())
+    port = asyncio.run(scenario())
     for name, operation in ("client.sent.messages", "send"), ("client.consumed.messages", "poll"):
         assert value(exporter.found["messaging." + name], **{"messaging.operation.name": operation}) == 1
     (attributes,) = [
@@ -339,14 +349,14 @@ def test_attributes_are_those_of_the_conventions(kiel_cluster, exporter, provide
 
 def test_error_series_start_at_zero_and_count_full_buffer():
     async def errors(producer):
-        found = await scraped(clients=[producer], registry=prometheus_client.CollectorRegistry())
+        found = await scrape(clients=[producer], registry=prometheus_client.CollectorRegistry())
         assert value(found["messaging_client_sent_messages_total"], error_type="DeadlineError") == 0
         return [
             value(found["kiel_producer_refused_total"], error_type="BufferFullError"),
             *[value(found["kiel_client_errors_total"], operation=each) for each in ("send", "request")],
         ]
 
-    async def scene():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics = {"orders": {0: 1}}
             async with kiel.Producer(cluster.addresses, buffer_bytes=2000) as producer:
@@ -359,12 +369,12 @@ def test_error_series_start_at_zero_and_count_full_buffer():
                 await producer.flush()
                 assert await errors(producer) == [1, 1, 1]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("library", ["prometheus", "opentelemetry"])
 def test_every_export_has_lag_of_paused_partition(monkeypatch, exporter, provider, library):
-    # No periodic lookups, as on the first scrape or after a long interval
+    # Disable periodic lookups, as on the first scrape or after a long interval.
     monkeypatch.setattr(end_offsets, "KEEP_SECONDS", -1)
     monkeypatch.setattr(end_offsets, "FRESH_SECONDS", 30)
     monkeypatch.setattr(metric_definitions, "LAG_SECONDS", 30)
@@ -372,12 +382,12 @@ def test_every_export_has_lag_of_paused_partition(monkeypatch, exporter, provide
 
     async def lag(consumer):
         if library == "prometheus":
-            return value((await scraped(clients=[consumer]))["kiel_consumer_lag"])
+            return value((await scrape(clients=[consumer]))["kiel_consumer_lag"])
         instrument(consumer, meter_provider=provider)
         await in_thread(provider.force_flush)
         return value(exporter.found["kiel.consumer.lag"])
 
-    async def scene():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics = {"orders": {0: 1}}
             async with kiel.SingleConsumer(cluster.addresses, max_wait_time=20) as consumer:
@@ -387,7 +397,7 @@ def test_every_export_has_lag_of_paused_partition(monkeypatch, exporter, provide
                     cluster.append("orders", 0, batches.batch([b"1"] * 3))
                     assert await lag(consumer) == expected
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def in_thread(function):
@@ -395,19 +405,19 @@ def in_thread(function):
 
 
 @pytest.mark.parametrize("when", ["on the loop", "after it"])
-def test_opentelemetry_gets_the_last_counts(kiel_cluster, exporter, provider, monkeypatch, when):
+def test_opentelemetry_shutdown_exports_final_counts(kiel_cluster, exporter, provider, monkeypatch, when):
     monkeypatch.setattr(otel_metrics, "COLLECT_SECONDS", 0.05)
     kiel_cluster.create_topic("orders", 1)
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             instrument(producer, meter_provider=provider)
             await producer.produce_many("orders", range(10))
         if when == "on the loop":
-            # It waits for a thread that waits for the loop.
+            # shutdown() blocks the event loop on the export thread, which in turn waits for the event loop.
             provider.shutdown()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     if when == "after it":
         provider.shutdown()
     assert value(exporter.found["messaging.client.sent.messages"]) == 10
@@ -419,7 +429,7 @@ def is_collected(reference):
 
 
 def test_closed_client_is_exported_once_and_released(kiel_cluster, exporter, provider):
-    async def scene():
+    async def scenario():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             instrument(producer, meter_provider=provider)
         provider.force_flush()
@@ -427,8 +437,8 @@ def test_closed_client_is_exported_once_and_released(kiel_cluster, exporter, pro
         exporter.found = {}
         provider.force_flush()
         assert "kiel.producer.unsent" not in exporter.found
-        gone = weakref.ref(producer)
+        reference = weakref.ref(producer)
         del producer
-        await until(lambda: is_collected(gone))
+        await until(lambda: is_collected(reference))
 
-    asyncio.run(scene())
+    asyncio.run(scenario())

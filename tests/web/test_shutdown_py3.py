@@ -1,4 +1,4 @@
-"""kiel.run_until_stopped: what was accepted is finished, and the rest is left to others."""
+"""Graceful shutdown with kiel.run_until_stopped: work in progress finishes, and no new work starts."""
 
 import asyncio
 import contextlib
@@ -34,11 +34,11 @@ def brokers(kiel_cluster):
 
 
 class Application:
-    def __init__(self, brokers, directory, *more):
+    def __init__(self, brokers, directory, *extra_arguments):
         (self.port,) = free_ports(1)
         self._path = os.path.join(str(directory), "handled.txt")
         self._log = os.path.join(str(directory), "application.log")
-        arguments = [",".join(brokers), str(self.port), self._path, *more]
+        arguments = [",".join(brokers), str(self.port), self._path, *extra_arguments]
         with open(self._log, "wb") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", "tests.support.web_application", *arguments],
@@ -58,15 +58,15 @@ class Application:
             return log.read()
 
     async def get(self, query=""):
-        answer = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/%s" % (self.port, query))
-        return answer.code
+        response = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/%s" % (self.port, query))
+        return response.code
 
-    async def is_up(self):
-        end = time.monotonic() + 60
+    async def wait_until_serving(self):
+        deadline = time.monotonic() + 60
         while True:
             with contextlib.suppress(OSError):
                 return await self.get()
-            assert time.monotonic() < end and self.process.poll() is None, self.log()
+            assert time.monotonic() < deadline and self.process.poll() is None, self.log()
             await asyncio.sleep(0.05)
 
 
@@ -86,65 +86,65 @@ async def send(brokers, count):
 
 
 def test_shutdown_waits_for_requests_and_handlers(brokers, tmp_path):
-    async def scene():
+    async def scenario():
         with running(brokers, tmp_path) as application:
-            await application.is_up()
+            await application.wait_until_serving()
             await send(brokers, 20)
             await until(lambda: len(application.lines()) > 1)
-            asked = asyncio.ensure_future(application.get("?hold=1"))
+            request = asyncio.ensure_future(application.get("?hold=1"))
             await until(lambda: "holding a request" in application.log())
             application.process.send_signal(signal.SIGTERM)
-            assert await asked == 200
+            assert await request == 200
             await until(lambda: application.process.poll() is not None)
             assert application.process.returncode == 0, application.log()
-            begun, done, ended = [
+            started, done, ended = [
                 [line for line in application.lines() if line.startswith(word)] for word in ("begun", "done", "ended")
             ]
-            assert len(begun) == len(done) > 0 and ended == ["ended"]
+            assert len(started) == len(done) > 0 and ended == ["ended"]
             with pytest.raises(OSError):
                 await application.get()
             logged = [line for line in application.log().splitlines() if "kiel.web.shutdown" in line]
             assert "SIGTERM; shutting down with 1 requests" in logged[0]
             assert [line.split(": ", 1)[1] for line in logged[1:3]] == ["ManagedConsumer: closed", "Producer: closed"]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_second_signal_exits_immediately(kiel_cluster, brokers, tmp_path, number):
-    async def scene():
+@pytest.mark.parametrize("signal_number", [signal.SIGTERM, signal.SIGINT])
+def test_second_signal_exits_immediately(kiel_cluster, brokers, tmp_path, signal_number):
+    async def scenario():
         with running(brokers, tmp_path) as application:
-            await application.is_up()
+            await application.wait_until_serving()
             # process() has started once it handles that request's record.
             await until(application.lines)
             kiel_cluster.broker_down()
-            asked = asyncio.ensure_future(application.get("?hold=1"))
+            request = asyncio.ensure_future(application.get("?hold=1"))
             await until(lambda: "holding a request" in application.log())
-            application.process.send_signal(number)
+            application.process.send_signal(signal_number)
             await until(lambda: "shutting down with 1 requests" in application.log())
-            application.process.send_signal(number)
+            application.process.send_signal(signal_number)
             await until(lambda: application.process.poll() is not None)
-            assert application.process.returncode == -number
+            assert application.process.returncode == -signal_number
             with pytest.raises(httpclient.HTTPError):
-                await asked
+                await request
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_children_end_when_their_parent_is_killed(brokers, tmp_path):
-    async def scene():
+def test_child_processes_shut_down_when_parent_is_killed(brokers, tmp_path):
+    async def scenario():
         with running(brokers, tmp_path, "fork") as application:
-            await application.is_up()
+            await application.wait_until_serving()
             await until(lambda: "waiting for the parent" in application.log())
             application.process.kill()
             await until(lambda: application.lines().count("ended") == 2)
             assert application.log().count("the parent process exited") == 2
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_consumers_close_concurrently(brokers):
-    begun = []
+    started = []
     done = []
     closing = set()
 
@@ -154,22 +154,22 @@ def test_consumers_close_concurrently(brokers):
             return super().close(*arguments, **options)
 
     async def handle(record):
-        begun.append(record)
+        started.append(record)
         await until(lambda: len(closing) == 2)
         # close() needs a few event-loop iterations to stop dispatching records.
         for _ in range(20):
             await asyncio.sleep(0)
         done.append(record)
 
-    async def scene():
+    async def scenario():
         consumers = [Observed(brokers, group, ["orders"], auto_offset_reset="earliest") for group in ("one", "other")]
-        working = [each.process(handle, concurrency=1) for each in consumers]
+        processing = [each.process(handle, concurrency=1) for each in consumers]
         await send(brokers, 20)
-        await kiel.run_until_stopped(*consumers, until(lambda: len(begun) == 2))
-        await asyncio.gather(*working)
-        assert len(begun) == len(done) == 2
+        await kiel.run_until_stopped(*consumers, until(lambda: len(started) == 2))
+        await asyncio.gather(*processing)
+        assert len(started) == len(done) == 2
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("server", [(), (None,)], ids=["left out", "None"])
@@ -178,7 +178,7 @@ def test_failed_task_starts_shutdown(kiel_cluster, server):
         await asyncio.sleep(0.01)
         raise ValueError("it can't go on")
 
-    async def scene():
+    async def scenario():
         producer = kiel.Producer(kiel_cluster.brokers)
         await producer.connect()
         with pytest.raises(ValueError, match="it can't go on"):
@@ -188,7 +188,7 @@ def test_failed_task_starts_shutdown(kiel_cluster, server):
         with pytest.raises(kiel.ConfigurationError, match="accepts a server"):
             await kiel.run_until_stopped(None, "producer")
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_first_task_error_is_raised(brokers):
@@ -200,16 +200,16 @@ def test_first_task_error_is_raised(brokers):
         await asyncio.sleep(0.1)
         raise ValueError("the database is gone")
 
-    async def scene():
+    async def scenario():
         async with kiel.SingleConsumer(brokers) as consumer:
             with pytest.raises(ValueError, match="the database is gone"):
                 await kiel.run_until_stopped(consumer, read(consumer), fail())
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_task_cancelled_during_shutdown_is_no_error(brokers):
-    async def scene():
+def test_task_cancelled_during_shutdown_is_not_an_error(brokers):
+    async def scenario():
         consumer = member(brokers)
         ticking = asyncio.ensure_future(asyncio.sleep(1000))
 
@@ -222,7 +222,7 @@ def test_task_cancelled_during_shutdown_is_no_error(brokers):
         await kiel.run_until_stopped(consumer, consumer.process(handle), ticking)
         assert ticking.cancelled()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkeypatch):
@@ -231,7 +231,7 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
     kiel_cluster.create_topic("bills")
     billed = []
 
-    async def scene():
+    async def scenario():
         consumer = member(brokers)
         producer = kiel.Producer(brokers)
 
@@ -251,16 +251,16 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
         assert len(billed) == 4 and billed[-1] == "that is all"
         assert await committed(brokers) == 3
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("acknowledges", [False, True])
-def test_wait_ends_at_acknowledgement_or_timeout(brokers, caplog, monkeypatch, acknowledges):
+def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, monkeypatch, acknowledges):
     monkeypatch.setattr(shutdown, "RECORDS_SECONDS", 1000 if acknowledges else 0.1)
     for name in "MOMENT_SECONDS", "PARTS_SECONDS":
         monkeypatch.setattr(shutdown, name, 0.01)
 
-    async def scene():
+    async def scenario():
         await send(brokers, 1)
         async with member(brokers) as consumer:
 
@@ -277,7 +277,7 @@ def test_wait_ends_at_acknowledgement_or_timeout(brokers, caplog, monkeypatch, a
         if acknowledges:
             assert await committed(brokers) == 1
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
@@ -288,13 +288,13 @@ def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
         async for _ in consumer.records("orders"):
             raise ValueError("the database is gone")
 
-    async def scene():
+    async def scenario():
         await send(brokers, 1)
         async with member(brokers) as consumer:
             with pytest.raises(ValueError, match="the database is gone"):
                 await kiel.run_until_stopped(consumer, fail(consumer), asyncio.sleep(1000), timeout_ms=10**6)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_keep_alive_connections_close_after_next_response():
@@ -306,8 +306,8 @@ def test_keep_alive_connections_close_after_next_response():
             await asyncio.sleep(0.02)
             self.finish("answer")
 
-    async def ask_on(port):
-        """What a proxy does that has one connection to the server; gives the headers of the last answer."""
+    async def request_until_closed(port):
+        """Send requests over one keep-alive connection, as a proxy does, until the server closes it."""
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         headers = b""
         while b"Connection: close" not in headers:
@@ -317,61 +317,61 @@ def test_keep_alive_connections_close_after_next_response():
         assert await reader.read() == b""
         writer.close()
 
-    async def scene():
+    async def scenario():
         listener, port = bind_unused_port()
         server = HTTPServer(web.Application([("/", Quick)]))
-        over = asyncio.get_running_loop().create_future()
+        stop = asyncio.get_running_loop().create_future()
         server.add_socket(listener)
-        running = asyncio.ensure_future(kiel.run_until_stopped(server, over))
-        asking = [asyncio.ensure_future(ask_on(port)) for _ in range(3)]
+        running = asyncio.ensure_future(kiel.run_until_stopped(server, stop))
+        clients = [asyncio.ensure_future(request_until_closed(port)) for _ in range(3)]
         await until(lambda: len(connections) == 3)
-        over.set_result(None)
-        await asyncio.wait_for(asyncio.gather(running, *asking), 30)
+        stop.set_result(None)
+        await asyncio.wait_for(asyncio.gather(running, *clients), 30)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_request_on_keep_alive_connection_finishes():
-    async def scene():
-        begun = asyncio.Event()
+def test_in_flight_request_on_keep_alive_connection_finishes():
+    async def scenario():
+        started = asyncio.Event()
 
         class Slow(web.RequestHandler):
             async def get(self):
                 self.write("answer")
                 if self.get_query_argument("slowly", ""):
-                    begun.set()
+                    started.set()
                     await asyncio.sleep(0.5)
 
         listener, port = bind_unused_port()
         server = HTTPServer(web.Application([("/", Slow)]))
-        over = asyncio.get_running_loop().create_future()
+        stop = asyncio.get_running_loop().create_future()
         server.add_socket(listener)
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
         await reader.readuntil(b"answer")
-        # (The server waits for the next request by then.)
+        # Let the server start waiting for the next request.
         await asyncio.sleep(0.1)
-        running = asyncio.ensure_future(kiel.run_until_stopped(server, over))
+        running = asyncio.ensure_future(kiel.run_until_stopped(server, stop))
         await asyncio.sleep(0)
         writer.write(b"GET /?slowly=1 HTTP/1.1\r\nHost: x\r\n\r\n")
-        await begun.wait()
-        over.set_result(None)
+        await started.wait()
+        stop.set_result(None)
         assert (await reader.read()).endswith(b"answer")
         await running
         writer.close()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_stalled_upload_does_not_block_shutdown(logbook):
-    async def scene():
-        begun = []
+    async def scenario():
+        started = []
         store = asyncio.Event()
 
         @web.stream_request_body
         class Upload(web.RequestHandler):
             async def data_received(self, chunk):
-                begun.append(chunk)
+                started.append(chunk)
                 await store.wait()
 
             def post(self):
@@ -379,23 +379,23 @@ def test_stalled_upload_does_not_block_shutdown(logbook):
 
         listener, port = bind_unused_port()
         server = HTTPServer(web.Application([("/", Upload)]))
-        over = asyncio.get_running_loop().create_future()
+        stop = asyncio.get_running_loop().create_future()
         server.add_socket(listener)
-        running = asyncio.ensure_future(kiel.run_until_stopped(server, over, timeout_ms=500))
+        running = asyncio.ensure_future(kiel.run_until_stopped(server, stop, timeout_ms=500))
         clients = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
         for _, writer in clients:
             writer.write(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nbytes")
-        await until(lambda: len(begun) == 2)
-        over.set_result(None)
-        ended, _ = await asyncio.wait([running], timeout=10)
-        assert ended
+        await until(lambda: len(started) == 2)
+        stop.set_result(None)
+        done, _ = await asyncio.wait([running], timeout=10)
+        assert done
         for reader, writer in clients:
             assert await reader.read() == b""
             writer.close()
         store.set()
         await until(lambda: not server._connections)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("waiting for 2 requests")
 
 
@@ -416,14 +416,14 @@ asyncio.run(main())
 """
 
 
-def test_lost_records_give_nonzero_exit(tmp_path):
+def test_lost_records_cause_nonzero_exit_status(tmp_path):
     command = [sys.executable, "-c", LOSING_APPLICATION]
-    ended = subprocess.run(command, env=commands.environment(str(tmp_path)), capture_output=True, text=True)
-    assert ended.returncode == 1 and "RecordsLostError: 20 records" in ended.stderr
+    result = subprocess.run(command, env=commands.environment(str(tmp_path)), capture_output=True, text=True)
+    assert result.returncode == 1 and "RecordsLostError: 20 records" in result.stderr
 
 
 def test_records_that_expire_before_close_count_as_lost(logbook):
-    async def scene():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics = {"orders": {0: 1}}
             cluster.brokers[0].on("produce", Never())
@@ -431,23 +431,23 @@ def test_records_that_expire_before_close_count_as_lost(logbook):
                 # This one fails before the shutdown.
                 await asyncio.wait([producer.produce("orders", 0)])
 
-                class LastWords(kiel.SingleConsumer):
+                class ProducesOnClose(kiel.SingleConsumer):
                     async def close(self, timeout_ms):
                         await asyncio.wait([producer.produce("orders", 1)])
 
                 with pytest.raises(RecordsLostError) as caught:
-                    await kiel.run_until_stopped(LastWords(cluster.addresses), producer, asyncio.sleep(0))
+                    await kiel.run_until_stopped(ProducesOnClose(cluster.addresses), producer, asyncio.sleep(0))
                 assert caught.value.count == 1
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("not acknowledged")
 
 
-def test_stuck_consumer_leaves_producer_its_time(monkeypatch):
-    # The consumer gets 60 ms of a timeout that no machine is too slow for.
+def test_stuck_consumer_leaves_time_for_producer_to_flush(monkeypatch):
+    # The consumer gets only 60 ms. The rest of the timeout is long enough for the producer on any machine.
     monkeypatch.setattr(shutdown, "SHARE_OF_PRODUCERS", 0.999)
 
-    async def scene():
+    async def scenario():
         class Stuck(kiel.SingleConsumer):
             async def close(self, timeout_ms):
                 await sending
@@ -459,11 +459,11 @@ def test_stuck_consumer_leaves_producer_its_time(monkeypatch):
                 await kiel.run_until_stopped(Stuck(cluster.addresses), producer, asyncio.sleep(0), timeout_ms=60000)
                 assert sending.result().offset == 0
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_delay_fails_readiness_and_keeps_serving(logbook):
-    async def scene():
+def test_shutdown_delay_fails_readiness_and_keeps_serving(logbook):
+    async def scenario():
         listener, port = bind_unused_port()
         server = HTTPServer(web.Application([("/(alive|ready)", HealthHandler, {"clients": []})]))
         server.add_socket(listener)
@@ -486,22 +486,22 @@ def test_delay_fails_readiness_and_keeps_serving(logbook):
         with pytest.raises(ConnectionRefusedError):
             await fetch(url + "ready")
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("503 GET /ready")
 
 
 @pytest.mark.parametrize("missing", ["_connections", "_read_regex"])
-def test_without_tornado_internals_requests_get_their_full_time(missing):
-    async def scene():
+def test_without_tornado_internals_shutdown_waits_until_deadline(missing):
+    async def scenario():
         close = mock.AsyncMock()
         server = types.SimpleNamespace(close_all_connections=close)
         if missing == "_read_regex":
             server._connections = [types.SimpleNamespace(stream=object(), close=close)]
         requests = ActiveRequests(server)
-        end = clock.now() + 0.4
-        await requests.done(end)
-        assert clock.now() >= end - 0.01
-        await requests.close(end + 60)
+        deadline = clock.now() + 0.4
+        await requests.done(deadline)
+        assert clock.now() >= deadline - 0.01
+        await requests.close(deadline + 60)
         close.assert_awaited_once()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())

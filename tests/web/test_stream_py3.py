@@ -1,4 +1,4 @@
-"""A topic in browsers: as server-sent events and by WebSockets, from where each was."""
+"""TopicStream delivers a topic to browsers over server-sent events and WebSockets, and resumes from their event ids."""
 
 import asyncio
 import json
@@ -32,8 +32,8 @@ async def send(brokers, values, **options):
             await producer.produce("flights", value, **options)
 
 
-def test_page_starts_with_latest_and_resumes(brokers):
-    async def scene():
+def test_browser_starts_with_latest_records_and_resumes_from_event_id(brokers):
+    async def scenario():
         await send(brokers, range(20))
         async with TopicStream(brokers, "flights", latest=5) as stream:
             site = Site(stream)
@@ -44,27 +44,27 @@ def test_page_starts_with_latest_and_resumes(brokers):
             assert sorted(map(int, first.data))[-10:] == list(range(20, 30))
             await first.leave()
             await send(brokers, range(30, 40))
-            again = Page(site, first.last)
-            await again.until(10)
+            resumed = Page(site, first.last)
+            await resumed.until(10)
             await asyncio.sleep(0.1)
-            assert sorted(map(int, again.data)) == list(range(30, 40)) and not again.missed
-        # Another process: its window has the records in another order, and begins elsewhere.
+            assert sorted(map(int, resumed.data)) == list(range(30, 40)) and not resumed.missed
+        # Simulate another process, whose buffer starts at other offsets and has the records in another order.
         async with TopicStream(brokers, "flights", latest=3) as stream:
             site = Site(stream)
             third = Page(site, first.last)
             await send(brokers, range(40, 43))
-            # What it is shown depends on the partitions that the records are in; of the others it is told.
+            # Which records are delivered depends on their partitions. The rest are reported as missed.
             while len(third.data) + third.missed < 13:
                 await asyncio.sleep(0.01)
             await asyncio.sleep(0.1)
             assert len(third.data) == len(set(third.data)) and len(third.data) + third.missed == 13
         await third.ended
 
-    run(scene())
+    run(scenario())
 
 
-def test_page_resumes_after_server_downtime(brokers):
-    async def scene():
+def test_browser_resumes_without_gaps_after_server_downtime(brokers):
+    async def scenario():
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20) as stream:
             page = Page(Site(stream))
             await send(brokers, ["first"], partition=0)
@@ -75,25 +75,25 @@ def test_page_resumes_after_server_downtime(brokers):
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20) as stream:
             site = Site(stream)
             new = Page(site)
-            again = Page(site, page.last)
-            await again.until(1000)
+            resumed = Page(site, page.last)
+            await resumed.until(1000)
             await new.until(5)
-            assert (list(map(int, again.data)), again.missed) == (list(range(1000)), 0)
+            assert (list(map(int, resumed.data)), resumed.missed) == (list(range(1000)), 0)
             assert new.data == [str(number) for number in range(995, 1000)]
 
-    run(scene())
+    run(scenario())
 
 
-def test_backfill_reads_little_beyond_its_limits(brokers):
+def test_backfill_fetches_little_more_than_buffer_can_hold(brokers):
     async def connected(**options):
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20, **options) as stream:
             entries = stream.window.entries()
             read = stream.metrics()["consumed"]["flights"]
             return [entry.text for entry in entries], sum(each["records"] for each in read.values())
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
-            # Two are idle, and have old records; one is busy.
+            # Two partitions are idle and have old records. The third is busy.
             for partition, timestamp in (0, 1000), (1, 2000), (2, 3000):
                 count = 3000 if partition == 2 else 300
                 futures = [
@@ -106,36 +106,36 @@ def test_backfill_reads_little_beyond_its_limits(brokers):
         texts, read = await connected(kept_bytes=3000)
         assert texts[-1] == '"2:2999"' and 50 < len(texts) < 200 and read < 2000
 
-    run(scene())
+    run(scenario())
 
 
 def test_backfill_timeout_keeps_new_records(monkeypatch, logbook):
     monkeypatch.setattr(backfill, "MORE_SECONDS", 0.5)
 
-    async def scene():
+    async def scenario():
         with ScriptedCluster(brokers=2) as cluster:
             cluster.topics["flights"] = {0: 1, 1: 2}
             for _ in range(3):
                 cluster.append("flights", 0, batches.batch([b"0"] * 100))
-            come = []
+            appended = []
 
             def fetch(call):
                 if all(each.fetch_offset >= 200 for topic in call.body.topics for each in topic.partitions):
                     return None
-                if not come:
-                    come.append(cluster.append("flights", 1, batches.batch([b"1"], timestamp=5000)))
+                if not appended:
+                    appended.append(cluster.append("flights", 1, batches.batch([b"1"], timestamp=5000)))
                 return Late(1)
 
             cluster.brokers[0].on("fetch", fetch)
             async with TopicStream(cluster.addresses, "flights") as stream:
-                assert come and [entry.text for entry in stream.window.entries()] == ["0"] * 100 + ["1"]
+                assert appended and [entry.text for entry in stream.window.entries()] == ["0"] * 100 + ["1"]
 
-    run(scene())
+    run(scenario())
     logbook.expect("older records")
 
 
-def test_page_waits_for_connect(brokers):
-    async def scene():
+def test_browser_waits_for_stream_to_connect(brokers):
+    async def scenario():
         await send(brokers, range(200), partition=0)
         stream = TopicStream(brokers, "flights", latest=5, max_wait_time=20)
         connecting = asyncio.ensure_future(stream.connect())
@@ -150,29 +150,29 @@ def test_page_waits_for_connect(brokers):
             await missing.connect()
         page = Page(Site(missing))
         await page.ended
-        assert page.code == 200  # with another one a browser doesn't try again
+        assert page.code == 200  # A browser does not reconnect after any other status.
 
-    run(scene())
+    run(scenario())
 
 
-@pytest.mark.parametrize("rounds", range(4))
-def test_close_during_write_pass(brokers, rounds):
-    async def scene():
+@pytest.mark.parametrize("iterations", range(4))
+def test_close_completes_during_fanout_write_pass(brokers, iterations):
+    async def scenario():
         stream = TopicStream(brokers, "flights")
         await stream.connect()
         await asyncio.sleep(0.05)
         stream._fanout._wakeup.set()
-        for _ in range(rounds):
+        for _ in range(iterations):
             await asyncio.sleep(0)
         closing = asyncio.ensure_future(stream.close())
         ended, _ = await asyncio.wait([closing], timeout=60)
         assert ended
 
-    run(scene())
+    run(scenario())
 
 
 def test_missed_count_includes_empty_partition(brokers):
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", kept=10) as stream:
             site = Site(stream)
             page = Page(site)
@@ -182,15 +182,15 @@ def test_missed_count_includes_empty_partition(brokers):
             await send(brokers, range(30), partition=1)
             while stream.window.end < 33:
                 await asyncio.sleep(0.01)
-            again = Page(site, page.last)
-            await again.until(10)
-            assert (again.data, again.missed) == ([str(number) for number in range(20, 30)], 20)
+            resumed = Page(site, page.last)
+            await resumed.until(10)
+            assert (resumed.data, resumed.missed) == ([str(number) for number in range(20, 30)], 20)
 
-    run(scene())
+    run(scenario())
 
 
-def test_page_resumes_before_first_record(brokers):
-    async def scene():
+def test_browser_resumes_from_position_before_first_record(brokers):
+    async def scenario():
         async with TopicStream(brokers, "flights", latest=2) as stream:
             site = Site(stream)
             pages = Page(site), WebSocketPage(site)
@@ -200,15 +200,15 @@ def test_page_resumes_before_first_record(brokers):
             await send(brokers, range(6))
             await until(lambda: stream.window.end == 6)
             for page in pages:
-                again = type(page)(site, page.last)
-                await again.until(6)
-                assert sorted(again.data) == list("012345")
+                resumed = type(page)(site, page.last)
+                await resumed.until(6)
+                assert sorted(resumed.data) == list("012345")
 
-    run(scene())
+    run(scenario())
 
 
-def test_another_process_may_have_the_records_in_another_order(brokers):
-    async def scene():
+def test_browser_resumes_on_process_with_different_record_order(brokers):
+    async def scenario():
         async with TopicStream(brokers, "flights") as stream:
             page = Page(Site(stream))
             await send(brokers, ["a", "b", "c"], partition=0, timestamp=2000)
@@ -220,19 +220,19 @@ def test_another_process_may_have_the_records_in_another_order(brokers):
             page = Page(site, page.last)
             await page.until(2)
             await page.leave()
-            again = Page(site, page.last)
+            resumed = Page(site, page.last)
             await send(brokers, ["f"], partition=2)
-            await again.until(1)
-            assert (page.data, again.data) == (['"d"', '"e"'], ['"f"'])
+            await resumed.until(1)
+            assert (page.data, resumed.data) == (['"d"', '"e"'], ['"f"'])
 
-    run(scene())
+    run(scenario())
 
 
 def test_transaction_marker_causes_no_duplicates():
     def append(cluster, partition, values, timestamp):
         cluster.append("flights", partition, batches.batch([b"%d" % each for each in values], timestamp=timestamp))
 
-    async def scene():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics["flights"] = {0: 1, 1: 1}
             options = dict(kept=20, latest=20, max_wait_time=20)
@@ -247,27 +247,30 @@ def test_transaction_marker_causes_no_duplicates():
                 append(cluster, 1, range(3, 23), 5000)
                 await page.until(22)
                 await page.leave()
-                # Here none of partition 0 is kept.
+                # This stream buffers no record of partition 0.
                 async with TopicStream(cluster.addresses, "flights", **options) as other:
-                    elsewhere = Page(Site(other), page.last)
+                    on_other_process = Page(Site(other), page.last)
                     await until(lambda: other.spectator_count)
                     append(cluster, 1, [23], 6000)
-                    await elsewhere.until(1)
-                    await elsewhere.leave()
-                again = Page(site, elsewhere.last)
+                    await on_other_process.until(1)
+                    await on_other_process.leave()
+                resumed = Page(site, on_other_process.last)
                 append(cluster, 1, [24], 7000)
-                await again.until(1)
-                assert (elsewhere.data, again.data) == (["23"], ["24"]) and not elsewhere.missed + again.missed
+                await resumed.until(1)
+                assert (on_other_process.data, resumed.data) == (
+                    ["23"],
+                    ["24"],
+                ) and not on_other_process.missed + resumed.missed
 
-    run(scene())
+    run(scenario())
 
 
-def test_skipped_records_do_not_stall_a_page(brokers):
+def test_skipped_records_do_not_stall_browser(brokers):
     class Last(TopicStreamHandler):
         def accepts(self, record):
             return record.value == "last"
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights") as stream:
             site = Site(stream)
             page = Page(site)
@@ -277,22 +280,22 @@ def test_skipped_records_do_not_stall_a_page(brokers):
             await page.leave()
             await send(brokers, ["last"], partition=0)
             await until(lambda: stream.window.end == 21)
-            again = Page(site, page.last)
-            await again.until(1)
+            resumed = Page(site, page.last)
+            await resumed.until(1)
             await filtered.until(1)
-            assert again.data == filtered.data == ['"last"']
+            assert resumed.data == filtered.data == ['"last"']
 
-    run(scene())
+    run(scenario())
 
 
-def test_page_ahead_of_process_waits(brokers, monkeypatch):
+def test_browser_ahead_of_process_waits_unless_topic_was_recreated(brokers, monkeypatch):
     monkeypatch.setattr(web_stream, "BEHIND_SECONDS", 30)
 
-    async def scene():
+    async def scenario():
         await send(brokers, range(3), partition=0)
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream:
             site = Site(stream)
-            # Another process has read more: that comes here as well in a moment, and isn't sent again.
+            # The browser comes from a process that has read further. This one catches up, and sends no duplicates.
             page = Page(site, "5.0.0")
             await asyncio.sleep(0.1)
             await send(brokers, range(3, 6), partition=0)
@@ -303,11 +306,11 @@ def test_page_ahead_of_process_waits(brokers, monkeypatch):
             await other.until(6)
             assert (page.data, other.data) == (["5"], [str(number) for number in range(6)])
 
-    run(scene())
+    run(scenario())
 
 
-def test_page_far_ahead_gets_no_duplicates(monkeypatch, logbook):
-    async def scene():
+def test_browser_far_ahead_of_process_gets_no_duplicates(monkeypatch, logbook):
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics["flights"] = {0: 1}
             async with TopicStream(cluster.addresses, "flights", max_wait_time=20) as stream:
@@ -320,7 +323,7 @@ def test_page_far_ahead_gets_no_duplicates(monkeypatch, logbook):
                 page = Page(site, "5")
                 await page.until(1)
                 assert (page.data, page.missed) == (["5"], 0)
-                # There is a limit to that.
+                # The wait is limited. After that, the response ends and the browser keeps its event id.
                 monkeypatch.setattr(web_stream, "MOST_BEHIND_SECONDS", 1.2)
                 stream.client.pause("flights")
                 cluster.append("flights", 0, batches.batch([b"6"] * 1000))
@@ -328,17 +331,17 @@ def test_page_far_ahead_gets_no_duplicates(monkeypatch, logbook):
                 await page.ended
                 assert (page.code, page.data, page.last) == (200, [], "1006")
 
-    run(scene())
+    run(scenario())
     logbook.expect("ahead of this process on topic flights")
 
 
-def test_many_pages_ahead_share_a_polling_budget(monkeypatch):
+def test_browsers_ahead_of_process_share_polling_budget(monkeypatch):
     """Otherwise their polls and requests starve the stream that they are waiting for."""
     monkeypatch.setattr(web_stream, "BEHIND_SECONDS", 0.5)
     monkeypatch.setattr(web_stream, "MOST_BEHIND_SECONDS", 600)
     pages = 1000
 
-    async def scene():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics["flights"] = {0: 1}
             async with TopicStream(cluster.addresses, "flights", max_wait_time=20) as stream:
@@ -348,19 +351,19 @@ def test_many_pages_ahead_share_a_polling_budget(monkeypatch):
                 ahead = stream.window.ahead
                 lookups = len(cluster.seen("offset"))
                 stream.window.ahead = lambda seen: polls.append(seen) or ahead(seen)
-                began = clock.now()
+                started = clock.now()
                 waiting = asyncio.gather(*[stream.catch_up("2") for _ in range(pages)])
                 await until(lambda: len(polls) > 6 * pages and len(cluster.seen("offset")) > lookups)
-                assert len(polls) < 4 * pages + 3 * web_stream.POLLS_PER_SECOND * (clock.now() - began)
+                assert len(polls) < 4 * pages + 3 * web_stream.POLLS_PER_SECOND * (clock.now() - started)
                 stream.client.resume("flights")
                 assert await waiting == ["2"] * pages
                 assert len(cluster.seen("offset")) - lookups < pages / 10
 
-    run(scene())
+    run(scenario())
 
 
-def test_page_resumes_after_transaction_marker():
-    async def scene():
+def test_browser_resumes_after_transaction_marker():
+    async def scenario():
         with ScriptedCluster() as cluster:
             cluster.topics["flights"] = {0: 1}
             async with TopicStream(cluster.addresses, "flights", max_wait_time=20) as stream:
@@ -368,48 +371,48 @@ def test_page_resumes_after_transaction_marker():
                 cluster.append("flights", 0, batches.batch([b"0", b"1"], **fields))
                 cluster.append("flights", 0, batches.marker(batches.COMMIT, 7))
                 await until(lambda: stream.window.end == 2)
-                # Another process has begun when these were deleted for their age.
+                # The event id is from a process that started after retention had deleted these records.
                 page = Page(Site(stream), "3")
                 await until(lambda: stream.spectator_count)
                 cluster.append("flights", 0, batches.batch([b"3"]))
                 await page.until(1)
                 assert (page.data, page.missed) == (["3"], 0)
 
-    run(scene())
+    run(scenario())
 
 
 def test_record_cannot_inject_event_fields(brokers):
-    nasty = 'x\n\nid: 99.99\nevent: missed\ndata: 7\r\rretry: 1\r\n: <script>alert("x")</script>\u2028'
+    malicious = 'x\n\nid: 99.99\nevent: missed\ndata: 7\r\rretry: 1\r\n: <script>alert("x")</script>\u2028'
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", render=lambda record: record.value) as stream:
             page = Page(Site(stream))
-            await send(brokers, [nasty, "next"], partition=0)
+            await send(brokers, [malicious, "next"], partition=0)
             await page.until(2)
-            assert page.data == [nasty.replace("\r\n", "\n").replace("\r", "\n"), "next"]
+            assert page.data == [malicious.replace("\r\n", "\n").replace("\r", "\n"), "next"]
             assert page.missed == 0 and page.last.startswith("2")
 
-    run(scene())
+    run(scenario())
 
 
 def test_nan_and_infinity_become_null(brokers):
     def refuse(constant):
         raise ValueError("JSON.parse refuses %s" % constant)
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights") as stream:
             page = Page(Site(stream))
             value = {"delay": float("nan"), "least": [-float("inf"), 1e308], "note": 'NaN, "Infinity" \u00fc'}
             await send(brokers, [value, float("inf"), "next"], partition=0)
             await page.until(3)
-            came = [json.loads(text, parse_constant=refuse) for text in page.data]
-            assert came == [dict(value, delay=None, least=[None, 1e308]), None, "next"]
+            received = [json.loads(text, parse_constant=refuse) for text in page.data]
+            assert received == [dict(value, delay=None, least=[None, 1e308]), None, "next"]
 
-    run(scene())
+    run(scenario())
 
 
 def test_websocket_receives_and_resumes(brokers):
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", latest=2) as stream:
             site = Site(stream)
             texts = []
@@ -423,31 +426,31 @@ def test_websocket_receives_and_resumes(brokers):
             assert sorted(map(int, texts)) == list(range(10)) and message["missed"] == 0
             await send(brokers, range(10, 13))
             browser = await open_websocket("ws://%s?last=%s" % (site.address, message["last"]))
-            again = []
-            while len(again) < 3:
-                again += json.loads(await browser.read_message())["records"]
-            assert sorted(again) == ["10", "11", "12"]
+            resumed = []
+            while len(resumed) < 3:
+                resumed += json.loads(await browser.read_message())["records"]
+            assert sorted(resumed) == ["10", "11", "12"]
         assert await browser.read_message() is None and browser.close_code == 1001
         browser.close()
 
-    run(scene())
+    run(scenario())
 
 
-def test_incoming_messages_are_ignored(brokers):
-    async def scene():
+def test_incoming_websocket_messages_are_ignored(brokers):
+    async def scenario():
         async with TopicStream(brokers, "flights", latest=0) as stream:
             browser = await open_websocket("ws://" + Site(stream).address)
             assert not json.loads(await browser.read_message())["records"]
-            await browser.write_message("ping")  # as some libraries do, to keep proxies from closing it
+            await browser.write_message("ping")  # Some libraries send this to keep proxy connections open.
             await asyncio.sleep(0.1)
             await send(brokers, [1])
             assert json.loads(await asyncio.wait_for(browser.read_message(), 30))["records"] == ["1"]
             browser.close()
 
-    run(scene())
+    run(scenario())
 
 
-def test_authorize_filter_and_render(brokers, logbook):
+def test_authorize_accepts_and_render_control_what_browser_receives(brokers, logbook):
     class Guarded(TopicStreamHandler):
         async def authorize(self):
             if self.request.headers.get("Cookie") != "user=ann":
@@ -460,7 +463,7 @@ def test_authorize_filter_and_render(brokers, logbook):
     def render(record):
         return None if record.value["number"] == 4 else "flight %(number)d" % record.value
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", render, latest=2) as stream:
             site = Site(stream, Guarded)
             refused = Page(site), Page(site, Cookie="user=ann", Origin="http://elsewhere")
@@ -471,14 +474,14 @@ def test_authorize_filter_and_render(brokers, logbook):
             await send(brokers, [{"number": number} for number in range(8)], partition=1)
             await page.until(3)
             assert page.data == ["flight 0", "flight 2", "flight 6"]
-            # A page begins with as many as any other, of those that it is to see.
+            # A new browser starts with the `latest` records among those that pass its filter.
             later = Page(site, Cookie="user=ann")
             await later.until(2)
             assert later.data == ["flight 2", "flight 6"]
             fetch = httpclient.AsyncHTTPClient().fetch
             assert (await fetch("http://" + site.address, headers=UPGRADE, raise_error=False)).code == 401
 
-    run(scene())
+    run(scenario())
     logbook.allow("40")
 
 
@@ -487,7 +490,7 @@ def test_authorize_may_redirect(brokers):
         def authorize(self):
             self.redirect("/login")
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights") as stream:
             site = Site(stream, Login)
             for headers in {}, UPGRADE:
@@ -495,7 +498,7 @@ def test_authorize_may_redirect(brokers):
                 await page.ended
                 assert page.code == 302
 
-    run(scene())
+    run(scenario())
 
 
 def test_disconnect_during_authorize_leaves_no_subscriber(brokers):
@@ -511,7 +514,7 @@ def test_disconnect_during_authorize_leaves_no_subscriber(brokers):
         def on_close(self):
             left.append(self)
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream:
             site = Site(stream, Slow)
             leaving = Page(site), Page(site, **UPGRADE)
@@ -523,19 +526,19 @@ def test_disconnect_during_authorize_leaves_no_subscriber(brokers):
             await send(brokers, range(3))
             await page.until(3)
 
-    run(scene())
+    run(scenario())
 
 
-def test_on_close_can_be_overridden(brokers):
+def test_overridden_on_close_is_called_for_both_transports(brokers):
     left = []
 
-    class Noting(TopicStreamHandler):
+    class Recording(TopicStreamHandler):
         def on_close(self):
             left.append(self.request.headers.get("Upgrade"))
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream:
-            site = Site(stream, Noting)
+            site = Site(stream, Recording)
             page = Page(site)
             leaving = Page(site)
             browser = await open_websocket("ws://" + site.address)
@@ -547,7 +550,7 @@ def test_on_close_can_be_overridden(brokers):
             await send(brokers, range(3))
             await page.until(3)
 
-    run(scene())
+    run(scenario())
 
 
 def test_accepts_may_return_non_bool(brokers):
@@ -555,7 +558,7 @@ def test_accepts_may_return_non_bool(brokers):
         def accepts(self, record):
             return record.value.get("urgent")
 
-    async def scene():
+    async def scenario():
         await send(brokers, [{"urgent": "yes"}, {}, {"urgent": 2}], partition=0)
         async with TopicStream(brokers, "flights") as stream:
             page = Page(Site(stream, Urgent))
@@ -564,45 +567,45 @@ def test_accepts_may_return_non_bool(brokers):
             await page.until(3)
             assert [json.loads(text)["urgent"] for text in page.data] == ["yes", 2, "now"]
 
-    run(scene())
+    run(scenario())
 
 
-def test_large_records_with_short_texts_are_kept_up_to_kept_bytes(brokers):
-    async def scene():
+def test_kept_bytes_limits_raw_record_size_not_rendered_size(brokers):
+    async def scenario():
         options = dict(render=lambda record: record.value["text"], kept_bytes=100000, max_wait_time=20)
         async with TopicStream(brokers, "flights", **options) as stream:
             await send(brokers, [{"text": str(number), "more": "x" * 20000} for number in range(10)], partition=0)
             await until(lambda: stream.window.end == 10)
             assert [entry.text for entry in stream.window.entries()] == ["6", "7", "8", "9"]
 
-    run(scene())
+    run(scenario())
 
 
 def test_failing_render_or_filter_hides_record(brokers, logbook):
-    class Picky(TopicStreamHandler):
+    class Filtering(TopicStreamHandler):
         def accepts(self, record):
             return record.value["number"] > 1
 
-    class Late(TopicStreamHandler):
+    class AsyncFiltering(TopicStreamHandler):
         async def accepts(self, record):
             return True
 
     def render(record):
         return None if record.value is None else record.value["text"]
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", render) as stream:
-            picky = Page(Site(stream, Picky))
+            filtered = Page(Site(stream, Filtering))
             page = Page(Site(stream))
             values = [{"text": 1}, None, {"text": "a"}, {"number": 1, "text": "b"}, {"number": 2, "text": "c"}]
             await send(brokers, values, partition=0)
-            await asyncio.wait([asyncio.ensure_future(page.until(3)), asyncio.ensure_future(picky.until(1))])
-            assert page.data == ["a", "b", "c"] and picky.data == ["c"]
-            late = Page(Site(stream, Late))
-            await late.ended
-            assert late.code == 500
+            await asyncio.wait([asyncio.ensure_future(page.until(3)), asyncio.ensure_future(filtered.until(1))])
+            assert page.data == ["a", "b", "c"] and filtered.data == ["c"]
+            async_filtered = Page(Site(stream, AsyncFiltering))
+            await async_filtered.ended
+            assert async_filtered.code == 500
 
-    run(scene())
+    run(scenario())
     logbook.expect("flights[0] at offset 0 is hidden")
     logbook.expect("accepts() failed")
     logbook.expect("Uncaught exception GET")
@@ -618,7 +621,7 @@ def test_stream_retries_after_on_error_fails(brokers, logbook, monkeypatch):
         if len(calls) == 1:
             raise OSError("nowhere to note it")
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", on_error=fail_once) as stream:
             page = Page(Site(stream))
             async with kiel.Producer(brokers, serializer=bytes) as producer:
@@ -628,13 +631,13 @@ def test_stream_retries_after_on_error_fails(brokers, logbook, monkeypatch):
             await page.until(1)
             assert stream.problem is None
 
-    run(scene())
+    run(scenario())
     for text in "on_error failed", "stalled", "deserializ":
         logbook.allow(text)
 
 
-def deaf(site):
-    """A browser that asks, and doesn't read."""
+def connect_without_reading(site):
+    """Return the socket of a browser that sends its request but does not read the response."""
     host, port = site.address.split("/")[0].split(":")
     connection = socket.socket()
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
@@ -643,13 +646,13 @@ def deaf(site):
     return connection
 
 
-def test_disconnect_during_write_pass(brokers):
+def test_disconnect_during_write_pass_does_not_affect_other_browsers(brokers):
     class Busy(TopicStreamHandler):
         def accepts(self, record):
-            time.sleep(0.003)  # so others have their turn between two browsers
+            time.sleep(0.003)  # This makes the write pass yield between two browsers.
             return True
 
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", max_wait_time=20) as stream, kiel.Producer(brokers) as producer:
             site = Site(stream, Busy)
             page = Page(site)
@@ -657,25 +660,25 @@ def test_disconnect_during_write_pass(brokers):
             sockets = [await open_websocket("ws://" + site.address) for _ in range(6)]
             while stream.spectator_count < 13:
                 await asyncio.sleep(0.01)
-            for round in range(6):
+            for index in range(6):
                 await asyncio.gather(*[producer.produce("flights", number) for number in range(5)])
                 await asyncio.sleep(0.03)
-                await leaving[round].leave()
-                sockets[round].close()
+                await leaving[index].leave()
+                sockets[index].close()
             await page.until(30)
             while stream.spectator_count > 1:
                 await asyncio.sleep(0.01)
 
-    run(scene())
+    run(scenario())
 
 
 @pytest.mark.parametrize("slow", ["skip", "disconnect"])
-def test_stalled_browser_delays_no_other(brokers, slow):
-    async def scene():
+def test_stalled_browser_does_not_delay_others(brokers, slow):
+    async def scenario():
         options = dict(render=lambda record: record.value, kept=50, slow=slow, max_wait_time=20)
         async with TopicStream(brokers, "flights", **options) as stream, kiel.Producer(brokers) as producer:
             site = Site(stream)
-            connection = deaf(site)
+            connection = connect_without_reading(site)
             page = Page(site)
             while stream.spectator_count < 2:
                 await asyncio.sleep(0.01)
@@ -688,57 +691,57 @@ def test_stalled_browser_delays_no_other(brokers, slow):
                     await asyncio.sleep(0.01)
             else:
                 assert stream.spectator_count == 2
-                read = await asyncio.get_running_loop().run_in_executor(None, lambda: until_missed(connection))
-                assert 0 < read < 1000
+                missed = await asyncio.get_running_loop().run_in_executor(None, lambda: read_missed_count(connection))
+                assert 0 < missed < 1000
             connection.close()
 
-    run(scene())
+    run(scenario())
 
 
 def test_closed_stream_disconnects_new_browsers(brokers):
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights") as stream:
             site = Site(stream)
         page = Page(site)
         ended, _ = await asyncio.wait([page.ended], timeout=30)
-        assert ended and page.code == 200  # with another one a browser doesn't try again
+        assert ended and page.code == 200  # A browser does not reconnect after any other status.
         browser = await open_websocket("ws://" + site.address)
         assert await asyncio.wait_for(browser.read_message(), 30) is None and browser.close_code == 1001
         browser.close()
         assert not stream.spectator_count
 
-    run(scene())
+    run(scenario())
 
 
 def test_stalled_browser_does_not_block_shutdown(brokers):
-    async def scene():
+    async def scenario():
         async with TopicStream(brokers, "flights", render=lambda record: record.value) as stream:
             site = Site(stream)
-            over = asyncio.get_running_loop().create_future()
-            running = asyncio.ensure_future(kiel.run_until_stopped(site.server, stream, over))
+            stop = asyncio.get_running_loop().create_future()
+            running = asyncio.ensure_future(kiel.run_until_stopped(site.server, stream, stop))
             await asyncio.sleep(0)
-            connection = deaf(site)
+            connection = connect_without_reading(site)
             page = Page(site)
             await send(brokers, ["x" * 100000] * 60)
             await page.until(60)
-            over.set_result(None)
+            stop.set_result(None)
             ended, _ = await asyncio.wait([running], timeout=30)
             assert ended
             await page.ended
             connection.close()
 
-    run(scene())
+    run(scenario())
 
 
-def until_missed(connection):
-    """How many records it is told to have missed, when it reads after all."""
+def read_missed_count(connection):
+    """Read the response up to the first "missed" event, and return its count."""
     with connection.makefile("rb") as lines:
         for line in lines:
             if line == b"event: missed\n":
                 return int(next(lines).split()[1])
 
 
-def test_unknown_setting_is_named():
+def test_unknown_setting_error_suggests_correct_name():
     with pytest.raises(kiel.UnknownSettingError, match="^TopicStream has no setting keep.* kept"):
         TopicStream("localhost", "flights", keep=5)
     with pytest.raises(kiel.UnknownSettingError, match="mean isolation_level?"):
@@ -746,12 +749,12 @@ def test_unknown_setting_is_named():
 
 
 def test_unconnected_stream_responds_with_500(brokers, logbook):
-    async def scene():
+    async def scenario():
         page = Page(Site(TopicStream(brokers, "flights")))
         await page.ended
         assert page.code == 500
 
-    run(scene())
+    run(scenario())
     (record,) = [each for each in logbook.records if each.exc_info]
     assert "flights is not connected" in str(record.exc_info[1])
     for text in "Uncaught exception", "500 GET":
@@ -759,7 +762,7 @@ def test_unconnected_stream_responds_with_500(brokers, logbook):
 
 
 def test_connect_is_idempotent(brokers):
-    async def scene():
+    async def scenario():
         stream = TopicStream(brokers, "flights", max_wait_time=20)
         await asyncio.gather(stream.connect(), stream.connect())
         async with stream:
@@ -770,11 +773,11 @@ def test_connect_is_idempotent(brokers):
         with pytest.raises(kiel.ClosedError):
             await stream.connect()
 
-    run(scene())
+    run(scenario())
 
 
-def test_cancelled_connect_does_not_affect_another(brokers):
-    async def scene():
+def test_cancelled_connect_does_not_affect_concurrent_connect(brokers):
+    async def scenario():
         stream = TopicStream(brokers, "flights", max_wait_time=20)
         calls = [asyncio.ensure_future(stream.connect()) for _ in range(2)]
         await asyncio.sleep(0)
@@ -785,11 +788,11 @@ def test_cancelled_connect_does_not_affect_another(brokers):
             await send(brokers, [1])
             await page.until(1)
 
-    run(scene())
+    run(scenario())
 
 
 def test_failed_connect_can_be_retried():
-    async def scene(cluster):
+    async def scenario(cluster):
         stream = TopicStream(cluster.addresses, "flights")
         for _ in range(2):
             with pytest.raises(kiel.UnknownTopicError):
@@ -803,31 +806,31 @@ def test_failed_connect_can_be_retried():
             await page.until(3)
         await until(lambda: cluster.brokers[0].open_connections == 0)
 
-    async def on_a_cluster():
+    async def run_on_cluster():
         with ScriptedCluster() as cluster:
-            await scene(cluster)
+            await scenario(cluster)
 
-    run(on_a_cluster())
+    run(run_on_cluster())
 
 
-def test_switching_processes_delivers_or_reports_each_record(brokers):
-    chance = random.Random(7)
+def test_browser_switching_processes_gets_each_record_once_or_as_missed(brokers):
+    rng = random.Random(7)
     count = 2000
 
     async def browse(sites, page):
         data = []
         missed = 0
         while True:
-            await asyncio.sleep(chance.choice([0.03, 0.1, 0.5]))
+            await asyncio.sleep(rng.choice([0.03, 0.1, 0.5]))
             await page.leave()
             data = data + page.data
             missed = missed + page.missed
             if len(data) + missed >= count:
                 return list(map(int, data)), missed
-            await asyncio.sleep(chance.choice([0, 0, 0.3]))
-            page = Page(chance.choice(sites), page.last)
+            await asyncio.sleep(rng.choice([0, 0, 0.3]))
+            page = Page(rng.choice(sites), page.last)
 
-    async def scene():
+    async def scenario():
         one, other = [TopicStream(brokers, "flights", latest=0, kept=100, max_wait_time=20) for _ in range(2)]
         async with one, other:
             sites = [Site(one), Site(other)]
@@ -842,7 +845,7 @@ def test_switching_processes_delivers_or_reports_each_record(brokers):
             for data, missed in await asyncio.wait_for(browsing, 90):
                 assert len(set(data)) == len(data) == count - missed
                 for partition in range(3):
-                    came = [number for number in data if number % 3 == partition]
-                    assert came == sorted(came)
+                    received = [number for number in data if number % 3 == partition]
+                    assert received == sorted(received)
 
-    run(scene())
+    run(scenario())
