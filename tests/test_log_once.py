@@ -38,10 +38,10 @@ def test_discarded_and_unretained_keys_are_logged_again(log_once, caplog):
 
 
 def test_exception_is_logged_once_with_its_traceback(log_once, caplog, logbook):
-    logbook.expect("callback failed")
     for _ in range(2):
         try:
             raise ValueError("bad")
         except ValueError:
             log_once.exception("callback failed")
     assert [(record.levelno, record.exc_info[0]) for record in caplog.records] == [(logging.ERROR, ValueError)]
+    logbook.expect("callback failed")

@@ -13,6 +13,8 @@ import sys
 
 from tornado.concurrent import Future
 
+from kiel.consuming import gather_detection
+
 if sys.version_info >= (3,):
     import asyncio
 
@@ -47,8 +49,7 @@ class Returnable(Future):
                 if self.on_cancel is not None:
                     self.on_cancel()
                 return True
-            caller = sys._getframe(1)
-            if _is_asyncio(caller, "cancel") and type(caller.f_locals.get("self")).__name__ == "_GatheringFuture":
+            if gather_detection.is_cancelling(sys._getframe(1)):
                 self.return_result()
                 # True makes gather raise CancelledError even if all of its Futures have completed.
                 return self.is_returned
@@ -64,7 +65,7 @@ class Returnable(Future):
 
         def result(self):
             task, self._waiting_task = self._waiting_task, None
-            if task is not None and _is_asyncio(sys._getframe(1), "_done_callback"):
+            if task is not None and gather_detection.is_completing(sys._getframe(1)):
                 loop = task.get_loop()
                 if asyncio.current_task(loop) is not task:
                     # gather is completing, so this runs immediately before the task resumes.
@@ -72,12 +73,8 @@ class Returnable(Future):
             return Future.result(self)
 
         def _return_if_cancelled(self, task):
-            if getattr(task, "_must_cancel", False):
+            if gather_detection.has_pending_cancellation(task):
                 self.return_result()
-
-
-def _is_asyncio(frame, function):
-    return frame.f_code.co_name == function and frame.f_globals.get("__name__") == "asyncio.tasks"
 
 
 class Handover(Returnable):

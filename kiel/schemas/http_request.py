@@ -35,7 +35,7 @@ async def fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **o
     # The shared client would queue this request behind the application's.
     client: Any = SimpleAsyncHTTPClient(force_instance=True, max_body_size=MAX_RESPONSE_BYTES)
     client.tcp_client = connector
-    with contextlib.closing(client):
+    with contextlib.closing(client), contextlib.closing(connector):
         await connector.open(addresses, deadline)
         # Tornado 5 would turn connection errors into responses without a body if raise_error were False.
         fetching = client.fetch(url, ssl_options=context, follow_redirects=False, **options)

@@ -14,6 +14,7 @@ from tornado import ioloop
 from tornado.concurrent import Future
 
 from kiel import escaping, futures
+from kiel.zookeeper.kazoo_log import KazooLog
 
 log = escaping.logger(__name__)
 
@@ -23,28 +24,6 @@ MOST_PAUSE = 1.0
 # A server that is just starting may never answer an attempt to connect, and the session would end meanwhile. So that
 # many fit in its time-out, if each has so many seconds then.
 ATTEMPTS, LEAST_SECONDS = 3, 2.0
-
-
-class _Log(logging.LoggerAdapter):
-    """kazoo's log, which is the only place where it tells some things.
-
-    ``granted_seconds`` is the time-out that ZooKeeper grants a session, and ``refusals`` how often in a row nobody
-    listened at one of its addresses.
-    """
-
-    granted_seconds, refusals = None, 0
-
-    def log(self, level, text, *arguments, **options):
-        if text.startswith("Session created"):
-            self.granted_seconds = arguments[2] / 1000.0
-        if level >= logging.WARNING:
-            is_refusal = text.startswith("Connection dropped") and "refused" in str(arguments[0])
-            self.refusals = self.refusals + 1 if is_refusal else 0
-        self.logger.log(level, text, *arguments, **options)
-
-    def warning(self, text, *arguments, **options):
-        """(Python 2.7's calls the logger itself.)"""
-        self.log(logging.WARNING, text, *arguments, **options)
 
 
 class _Watch(collections.namedtuple("_Watch", ("tell", "watch"))):
@@ -61,7 +40,7 @@ class Bridge(object):
     :param session_seconds: the session's time-out
     :param options: what KazooClient takes besides, by name
     :param on_state: called on the loop whenever the connection changes: with a KazooState, the session's id (None
-        where there is none), and the time-out in seconds that ZooKeeper has granted it
+        where there is none), and the time-out in seconds that ZooKeeper has granted it (None if unknown)
     """
 
     def __init__(self, hosts, session_seconds, options, on_state):
@@ -73,7 +52,7 @@ class Bridge(object):
         if options.get("handler") is not None:
             pauses["sleep_func"] = options["handler"].sleep_func
         options.setdefault("connection_retry", pauses)
-        self._on_state, self._log = on_state, _Log(logging.getLogger("kazoo.client"), {})
+        self._on_state, self._log = on_state, KazooLog(logging.getLogger("kazoo.client"), {})
         # kazoo shares the session's time-out out among its hosts.
         attempts = min(ATTEMPTS, int(session_seconds / LEAST_SECONDS))
         hosts = ",".join([hosts] * max(1, attempts // (hosts.count(",") + 1)))
@@ -95,7 +74,7 @@ class Bridge(object):
         """On kazoo's thread."""
         self.was_refused = self._client.client_state == KeeperState.AUTH_FAILED
         session_id, _ = self._client.client_id or (None, None)
-        self._tell(self._on_state, state, session_id, self._log.granted_seconds)
+        self._tell(self._on_state, state, session_id, self._log.session_seconds)
 
     def call(self, method, *arguments, **options):
         """A Future of what one of KazooClient's methods gives ("get", "create", ...), or of its KazooException.
@@ -128,7 +107,8 @@ class Bridge(object):
     def has_given_up(self):
         """Whether kazoo connects no more, though it wasn't told to end: it was refused, or knows no host's address."""
         # (Its public state is the same before it has begun.)
-        return self._client._connection.connection_stopped.is_set()
+        stopped = getattr(getattr(self._client, "_connection", None), "connection_stopped", None)
+        return self.was_refused if stopped is None else stopped.is_set()
 
     def restart(self):
         """Have kazoo begin anew; a Future of when it does."""

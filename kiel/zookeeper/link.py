@@ -3,12 +3,16 @@ from kazoo.client import KazooState
 from tornado import gen, ioloop
 
 from kiel import clock, escaping, futures
+from kiel.log_once import LogOnce
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.session import DOUBT_SECONDS, Session
 
 log = escaping.logger(__name__)
 
 STOP_SECONDS = 2.0
+
+# The shortest session timeout that ZooKeeper negotiates with its default tickTime
+MIN_SESSION_SECONDS = 4.0
 
 
 class Link(object):
@@ -23,6 +27,7 @@ class Link(object):
         self._loop, self._hosts, self._on_change = None, hosts, on_change
         self._bridge = Bridge(hosts, session_seconds, options, self._state_changed)
         self._news, self._timer, self._has_ended = futures.Bell(), None, False
+        self._log_once = LogOnce(log)
         self.call, self.transact = self._bridge.call, self._bridge.transact
 
     def start(self):
@@ -109,6 +114,14 @@ class Link(object):
         before = self.session.state
         self.is_connected = state == KazooState.CONNECTED
         if self.is_connected:
+            if granted_seconds is None:
+                # Assuming more than ZooKeeper negotiated could leave a partition with two owners.
+                granted_seconds = MIN_SESSION_SECONDS
+                self._log_once.warning(
+                    "ZooKeeper at %s: this kazoo version does not report the negotiated session timeout; assuming at "
+                    "most %g s, so short disconnections pause the consumer. Upgrade kiel, or install an older kazoo",
+                    self._hosts, granted_seconds,
+                )
             self.session.connected(session_id, granted_seconds)
         elif state == KazooState.SUSPENDED:
             self.session.suspended()

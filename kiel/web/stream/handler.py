@@ -146,7 +146,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         return origin
 
     def _set_cors_headers(self, origin: Optional[str]) -> None:
-        if origin is not None and "Access-Control-Allow-Origin" not in self._headers:
+        if origin is not None and "Access-Control-Allow-Origin" not in getattr(self, "_headers", ()):
             self.set_header("Access-Control-Allow-Origin", origin)
             # A WebSocket from that origin carries cookies too.
             self.set_header("Access-Control-Allow-Credentials", "true")
