@@ -1,4 +1,4 @@
-"""process() with batches of records: full ones where it can be, in order, and a bad record spoils no other."""
+"""process() with batch handlers: batches are full when possible, keep their order, and isolate a failing record."""
 
 import asyncio
 import collections
@@ -18,7 +18,7 @@ def brokers(kiel_cluster):
 
 @pytest.mark.parametrize("ordering", ["key", "partition", "unordered"])
 def test_batches_are_full_and_ordered(brokers, ordering):
-    async def scene():
+    async def scenario():
         await sent(brokers, 400, keys=40)
         sizes = []
         order = collections.defaultdict(list)
@@ -28,12 +28,12 @@ def test_batches_are_full_and_ordered(brokers, ordering):
             sizes.append(len(records))
             if ordering == "key":
                 assert len({record.key for record in records}) == len(records)
-            lines = {record.partition if ordering == "partition" else record.key for record in records}
-            assert ordering == "unordered" or not any(active[line] for line in lines)
-            assert ordering != "partition" or len(lines) == 1
-            active.update(lines)
+            ordering_keys = {record.partition if ordering == "partition" else record.key for record in records}
+            assert ordering == "unordered" or not any(active[key] for key in ordering_keys)
+            assert ordering != "partition" or len(ordering_keys) == 1
+            active.update(ordering_keys)
             await asyncio.sleep(0.01)
-            active.subtract(lines)
+            active.subtract(ordering_keys)
             for record in records:
                 order[record.partition if ordering == "partition" else record.key].append(record.offset)
 
@@ -46,12 +46,12 @@ def test_batches_are_full_and_ordered(brokers, ordering):
         assert ordering == "unordered" or all(offsets == sorted(offsets) for offsets in order.values())
         assert await committed(brokers) == 400
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("ordering", ["key", "partition"])
-def test_a_bad_record_fails_alone(brokers, logbook, ordering):
-    async def scene():
+def test_failing_record_is_dead_lettered_and_rest_of_batch_succeeds(brokers, logbook, ordering):
+    async def scenario():
         await sent(brokers, 60, keys=20)
         done = []
 
@@ -69,14 +69,14 @@ def test_a_bad_record_fails_alone(brokers, logbook, ordering):
         assert [record.value for record in await dead_letters(brokers)] == [b"33"]
         assert await committed(brokers) == 60
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("one by one: ValueError: not this one")
     logbook.expect("retry")
     logbook.expect("dead-letter topic")
 
 
 def test_undecodable_record_does_not_fail_its_batch(brokers, logbook):
-    async def scene():
+    async def scenario():
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in (b"1", b"{", b"2"):
                 producer.produce("orders", value)
@@ -90,23 +90,23 @@ def test_undecodable_record_does_not_fail_its_batch(brokers, logbook):
         await processing
         assert [sorted(each) for each in batches] == [[1, 2]]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("dead-letter topic: DeserializationError")
 
 
 def test_undecodable_record_keeps_partition_order(brokers, logbook):
-    """With ordering="partition" it is one of a list that belongs together."""
+    """With ordering="partition", the undecodable record is part of a batch whose records must stay in order."""
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in (b"{", b"1", b"2", b"3"):
                 producer.produce("orders", value, partition=0)
-        tried = collections.Counter()
+        attempts = collections.Counter()
         done = []
 
         async def handle(records):
-            tried.update(record.value for record in records)
-            if tried[1] == 1:
+            attempts.update(record.value for record in records)
+            if attempts[1] == 1:
                 raise ValueError("once")
             await asyncio.sleep(0.05)
             done.extend(record.value for record in records)
@@ -118,14 +118,14 @@ def test_undecodable_record_keeps_partition_order(brokers, logbook):
         await processing
         assert done == [1, 2, 3] and await committed(brokers) == 4
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("one by one: DeserializationError")
     logbook.expect("retrying: ValueError: once")
     logbook.expect("dead-letter topic: DeserializationError")
 
 
 def test_partial_batch_starts_after_batch_wait(brokers):
-    async def scene():
+    async def scenario():
         batches = []
         consumer = member(brokers)
         processing = consumer.process(lambda records: batches.append(len(records)), batch_size=100, batch_wait_ms=50)
@@ -136,11 +136,11 @@ def test_partial_batch_starts_after_batch_wait(brokers):
         await processing
         assert batches == [1, 1, 1]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka, logbook):
-    """A list has records of partitions that go and of some that stay."""
+def test_batch_cancelled_by_rebalance_does_not_count_as_an_attempt(kafka, logbook):
+    """A batch contains records of both revoked and retained partitions."""
     kafka.create_topic("listed", 4)
     handled = collections.Counter()
     release = None
@@ -152,25 +152,25 @@ def test_batch_cancelled_by_rebalance_uses_no_attempt(kafka, logbook):
             release.set()  # Only the rebalance's cancellation ends the first wait.
         handled.update(record.value for record in records)
 
-    def begun():
+    def start_consumer():
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "listing", ["listed"], rebalance_drain_ms=100, **REAL_TIMES)
         return consumer, consumer.process(handle, 40, batch_size=30, batch_wait_ms=50, max_attempts=1)
 
-    async def scene():
+    async def scenario():
         nonlocal release
         release = asyncio.Event()
         async with kiel.Producer(kafka.bootstrap) as producer:
             await producer.produce_many("listed", range(40), key=str)
-        first, one = begun()
+        first, first_processing = start_consumer()
         await until(lambda: first.health()["processing"]["running"] == 40)
-        second, other = begun()
+        second, second_processing = start_consumer()
         await until(lambda: len(handled) == 40)
         await first.close()
         await second.close()
-        await asyncio.gather(one, other)
+        await asyncio.gather(first_processing, second_processing)
         assert set(handled.values()) == {1}
         async with kiel.Admin(kafka.bootstrap) as admin:
             assert sum((await admin.committed("listing"))["listed"].values()) == 40
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.allow("commit failed; retrying")

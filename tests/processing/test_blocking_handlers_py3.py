@@ -26,7 +26,7 @@ def test_event_loop_runs_between_blocking_calls(orders, is_async):
     async def block_in_coroutine(record):
         block(record)
 
-    async def scene():
+    async def scenario():
         await sent(orders, 6, keys=None)
         consumer = member(orders)
         processing = consumer.process(block_in_coroutine if is_async else block)
@@ -34,11 +34,11 @@ def test_event_loop_runs_between_blocking_calls(orders, is_async):
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert steps == ["call", "loop"] * 6
 
 
-def test_key_waits_for_its_timed_out_thread(orders, logbook):
+def test_retry_and_same_key_records_wait_for_a_timed_out_thread(orders, logbook):
     release = threading.Event()
     calls = []
 
@@ -46,7 +46,7 @@ def test_key_waits_for_its_timed_out_thread(orders, logbook):
         calls.append((record.value, kiel.current_attempt().number))
         assert release.wait(60)
 
-    async def scene(pool):
+    async def scenario(pool):
         await sent(orders, 2, keys=1)
         consumer = member(orders)
         processing = consumer.process(store, executor=pool, timeout_ms=200, **SOON)
@@ -58,16 +58,16 @@ def test_key_waits_for_its_timed_out_thread(orders, logbook):
         await processing
 
     with ThreadPoolExecutor(2) as pool:
-        asyncio.run(scene(pool))
+        asyncio.run(scenario(pool))
     assert calls[1] == (0, 2) and calls == sorted(calls)
     logbook.expect("HandlerTimeoutError")
 
 
-def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(orders, logbook, caplog):
+def test_queued_executor_calls_do_not_time_out_and_are_cancelled_on_close(orders, logbook, caplog):
     release = threading.Event()
     calls = []
 
-    async def scene(pool):
+    async def scenario(pool):
         await sent(orders, 5, keys=None)
         consumer = member(orders, rebalance_drain_ms=0)
         processing = consumer.process(lambda record: release.wait(calls.append(1) or 60), executor=pool, timeout_ms=1)
@@ -77,14 +77,14 @@ def test_calls_waiting_for_a_thread_do_not_time_out_and_are_cancelled_on_close(o
         await processing
 
     with ThreadPoolExecutor(1) as pool:
-        asyncio.run(scene(pool))
+        asyncio.run(scenario(pool))
         release.set()  # The thread outlives the event loop.
     assert len(calls) == 1 and "Event loop is closed" not in caplog.text
     logbook.allow("HandlerTimeoutError")
 
 
-def test_unusable_executor_fails_no_record(orders, logbook):
-    async def scene(pool):
+def test_unusable_executor_raises_configuration_error_and_commits_nothing(orders, logbook):
+    async def scenario(pool):
         await sent(orders, 3)
         async with member(orders) as consumer:
             with pytest.raises(kiel.ConfigurationError, match="plain functions"):
@@ -95,5 +95,5 @@ def test_unusable_executor_fails_no_record(orders, logbook):
 
     pool = ThreadPoolExecutor(1)
     pool.shutdown()
-    asyncio.run(scene(pool))
+    asyncio.run(scenario(pool))
     logbook.expect("keep it running")

@@ -1,4 +1,4 @@
-"""process() awaits or refuses what its callbacks return."""
+"""process() awaits the results of its callbacks, and rejects results that it cannot await."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -38,8 +38,8 @@ def reject(record):
 
 
 @pytest.mark.parametrize("wrap", [lambda future: future, lambda future: [None, future], returning])
-def test_failure_of_returned_future_is_not_committed(orders, pool, logbook, wrap):
-    async def scene():
+def test_record_is_not_committed_when_the_returned_future_fails(orders, pool, logbook, wrap):
+    async def scenario():
         await sent(orders, 1)
         async with member(orders) as consumer:
             processing = consumer.process(lambda record: wrap(pool.submit(reject, record)), on_failure="raise")
@@ -47,26 +47,26 @@ def test_failure_of_returned_future_is_not_committed(orders, pool, logbook, wrap
                 await asyncio.wait_for(processing, 20)
         assert await committed(orders) == 0
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("no total")
 
 
 @pytest.mark.parametrize(
     "options", [{"handler": generator}, {"handler": async_generator}, {"handler": reject, "on_failure": generator}]
 )
-def test_generator_is_refused(orders, logbook, options):
-    async def scene():
+def test_generator_callback_raises_configuration_error(orders, logbook, options):
+    async def scenario():
         await sent(orders, 3)
         async with member(orders) as consumer:
             with pytest.raises(kiel.ConfigurationError, match="generator"):
                 await asyncio.wait_for(consumer.process(**options), 20)
         assert await committed(orders) == 0
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("generator")
 
 
-def test_executor_futures_of_other_callbacks_are_awaited(orders, pool, logbook):
+def test_futures_from_on_failure_on_event_and_rebalance_callbacks_are_awaited(orders, pool, logbook):
     calls = []
 
     def archive(record, error):
@@ -74,7 +74,7 @@ def test_executor_futures_of_other_callbacks_are_awaited(orders, pool, logbook):
         if len(calls) == 1:
             raise OSError("disk full")
 
-    async def scene():
+    async def scenario():
         await sent(orders, 1)
         consumer = member(orders, post_rebalance_callback=lambda *_: pool.submit(int, "rebalance"))
         processing = consumer.process(
@@ -88,15 +88,15 @@ def test_executor_futures_of_other_callbacks_are_awaited(orders, pool, logbook):
         await processing
         assert calls == [0, 0] and await committed(orders) == 1
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "disk full", "on_event failed", "<lambda> failed":
         logbook.expect(text)
 
 
-def test_async_on_event_runs_with_backpressure(orders, monkeypatch):
+def test_slow_async_on_event_applies_backpressure(orders, monkeypatch):
     monkeypatch.setattr(events, "MAX_PENDING_EVENTS", 3)
 
-    async def scene():
+    async def scenario():
         await sent(orders, 20)
         events = []
         release = asyncio.Event()
@@ -105,23 +105,23 @@ def test_async_on_event_runs_with_backpressure(orders, monkeypatch):
             await release.wait()
             events.append(event)
 
-        def offsets():
+        def committed_total():
             partitions = consumer.health()["processing"]["partitions"].get("orders", {})
             return sum(each["committed"] or 0 for each in partitions.values())
 
         consumer = member(orders)
         processing = consumer.process(lambda record: None, concurrency=1, on_event=on_event)
-        await until(lambda: offsets() > 0 and consumer.health()["processing"]["events"]["done"] >= 3)
+        await until(lambda: committed_total() > 0 and consumer.health()["processing"]["events"]["done"] >= 3)
         assert consumer.health()["processing"]["events"]["done"] == 3
         release.set()
         await until(lambda: len(events) == 20)
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_async_serializer_is_not_blamed_on_the_record():
+def test_async_output_serializer_raises_refused_result_error():
     with pytest.raises(RefusedResultError, match="serializer"):
         to_messages(kiel.Message("invoices", 1), lambda value: serialized(value, returning))
 

@@ -1,7 +1,7 @@
 """Seeded simulations of the circuit breaker and the rate limit, with the default backoff and a bounded buffer.
 
-Invariants: a record that can succeed does so within seconds, whatever fails before it under other keys. While nothing
-succeeds, no record's retries are exhausted.
+Invariants: a record that can succeed does so within seconds, even if earlier records of other keys fail. While no
+record succeeds, no record's retries are exhausted.
 """
 
 import collections
@@ -24,14 +24,14 @@ seeds = pytest.mark.parametrize("seed", range(6))
 
 
 class Simulation:
-    """One partition. `fails` is (offset, time) -> whether a handler call fails."""
+    """Simulates the processing of one partition. ``fails(offset, time)`` returns whether a handler call fails."""
 
     def __init__(self, seed, keys, fails, rate=None, parked_weight=1 / 32, **breaker):
-        chance = random.Random(seed)
-        self.chance = chance
+        rng = random.Random(seed)
+        self.rng = rng
 
         def delay(attempts):
-            return backoff.delay(attempts - 1, 1, 30, chance.random())
+            return backoff.delay(attempts - 1, 1, 30, rng.random())
 
         self.breaker = CircuitBreaker(delay, **breaker)
         schedule = Schedule(delay, self.breaker, rate)
@@ -92,51 +92,51 @@ class Simulation:
 
 
 @seeds
-def test_good_records_pass_a_run_of_poison_records(seed):
+def test_good_records_succeed_behind_consecutive_poison_records(seed):
     poison = random.Random(seed).randint(50, 600)
-    world = Simulation(seed, range(poison + 100), lambda offset, _: offset < poison).run(3)
-    assert len(world.succeeded) == 100
-    assert world.run(60).exhausted == set(range(poison))
+    simulation = Simulation(seed, range(poison + 100), lambda offset, _: offset < poison).run(3)
+    assert len(simulation.succeeded) == 100
+    assert simulation.run(60).exhausted == set(range(poison))
 
 
 @seeds
-def test_one_good_record_is_found_among_poison_records(seed):
+def test_only_good_record_succeeds_at_any_offset_among_poison_records(seed):
     good = random.Random(seed).randrange(500)
     assert Simulation(seed, range(500), lambda offset, _: offset != good).run(3).succeeded == {good}
 
 
 @seeds
-def test_other_keys_flow_behind_a_failing_hot_key(seed):
+def test_other_keys_are_processed_behind_a_failing_hot_key(seed):
     keys = ["hot"] * 1000 + list(range(100))
-    world = Simulation(seed, keys, lambda offset, _: offset < 1000, parked_weight=0.5).run(1)
-    assert len(world.succeeded) == 100
-    assert world.run(400).breaker.is_open
-    exhausted = len(world.exhausted)
-    world.keys.append("new")
-    assert 1100 in world.run(0.1).succeeded
-    assert len(world.run(60).exhausted) > exhausted
+    simulation = Simulation(seed, keys, lambda offset, _: offset < 1000, parked_weight=0.5).run(1)
+    assert len(simulation.succeeded) == 100
+    assert simulation.run(400).breaker.is_open
+    exhausted = len(simulation.exhausted)
+    simulation.keys.append("new")
+    assert 1100 in simulation.run(0.1).succeeded
+    assert len(simulation.run(60).exhausted) > exhausted
 
 
 @seeds
 @pytest.mark.parametrize("is_flapping", [False, True])
-def test_outage_exhausts_no_record(seed, is_flapping):
-    chance = random.Random(seed)
-    lucky = [100] * is_flapping
-    distinct = chance.randint(60, 400)
+def test_outage_opens_the_breaker_and_exhausts_no_retries(seed, is_flapping):
+    rng = random.Random(seed)
+    success_times = [100] * is_flapping
+    distinct = rng.randint(60, 400)
 
     def fails(_, now):
-        return now < 300 and not (lucky and now > lucky[0] and lucky.pop())
+        return now < 300 and not (success_times and now > success_times[0] and success_times.pop())
 
-    world = Simulation(seed, [chance.randrange(distinct) for _ in range(400)], fails).run(299)
-    assert world.breaker.is_open and len(world.succeeded) == is_flapping
-    assert sum(start > 199 for start in world.starts) <= 100
-    assert len(world.run(6).succeeded) == 400 and not world.exhausted
+    simulation = Simulation(seed, [rng.randrange(distinct) for _ in range(400)], fails).run(299)
+    assert simulation.breaker.is_open and len(simulation.succeeded) == is_flapping
+    assert sum(start > 199 for start in simulation.starts) <= 100
+    assert len(simulation.run(6).succeeded) == 400 and not simulation.exhausted
 
 
 def test_rate_limit_paces_probes_during_an_outage():
-    world = Simulation(2, range(5000), lambda _, now: now < 10, rate=50).run(9.9)
-    assert world.breaker.is_open and len(world.starts) <= 500
-    assert world.run(0.2).succeeded and not world.breaker.is_open
+    simulation = Simulation(2, range(5000), lambda _, now: now < 10, rate=50).run(9.9)
+    assert simulation.breaker.is_open and len(simulation.starts) <= 500
+    assert simulation.run(0.2).succeeded and not simulation.breaker.is_open
 
 
 def test_single_good_record_amid_poison_records_succeeds_within_seconds():
@@ -149,18 +149,20 @@ def test_buffer_is_bounded_during_an_outage():
 
 @seeds
 def test_deferred_backlog_is_reread_in_order_and_never_committed_early(seed):
-    chance = random.Random(seed)
-    keys = [chance.choice(["a", "a", "b", "c", chance.randrange(20)]) for _ in range(1500)]
-    recovery = {"a": chance.uniform(5, 12), "b": chance.uniform(5, 12), "c": chance.uniform(0, 12)}
-    world = Simulation(seed, keys, lambda offset, now: now < recovery.get(keys[offset], 0), parked_weight=0.5)
-    partition = world.run(4).tracker.partition(TP)
-    assert partition.overflow and world.succeeded >= {offset for offset, key in enumerate(keys) if key not in recovery}
+    rng = random.Random(seed)
+    keys = [rng.choice(["a", "a", "b", "c", rng.randrange(20)]) for _ in range(1500)]
+    recovery = {"a": rng.uniform(5, 12), "b": rng.uniform(5, 12), "c": rng.uniform(0, 12)}
+    simulation = Simulation(seed, keys, lambda offset, now: now < recovery.get(keys[offset], 0), parked_weight=0.5)
+    partition = simulation.run(4).tracker.partition(TP)
+    assert partition.overflow and simulation.succeeded >= {
+        offset for offset, key in enumerate(keys) if key not in recovery
+    }
     while partition.offset < len(keys):
-        assert world.run(0.1 if world.running else 0.5).now < 100 and len(partition.tasks) < 3 * BUFFER
+        assert simulation.run(0.1 if simulation.running else 0.5).now < 100 and len(partition.tasks) < 3 * BUFFER
         metadata = partition.metadata()
         committed = set(range(metadata.offset)).union(*[range(*each) for each in metadata.done])
-        assert committed == world.succeeded | world.exhausted
-    assert world.run(1).tracker.buffer.parked == pytest.approx(0) and partition.overflow is None
+        assert committed == simulation.succeeded | simulation.exhausted
+    assert simulation.run(1).tracker.buffer.parked == pytest.approx(0) and partition.overflow is None
 
 
 def test_occasional_failures_reread_a_backlog_a_bounded_number_of_times():
@@ -170,13 +172,13 @@ def test_occasional_failures_reread_a_backlog_a_bounded_number_of_times():
     def fails(offset, _):
         return offset % 301 == 300 and offset not in failed and not failed.add(offset)
 
-    world = Simulation(2, [offset % 4 for offset in range(count)], fails, parked_weight=0.25)
-    while len(world.succeeded) < count:
-        assert world.run(5).now < 1000
-    assert world.reads <= 5 * count
+    simulation = Simulation(2, [offset % 4 for offset in range(count)], fails, parked_weight=0.25)
+    while len(simulation.succeeded) < count:
+        assert simulation.run(5).now < 1000
+    assert simulation.reads <= 5 * count
 
 
-def test_deferred_records_that_were_compacted_away_are_not_awaited():
+def test_deferred_records_removed_by_compaction_are_skipped():
     tracker = Simulation(0, ["hot"] * 1000, lambda *_: True, parked_weight=0.5).run(0.1).tracker
     partition = tracker.partition(TP)
     while partition.tasks:
@@ -186,11 +188,11 @@ def test_deferred_records_that_were_compacted_away_are_not_awaited():
 
 
 @pytest.mark.parametrize("setting", [{}, {"max_open": 60}, {"threshold": None}, {"threshold": 51}], ids=str)
-def test_poison_on_every_key_needs_a_setting(setting):
-    world = Simulation(2, [n % 25 for n in range(150)], lambda offset, _: offset < 50, **setting)
-    assert bool(world.run(59).exhausted) == ("threshold" in setting)
-    assert (len(world.run(60).succeeded), len(world.exhausted)) == ((100, 50) if setting else (0, 0))
-    assert not world.breaker.is_expired
+def test_poison_on_every_key_is_exhausted_only_with_max_open_or_threshold(setting):
+    simulation = Simulation(2, [n % 25 for n in range(150)], lambda offset, _: offset < 50, **setting)
+    assert bool(simulation.run(59).exhausted) == ("threshold" in setting)
+    assert (len(simulation.run(60).succeeded), len(simulation.exhausted)) == ((100, 50) if setting else (0, 0))
+    assert not simulation.breaker.is_expired
 
 
 def test_hanging_probe_delays_neither_new_records_nor_the_next_probe():
@@ -204,9 +206,9 @@ def test_hanging_probe_delays_neither_new_records_nor_the_next_probe():
 
 
 @seeds
-def test_rate_limit_counts_retries_and_saves_no_burst(seed):
-    world = Simulation(seed, [], lambda offset, _: offset % 5 == 0, rate=50).run(100)
-    world.keys += range(400)
-    starts = world.run(5).starts
+def test_rate_limit_counts_retries_and_allows_no_burst_after_idling(seed):
+    simulation = Simulation(seed, [], lambda offset, _: offset % 5 == 0, rate=50).run(100)
+    simulation.keys += range(400)
+    starts = simulation.run(5).starts
     assert 249 <= len(starts) <= 252
     assert all(later - first >= 0.97 for first, later in zip(starts, starts[50:]))

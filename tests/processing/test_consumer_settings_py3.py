@@ -1,4 +1,4 @@
-"""process() leaves the consumer's settings and paused partitions to the application."""
+"""process() does not change the consumer's settings, or the partitions that the application has paused."""
 
 import asyncio
 
@@ -12,12 +12,12 @@ pytestmark = pytest.mark.embedded
 BACKLOG = 1500
 
 
-def test_settings_are_unchanged_and_can_be_set(orders):
+def test_process_keeps_consumer_settings_and_allows_changing_callbacks(orders):
     def settings(consumer):
         names = "deserializer", "autocommit", "read_committed", "pre_rebalance_callback", "post_rebalance_callback"
         return [getattr(consumer, name) for name in names]
 
-    async def scene():
+    async def scenario():
         await sent(orders, 1)
         consumer = member(orders)
         seen = []
@@ -35,11 +35,11 @@ def test_settings_are_unchanged_and_can_be_set(orders):
         assert seen == [before]
         assert revoked and consumer.pre_rebalance_callback is callback
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_pause_and_backpressure_are_independent(orders):
-    async def scene():
+    async def scenario():
         async with kiel.Producer(orders) as producer:
             await asyncio.gather(*[producer.produce("orders", value, partition=0) for value in range(BACKLOG)])
         async with member(orders) as consumer:
@@ -63,4 +63,4 @@ def test_pause_and_backpressure_are_independent(orders):
             await until(lambda: consumer.health()["processing"]["events"]["done"] == BACKLOG)
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())

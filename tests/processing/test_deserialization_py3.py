@@ -27,25 +27,25 @@ def asynchronous(function):
     "options", [{}, {"batch_size": 5}, {"batch_size": 5, "ordering": "partition"}, {"retry_later_ms": 10}], ids=str
 )
 def test_flaky_deserializer_keeps_records_and_key_order(orders, logbook, wrap, options):
-    chance = random.Random(1)
+    rng = random.Random(1)
     handled = collections.defaultdict(list)
     fail_once = {3, 20} if "retry_later_ms" in options else set()
 
     def deserialize(raw):
-        if chance.random() < 0.3:
-            raise chance.choice([ConnectionError, TimeoutError, asyncio.TimeoutError, kiel.Retry])("registry down")
+        if rng.random() < 0.3:
+            raise rng.choice([ConnectionError, TimeoutError, asyncio.TimeoutError, kiel.Retry])("registry down")
         if raw == b"50":
             raise ValueError("undecodable")
         return int(raw)
 
-    def handle(given):
-        for record in given if "batch_size" in options else [given]:
+    def handle(argument):
+        for record in argument if "batch_size" in options else [argument]:
             if record.value in fail_once:
                 fail_once.remove(record.value)
                 raise OSError("database down")
             handled[int(record.key)].append(record.value)
 
-    async def scene():
+    async def scenario():
         await sent(orders, 70)
         consumer = member(orders, deserializer=wrap(deserialize), retry_backoff_ms=1)
         processing = consumer.process(handle, max_attempts=1, batch_wait_ms=1, **SOON, **options)
@@ -56,45 +56,47 @@ def test_flaky_deserializer_keeps_records_and_key_order(orders, logbook, wrap, o
         assert handled == {key: [value for value in range(key, 70, 7) if value != 50] for key in range(7)}
         assert [record.value for record in await dead_letters(orders)] == [b"50"]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("registry down")
     logbook.expect("undecodable")
     logbook.allow("database down")
 
 
-def test_outage_holds_one_partition_and_uses_no_slot(orders, logbook):
+def test_deserializer_outage_blocks_one_partition_and_no_concurrency_slot(orders, logbook):
     handled = []
-    tried = set()
+    attempted = set()
 
     def deserialize(raw):
         if int(raw) < 10:
-            tried.add(int(raw))
+            attempted.add(int(raw))
             raise ConnectionError("registry down")
         return int(raw)
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(orders) as producer:
             for value in range(20):
                 producer.produce("orders", value, partition=value // 10)
         consumer = member(orders, deserializer=deserialize, retry_backoff_ms=1)
         processing = consumer.process(handled.append, concurrency=1, max_attempts=1)
 
-        def hold():
+        def blocked_partition():
             return consumer.health()["processing"]["held"].get("orders", {}).get(0, {"attempts": 0})
 
-        await until(lambda: len(handled) == 10 and hold()["attempts"] > 3)
-        assert tried == {0} and hold()["offset"] == 0 and "registry down" in hold()["error"]
+        await until(lambda: len(handled) == 10 and blocked_partition()["attempts"] > 3)
+        assert (
+            attempted == {0} and blocked_partition()["offset"] == 0 and "registry down" in blocked_partition()["error"]
+        )
         assert problems(consumer, stuck_ms=-1) == []
         await consumer.close()
         await processing
         assert await committed(orders) == 10
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("registry down")
 
 
 def test_pending_deserializer_neither_times_out_nor_delays_close(orders, logbook):
-    async def scene():
+    async def scenario():
         await sent(orders, 2)
         lookup = asyncio.Future()
         events = []
@@ -108,5 +110,5 @@ def test_pending_deserializer_neither_times_out_nor_delays_close(orders, logbook
         await processing
         assert not lookup.cancelled()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("HandlerTimeoutError")

@@ -1,4 +1,4 @@
-"""Order by key where records wait in retry topics, whatever fails, and whoever is killed meanwhile."""
+"""Per-key order holds across retry topics, even when handlers fail and members crash."""
 
 import collections
 import random
@@ -14,18 +14,18 @@ DELAYS = 20, 50
 
 
 class Cluster:
-    """What stays when a member dies: the logs of a partition and of its retry topics, and what is committed."""
+    """The state that survives a member's crash: the source and retry partitions' logs, and their committed offsets."""
 
-    def __init__(self, chance):
-        self.chance = chance
+    def __init__(self, rng):
+        self.rng = rng
         self.now = 0
-        count = chance.randint(1, 50)
-        keys = chance.randint(1, 5)
-        # (key, the source's offset, when it may be handled)
-        self.logs = {SOURCE: [(chance.choice([None, *range(keys)]), offset, 0) for offset in range(count)]}
+        count = rng.randint(1, 50)
+        keys = rng.randint(1, 5)
+        # Each log entry is (key, source offset, due time).
+        self.logs = {SOURCE: [(rng.choice([None, *range(keys)]), offset, 0) for offset in range(count)]}
         self.logs.update({self.retry(delay): [] for delay in DELAYS})
         self.committed = dict.fromkeys(self.logs, Commit(0, ""))
-        self.ended = []  # source's offsets, as they were handled or given up
+        self.finished = []  # Source offsets, in the order in which they succeeded or failed permanently
 
     @staticmethod
     def retry(delay):
@@ -37,16 +37,16 @@ class Cluster:
 
 
 class Member:
-    """Does with a OffsetTracker what the Runner does."""
+    """A simulated group member that drives an OffsetTracker as the Runner does."""
 
     def __init__(self, cluster):
         self.cluster = cluster
-        self.chance = cluster.chance
+        self.rng = cluster.rng
         self.tracker = OffsetTracker(
-            cluster.chance.randint(1, 8), 1, Schedule(lambda attempts: 1), cluster.chance.choice([60, 4096])
+            cluster.rng.randint(1, 8), 1, Schedule(lambda attempts: 1), cluster.rng.choice([60, 4096])
         )
-        self.put_off = set()
-        self.busy = []
+        self.sent_to_retry = set()
+        self.in_progress = []
         for delay in DELAYS:
             tp = cluster.retry(delay)
             commit = cluster.committed[tp]
@@ -54,64 +54,64 @@ class Member:
             self.tracker.begin(tp, commit.offset, commit.text, len(log), SOURCE, delay)
             for offset, (key, source, _) in enumerate(log[commit.offset :], commit.offset):
                 self.tracker.note_retry(SOURCE, key, delay, offset)
-                self.put_off.add(source)
+                self.sent_to_retry.add(source)
         commit = cluster.committed[SOURCE]
         self.tracker.begin(SOURCE, commit.offset, commit.text, len(cluster.logs[SOURCE]))
 
     def step(self):
         self._read()
         for task in self.tracker.take(self.cluster.now):
-            self.busy.append((task, None if task.state == RUNNING else self._delay(task)))
-        active = [task.key for task, _ in self.busy if task.key is not None]
+            self.in_progress.append((task, None if task.state == RUNNING else self._delay(task)))
+        active = [task.key for task, _ in self.in_progress if task.key is not None]
         assert len(active) == len(set(active))
-        if self.busy and self.chance.random() < 0.8:
-            self._end(*self.busy.pop(self.chance.randrange(len(self.busy))))
-        if self.chance.random() < 0.4:
+        if self.in_progress and self.rng.random() < 0.8:
+            self._finish(*self.in_progress.pop(self.rng.randrange(len(self.in_progress))))
+        if self.rng.random() < 0.4:
             for tp, commit in self.tracker.commits().items():
-                if self.chance.random() < 0.9:
+                if self.rng.random() < 0.9:
                     self.cluster.committed[tp] = commit
                     self.tracker.confirm(tp, commit)
 
     def _read(self):
-        """Some of what there is, and is due."""
+        """Add a random number of each partition's due records to the tracker."""
         for tp, log in self.cluster.logs.items():
             for offset in range(self.tracker.position(tp), len(log)):
                 key, source, due = log[offset]
-                if due > self.cluster.now or self.chance.random() < 0.3:
+                if due > self.cluster.now or self.rng.random() < 0.3:
                     break
-                if tp == SOURCE and source in self.put_off:
+                if tp == SOURCE and source in self.sent_to_retry:
                     self.tracker.passed(tp, offset + 1)
                 else:
                     self.tracker.add(tp, offset, key, source)
 
     def _delay(self, task):
-        """Where it goes that isn't to be handled here; 0 if it is given up."""
+        """Return the delay of the retry topic that the record goes to, or 0 if it has failed permanently."""
         if task.state == TO_FOLLOW:
             return task.partition.queues.delay_to_follow(task)
         assert task.state == EXHAUSTED
         return next((delay for delay in DELAYS if delay > task.partition.delay), 0)
 
-    def _end(self, task, delay):
-        if delay is None and self.chance.random() < 0.3:
+    def _finish(self, task, delay):
+        if delay is None and self.rng.random() < 0.3:
             if self.tracker.failed(task, self.cluster.now):
-                self.busy.append((task, self._delay(task)))
+                self.in_progress.append((task, self._delay(task)))
             return
         if delay:
             log = self.cluster.logs[self.cluster.retry(delay)]
             log.append((task.key, task.record, self.cluster.now + delay))
-            # (It may be killed between the two.)
-            if self.chance.random() < 0.02:
+            # The member may crash after it writes the record and before it tracks the write.
+            if self.rng.random() < 0.02:
                 raise InterruptedError
             self.tracker.note_retry(SOURCE, task.key, delay, len(log) - 1)
         else:
-            self.cluster.ended.append(task.record)
+            self.cluster.finished.append(task.record)
         self.tracker.done(task)
 
 
 @pytest.mark.parametrize(
     "first", [0, 200] + [pytest.param(first, marks=pytest.mark.slow) for first in range(400, 2000, 200)]
 )
-def test_key_order_across_retry_topics(first):
+def test_key_order_holds_across_retry_topics_and_member_crashes(first):
     for seed in range(first, first + 200):
         check_order(seed)
 
@@ -120,7 +120,7 @@ def check_order(seed):
     cluster = Cluster(random.Random(seed))
     for owner in range(1000):
         member = Member(cluster)
-        for _ in range(cluster.chance.randint(1, 300) if owner < 5 else 10**6):
+        for _ in range(cluster.rng.randint(1, 300) if owner < 5 else 10**6):
             cluster.now += 1
             try:
                 member.step()
@@ -131,16 +131,16 @@ def check_order(seed):
         if cluster.is_done:
             break
     log = cluster.logs[SOURCE]
-    assert set(cluster.ended) == set(range(len(log)))
+    assert set(cluster.finished) == set(range(len(log)))
     order = collections.defaultdict(list)
-    for source in dict.fromkeys(cluster.ended):
+    for source in dict.fromkeys(cluster.finished):
         order[log[source][0]].append(source)
     for key, sources in order.items():
         assert key is None or sources == sorted(sources), key
 
 
-class Full:
-    """A partition and its retry topic where the texts beside their offsets have little room."""
+class SmallMetadataTracker:
+    """Tracks a source partition and its retry partition with a small commit metadata limit."""
 
     def __init__(self):
         self.retry = Cluster.retry(DELAYS[0])
@@ -159,52 +159,52 @@ class Full:
             self.tracker.add(tp, offset, key, "record")
 
     def handle_all(self, slow=()):
-        """... that start, but for those with `slow` keys, which it gives."""
-        left = []
+        """Finish every task that can start, except those with `slow` keys. Return the unfinished tasks."""
+        unfinished = []
         while True:
             self.commit()
             started = self.tracker.take(0)
             if not started:
-                return left
+                return unfinished
             for task in started:
                 if task.key in slow:
-                    left.append(task)
+                    unfinished.append(task)
                 else:
                     self.tracker.done(task)
 
 
-def test_source_and_retry_partitions_do_not_deadlock():
-    full = Full()
-    full.add(SOURCE, ["a"] + ["a", None] * 20 + ["b"])
-    (slow,) = full.handle_all(slow=["a"])
-    full.add(full.retry, ["b"] + ["b", None] * 20 + ["a"])
-    full.handle_all()
-    full.tracker.done(slow)
-    full.handle_all()
-    assert full.tracker.counts() == {"running": 0, "waiting": 0, "retrying": 0}
+def test_source_and_retry_partitions_do_not_deadlock_on_full_metadata():
+    limited = SmallMetadataTracker()
+    limited.add(SOURCE, ["a"] + ["a", None] * 20 + ["b"])
+    (slow,) = limited.handle_all(slow=["a"])
+    limited.add(limited.retry, ["b"] + ["b", None] * 20 + ["a"])
+    limited.handle_all()
+    limited.tracker.done(slow)
+    limited.handle_all()
+    assert limited.tracker.counts() == {"running": 0, "waiting": 0, "retrying": 0}
 
 
-def test_retry_passes_record_without_metadata_budget():
-    full = Full()
-    full.add(SOURCE, ["a", None] * 20 + ["b"])
-    (slow,) = full.handle_all(slow=["a"])
-    full.tracker.failed(slow, 0, after=3600)
-    full.handle_all()
-    assert full.tracker.counts()["waiting"]
-    full.add(full.retry, ["b"])
-    (task,) = full.tracker.take(0)
-    assert (task.tp, task.key) == (full.retry, "b")
+def test_retry_overtakes_source_record_blocked_by_metadata_limit():
+    limited = SmallMetadataTracker()
+    limited.add(SOURCE, ["a", None] * 20 + ["b"])
+    (slow,) = limited.handle_all(slow=["a"])
+    limited.tracker.failed(slow, 0, after=3600)
+    limited.handle_all()
+    assert limited.tracker.counts()["waiting"]
+    limited.add(limited.retry, ["b"])
+    (task,) = limited.tracker.take(0)
+    assert (task.tp, task.key) == (limited.retry, "b")
 
 
 def test_retry_precedes_newer_requeued_record():
-    full = Full()
-    full.add(SOURCE, ["a", "b"])
-    _, slow = full.handle_all(slow=["a", "b"])
-    full.add(SOURCE, [None, "a"] * 20)
-    full.handle_all()
-    full.add(full.retry, ["b"])
-    assert full.tracker.take(0) == []
-    # The text has no room for it any more.
-    full.tracker.cancelled([slow])
-    (task,) = full.tracker.take(0)
-    assert (task.tp, task.key) == (full.retry, "b")
+    limited = SmallMetadataTracker()
+    limited.add(SOURCE, ["a", "b"])
+    _, slow = limited.handle_all(slow=["a", "b"])
+    limited.add(SOURCE, [None, "a"] * 20)
+    limited.handle_all()
+    limited.add(limited.retry, ["b"])
+    assert limited.tracker.take(0) == []
+    # The commit metadata no longer has space for this record.
+    limited.tracker.cancelled([slow])
+    (task,) = limited.tracker.take(0)
+    assert (task.tp, task.key) == (limited.retry, "b")

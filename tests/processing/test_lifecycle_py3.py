@@ -12,20 +12,20 @@ from tests.support.handling import member, sent, until
 pytestmark = pytest.mark.embedded
 
 
-async def iterations(count):
+async def run_iterations(count):
     for _ in range(count):
         await asyncio.sleep(0)
 
 
 @pytest.mark.parametrize("cancel", [False, True])
-def test_close_or_cancel_during_start_up(orders, cancel):
-    async def scene():
+def test_close_or_cancel_during_startup_leaks_no_task(orders, cancel):
+    async def scenario():
         await sent(orders, 1)
         before = asyncio.all_tasks()
         for count in [*range(10), *range(10, 400, 13)]:
             consumer = member(orders)
             processing = consumer.process(lambda record: None, retry_later_ms=10)
-            await iterations(count)
+            await run_iterations(count)
             if cancel:
                 processing.cancel()
                 await asyncio.wait([processing])
@@ -33,24 +33,24 @@ def test_close_or_cancel_during_start_up(orders, cancel):
             assert processing.cancelled() if cancel else await processing is None
             await until(lambda: asyncio.all_tasks() <= before)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_close_does_not_wait_for_unresponsive_broker():
-    async def scene(port):
+    async def scenario(port):
         consumer = member(["127.0.0.1:%d" % port], connect_timeout_ms=60000, request_timeout_ms=60000)
         processing = consumer.process(lambda record: None)
-        await iterations(50)
+        await run_iterations(50)
         await consumer.close()
         assert await asyncio.wait_for(processing, 20) is None
 
     listener, port = bind_unused_port()
     with listener:
-        asyncio.run(scene(port))
+        asyncio.run(scenario(port))
 
 
 def test_repeated_cancellation_redelivers_unfinished_records(orders):
-    async def scene():
+    async def scenario():
         await sent(orders, 10, keys=None)
         async with member(orders, max_wait_time=20) as consumer:
             before = asyncio.all_tasks()
@@ -58,14 +58,14 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
                 processing = consumer.process(lambda record: asyncio.Event().wait(), retry_later_ms=10)
                 await until(lambda: consumer.health()["processing"]["running"] == 10)
                 while processing.cancel():
-                    await iterations(count)
+                    await run_iterations(count)
                 await until(lambda: asyncio.all_tasks() <= before and "processing" not in consumer.health())
             values = []
             while len(values) < 10:
                 values += await consumer.consume("orders")
             assert sorted(values) == list(range(10))
 
-    asyncio.run(asyncio.wait_for(scene(), 60))
+    asyncio.run(asyncio.wait_for(scenario(), 60))
 
 
 @pytest.mark.parametrize("closing", [False, True])

@@ -1,4 +1,4 @@
-"""The rate limit holds at the handler, start-up outlasts retriable errors, and log lines escape record text."""
+"""The rate limit applies to handler calls, startup survives retriable errors, and log lines escape record text."""
 
 import asyncio
 import concurrent.futures
@@ -18,14 +18,14 @@ COUNT = 30
 
 
 def assert_paced(starts):
-    """A busy machine can only lengthen the time that the calls take."""
+    """Check only a lower bound on the duration, because a busy machine can only make the calls slower."""
     assert len(starts) == COUNT and starts[-1] - starts[0] >= COUNT / RATE / 2
 
 
 def test_rate_limit_holds_after_a_deserializer_stall(orders):
     starts = []
 
-    async def scene():
+    async def scenario():
         await sent(orders, COUNT, keys=None)
         available = asyncio.Event()
         async with member(orders, deserializer=lambda value: available.wait()) as consumer:
@@ -35,7 +35,7 @@ def test_rate_limit_holds_after_a_deserializer_stall(orders):
             await until(lambda: len(starts) == COUNT)
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert_paced(starts)
 
 
@@ -44,7 +44,7 @@ def test_rate_limit_holds_after_an_executor_stall(orders):
     starts = []
     available = threading.Event()
 
-    async def scene(executor):
+    async def scenario(executor):
         await sent(orders, COUNT, keys=None)
         for _ in range(2):
             executor.submit(available.wait, 60)
@@ -60,13 +60,13 @@ def test_rate_limit_holds_after_an_executor_stall(orders):
         assert_paced([released_at, *sorted(starts)[1:]])
 
     with concurrent.futures.ThreadPoolExecutor(2) as executor:
-        asyncio.run(scene(executor))
+        asyncio.run(scenario(executor))
 
 
-def test_start_up_outlasts_a_broker_outage(kiel_cluster, orders, logbook):
+def test_startup_retries_during_a_broker_outage(kiel_cluster, orders, logbook):
     handled = []
 
-    async def scene():
+    async def scenario():
         await sent(orders, 1)
         async with member(orders, api_timeout_ms=300) as consumer:
             kiel_cluster.broker_down()
@@ -76,14 +76,14 @@ def test_start_up_outlasts_a_broker_outage(kiel_cluster, orders, logbook):
             await until(lambda: processing.done() or handled)
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("process() cannot start yet; retrying")
     logbook.allow("broker")
     assert len(handled) == 1
 
 
-def test_start_up_raises_if_no_broker_was_ever_reachable(logbook):
-    async def scene(port):
+def test_startup_raises_if_no_broker_was_ever_reachable(logbook):
+    async def scenario(port):
         consumer = member(["127.0.0.1:%d" % port], api_timeout_ms=300)
         with pytest.raises(kiel.NoBrokersError):
             await consumer.process(print)
@@ -91,7 +91,7 @@ def test_start_up_raises_if_no_broker_was_ever_reachable(logbook):
 
     listener, port = bind_unused_port()
     listener.close()
-    asyncio.run(scene(port))
+    asyncio.run(scenario(port))
     logbook.expect("no broker could be reached")
 
 
@@ -99,12 +99,12 @@ def test_record_text_is_escaped_in_the_log(orders, logbook):
     def handle(record):
         raise kiel.Reject("currency EUR\nERROR\x1b[31m")
 
-    async def scene():
+    async def scenario():
         await sent(orders, 1)
         async with member(orders) as consumer:
             processing = consumer.process(handle)
             await until(lambda: consumer.health()["processing"]["events"]["dead_lettered"])
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("currency EUR\\nERROR\\x1b[31m")

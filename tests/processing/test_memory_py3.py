@@ -15,7 +15,7 @@ LARGE = b"x" * 100000
 
 @pytest.mark.parametrize("record", [{"message": LARGE}, {"message": b"", "headers": [("padding", LARGE)]}])
 def test_compressed_records_respect_prefetch_bytes(orders, record):
-    async def scene():
+    async def scenario():
         async with kiel.Producer(orders, serializer=bytes, compression="gzip") as producer:
             for _ in range(100):
                 producer.produce("orders", partition=0, **record)
@@ -30,13 +30,13 @@ def test_compressed_records_respect_prefetch_bytes(orders, record):
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_size_of_waiting_retries_is_tracked():
-    due = DelayQueue()
+def test_delay_queue_size_excludes_taken_and_dropped_records():
+    queue = DelayQueue()
     for partition, size in enumerate([1, 10, 100]):
-        due.add(("retry", partition), partition, None, size)
-    due.take(0, lambda tp: True, lambda tp, record: None)
-    due.drop([("retry", 2)])
-    assert due.size == 10
+        queue.add(("retry", partition), partition, None, size)
+    queue.take(0, lambda tp: True, lambda tp, record: None)
+    queue.drop([("retry", 2)])
+    assert queue.size == 10

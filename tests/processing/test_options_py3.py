@@ -1,4 +1,4 @@
-"""The options for names, the circuit breaker and the rate limit, and the attempt that a handler sees."""
+"""process() options for topic names, the circuit breaker and the rate limit, and kiel.current_attempt()."""
 
 import asyncio
 import collections
@@ -14,8 +14,8 @@ from kiel.processing.topic_names import TopicNames
 from tests.support.handling import SOON, committed, member, sent, until
 
 
-def process(brokers, handler, records, done, keys=None, **options):
-    async def scene():
+def run_process(brokers, handler, records, done, keys=None, **options):
+    async def scenario():
         await sent(brokers, records, keys)
         consumer = member(brokers)
         processing = consumer.process(handler, **SOON, **options)
@@ -23,7 +23,7 @@ def process(brokers, handler, records, done, keys=None, **options):
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def process(brokers, handler, records, done, keys=None, **options):
         ("dead_letter_topic", str),
     ],
 )
-def test_invalid_option(name, value):
+def test_invalid_option_raises_configuration_error(name, value):
     with pytest.raises(kiel.ConfigurationError, match=name):
         member(["127.0.0.1:1"]).process(print, **{name: value})
 
@@ -50,7 +50,7 @@ def test_invalid_option(name, value):
 @pytest.mark.parametrize(
     "length, topics, options", [(246, ["orders"], {}), (230, re.compile("orders"), {"retry_later_ms": 10})]
 )
-def test_new_group_cannot_take_another_groups_truncated_name(orders, logbook, length, topics, options):
+def test_new_group_cannot_reuse_another_groups_truncated_topic_name(orders, logbook, length, topics, options):
     async def run(suffix, **names):
         await sent(orders, 1)
         handled = []
@@ -63,14 +63,14 @@ def test_new_group_cannot_take_another_groups_truncated_name(orders, logbook, le
             await consumer.close()
         await processing
 
-    async def scene():
+    async def scenario():
         await run("a")
         with pytest.raises(kiel.ConfigurationError, match="same truncated topic name.*retry_topic"):
             await run("b")
         await run("b", retry_topic="b-retry-{delay}", dead_letter_topic="b.DLT")
         await run("a")
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("stopped with an error")
     logbook.expect("same truncated topic name")
 
@@ -86,18 +86,18 @@ def test_new_group_cannot_take_another_groups_truncated_name(orders, logbook, le
     ],
     ids=range(5),
 )
-def test_colliding_names_are_refused(orders, logbook, group, topics, options):
-    async def scene():
+def test_colliding_retry_or_dead_letter_topic_names_are_rejected(orders, logbook, group, topics, options):
+    async def scenario():
         consumer = kiel.ManagedConsumer(orders, group, topics)
         with pytest.raises(kiel.ConfigurationError, match="retry_topic and dead_letter_topic"):
             await consumer.process(print, **options)
         await consumer.close()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("stopped with an error")
 
 
-def test_pattern_ignores_failure_topics_unless_it_asks_for_them():
+def test_pattern_subscription_excludes_retry_and_dlq_topics_unless_named():
     topics = ["orders", "orders-60s", "retry.b.orders.1s", "dlq.b.orders", "orders-retry-1s", "orders.DLT"]
 
     def subscribed(pattern, names=None):
@@ -114,32 +114,32 @@ def test_pattern_ignores_failure_topics_unless_it_asks_for_them():
 
 
 @pytest.mark.parametrize("batch_size", [None, 1])
-def test_attempt_continues_across_retry_topics(orders, logbook, batch_size):
+def test_attempt_number_continues_across_retry_topics(orders, logbook, batch_size):
     seen = collections.defaultdict(list)
 
-    async def handle(given):
+    async def handle(argument):
         await asyncio.sleep(0)
-        record = given[0] if batch_size else given
+        record = argument[0] if batch_size else argument
         attempt = kiel.current_attempt(record) if batch_size else kiel.current_attempt()
         seen[record.value].append(attempt)
         if record.value == 0 and attempt.number < 3:
             raise OSError("no %d" % attempt.number)
 
-    process(orders, handle, 2, 2, max_attempts=2, retry_later_ms=10, batch_size=batch_size)
+    run_process(orders, handle, 2, 2, max_attempts=2, retry_later_ms=10, batch_size=batch_size)
     assert seen == {0: [(1, None), (2, "OSError: no 1"), (3, "OSError: no 2")], 1: [(1, None)]}
     with pytest.raises(kiel.UsageError, match="handler"):
         kiel.current_attempt()
     logbook.expect("OSError")
 
 
-def test_breaker_logs_the_remedy_and_expires(orders, logbook):
+def test_open_circuit_breaker_logs_advice_and_expires_after_max_open_ms(orders, logbook):
     options = dict(circuit_breaker_threshold=1, circuit_breaker_max_open_ms=100, max_attempts=1)
-    process(orders, lambda record: 1 / (record.value > 2), 6, 3, keys=3, **options)
+    run_process(orders, lambda record: 1 / (record.value > 2), 6, 3, keys=3, **options)
     for text in "or set circuit_breaker_max_open_ms", "failures count again", "dead-letter topic":
         logbook.expect(text)
 
 
-def test_other_keys_pass_a_failing_backlog_larger_than_the_buffer(orders, logbook):
+def test_other_keys_overtake_a_failing_backlog_larger_than_the_buffer(orders, logbook):
     handled = collections.defaultdict(list)
 
     def handle(record):
@@ -147,7 +147,7 @@ def test_other_keys_pass_a_failing_backlog_larger_than_the_buffer(orders, logboo
             raise OSError("tenant down")
         handled[record.key].append(record.offset)
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(orders) as producer:
             for key in (["hot"] * 99 + ["other"]) * 30:
                 producer.produce("orders", 0, key=key, partition=0)
@@ -158,22 +158,22 @@ def test_other_keys_pass_a_failing_backlog_larger_than_the_buffer(orders, logboo
         await processing
         assert await committed(orders) == 3000
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert handled[b"other"] == list(range(99, 3000, 100))
     assert handled[b"hot"] == [offset for offset in range(3000) if offset % 100 != 99]
     logbook.expect("tenant down")
 
 
 @pytest.mark.parametrize("options", [{}, {"batch_size": 5, "batch_wait_ms": 0, "ordering": "partition"}], ids=str)
-def test_rate_limit(orders, options):
+def test_max_records_per_second_paces_handler_calls(orders, options):
     times = []
-    began = clock.now()
-    process(orders, lambda _: times.append(clock.now()), 40, 40, max_records_per_second=40, **options)
-    assert times[-1] - began > 0.7
+    started_at = clock.now()
+    run_process(orders, lambda _: times.append(clock.now()), 40, 40, max_records_per_second=40, **options)
+    assert times[-1] - started_at > 0.7
 
 
-def test_other_keys_pass_a_failing_hot_key_with_transactions(orders, logbook):
+def test_other_keys_overtake_a_failing_hot_key_with_transactions(orders, logbook):
     asyncio.run(sent(orders, 2000, keys=1))
     options = dict(keys=21, transactional_id="id", max_attempts=10**6)
-    process(orders, lambda record: None if int(record.key) else 1 / 0, 21, 20, **options)
+    run_process(orders, lambda record: None if int(record.key) else 1 / 0, 21, 20, **options)
     logbook.expect("ZeroDivisionError")

@@ -1,4 +1,4 @@
-"""An outage uses no attempts and exhausts no record, whenever earlier calls end and however often members restart."""
+"""Failures during an outage do not count as attempts, regardless of when earlier calls end or members restart."""
 
 import pytest
 
@@ -12,7 +12,7 @@ TP = ("orders", 0)
 THRESHOLD = 5
 
 
-def started(count, max_attempts=3, concurrency=100, text="", wall_time=0.0):
+def new_tracker(count, max_attempts=3, concurrency=100, text="", wall_time=0.0):
     """Return a tracker with `count` records without keys. Every backoff takes one second."""
     breaker = CircuitBreaker(lambda _: 1.0, THRESHOLD)
     schedule = Schedule(lambda _: 1.0, breaker, to_wall_time=lambda now: wall_time + now)
@@ -28,8 +28,8 @@ def fail(tracker, tasks, now=0):
     assert not any([tracker.failed(task, now) for task in tasks])
 
 
-def test_success_of_an_earlier_call_leaves_the_breaker_open():
-    tracker = started(10)
+def test_success_of_a_call_started_before_the_outage_leaves_breaker_open():
+    tracker = new_tracker(10)
     slow, *others = tracker.take(0)
     fail(tracker, others)
     tracker.done(slow)
@@ -38,8 +38,8 @@ def test_success_of_an_earlier_call_leaves_the_breaker_open():
     assert not tracker.breaker.is_open
 
 
-def test_successes_of_earlier_calls_do_not_keep_the_breaker_closed():
-    tracker = started(12, max_attempts=1)
+def test_successes_of_calls_started_earlier_do_not_keep_the_breaker_closed():
+    tracker = new_tracker(12, max_attempts=1)
     tasks = tracker.take(0)
     for failing, slow in zip(tasks[::2], tasks[1::2]):
         fail(tracker, [failing])
@@ -48,8 +48,8 @@ def test_successes_of_earlier_calls_do_not_keep_the_breaker_closed():
     assert {(task.state, task.attempts) for task in tasks[::2]} == {(BACKOFF, 0)}
 
 
-def test_opening_returns_the_attempts():
-    tracker = started(THRESHOLD - 1)
+def test_opening_the_breaker_refunds_failed_attempts():
+    tracker = new_tracker(THRESHOLD - 1)
     fail(tracker, tracker.take(0))
     fail(tracker, tracker.take(1), 1)
     assert set(tracker.partition(TP).metadata().attempts.values()) == {2}
@@ -59,8 +59,8 @@ def test_opening_returns_the_attempts():
     assert commit_metadata.read(tracker.commits()[TP].text, 0, 10).attempts == {}
 
 
-def test_call_that_fails_after_the_outage_uses_no_attempt():
-    tracker = started(10)
+def test_call_that_fails_after_the_outage_does_not_count_as_an_attempt():
+    tracker = new_tracker(10)
     hanging, *others = tracker.take(0)
     fail(tracker, others)
     tracker.done(*tracker.take(2))
@@ -69,10 +69,10 @@ def test_call_that_fails_after_the_outage_uses_no_attempt():
 
 
 @pytest.mark.parametrize("calls", [1, THRESHOLD - 1, THRESHOLD])
-def test_restarts_exhaust_no_record(calls):
+def test_restarts_during_an_outage_exhaust_no_retries(calls):
     text = ""
     for restart in range(10):
-        tracker = started(20, max_attempts=1, concurrency=1, text=text, wall_time=100 * restart)
+        tracker = new_tracker(20, max_attempts=1, concurrency=1, text=text, wall_time=100 * restart)
         for _ in range(calls):
             (task,) = tracker.take(0)
             assert task.state != EXHAUSTED
@@ -81,8 +81,8 @@ def test_restarts_exhaust_no_record(calls):
         text = tracker.commits()[TP].text
 
 
-def test_later_success_exhausts_an_undecided_record():
-    tracker = started(20, max_attempts=1, concurrency=1)
+def test_retries_are_exhausted_only_after_another_record_succeeds():
+    tracker = new_tracker(20, max_attempts=1, concurrency=1)
     (bad,) = tracker.take(0)
     fail(tracker, [bad])
     assert bad.state == UNDECIDED
@@ -90,41 +90,41 @@ def test_later_success_exhausts_an_undecided_record():
     assert bad in tracker.take(0) and (bad.state, bad.attempts) == (EXHAUSTED, 1)
 
 
-def test_closing_leaves_unproven_failures_to_the_next_owner():
-    tracker = started(20, max_attempts=1, concurrency=2)
+def test_next_owner_retries_failures_that_may_belong_to_an_outage():
+    tracker = new_tracker(20, max_attempts=1, concurrency=2)
     first, second = tracker.take(0)
     fail(tracker, [first])
     tracker.close([TP])
     fail(tracker, [second])
     assert tracker.take(0) == []
-    successor = started(20, max_attempts=1, text=commit_metadata.write(tracker.partition(TP).metadata()))
+    successor = new_tracker(20, max_attempts=1, text=commit_metadata.write(tracker.partition(TP).metadata()))
     assert {task.state for task in successor.take(5)} == {RUNNING}
 
 
-def test_fewer_records_than_the_threshold_are_exhausted_immediately():
-    tracker = started(THRESHOLD - 1, max_attempts=1)
+def test_failures_below_the_breaker_threshold_exhaust_retries_immediately():
+    tracker = new_tracker(THRESHOLD - 1, max_attempts=1)
     assert all([tracker.failed(task, 0) for task in tracker.take(0)])
 
 
-def test_revocation_returns_the_attempt_that_isolation_counted_in_advance():
-    tracker = started(3, text=commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [], {})))
+def test_revocation_refunds_attempt_precommitted_for_suspected_poison_pill():
+    tracker = new_tracker(3, text=commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [], {})))
     assert tracker.take(0) == [] and tracker.partition(TP).metadata().attempts == {0: 1}
     tracker.close([TP])
     assert tracker.partition(TP).metadata().attempts == {}
 
 
-def test_isolation_counts_no_attempt_in_advance_for_a_record_that_has_failed():
-    tracker = started(1, text=commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [], {})))
+def test_suspected_poison_pill_precommits_no_attempt_after_a_normal_failure():
+    tracker = new_tracker(1, text=commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [], {})))
     assert tracker.take(0) == []
     tracker.confirm(TP, tracker.commits()[TP])
     fail(tracker, tracker.take(0))
     assert len(tracker.take(1)) == 1 and tracker.partition(TP).metadata().attempts == {0: 1}
 
 
-def test_inherited_backoff_is_no_longer_when_the_clock_is_behind():
-    tracker = started(2, wall_time=10000)
+def test_inherited_backoff_is_not_extended_when_the_clock_is_behind():
+    tracker = new_tracker(2, wall_time=10000)
     short, long = tracker.take(0)
     tracker.failed(short, 0)
     tracker.failed(long, 0, after=60)
-    later = started(2, text=tracker.commits()[TP].text, wall_time=10000 - 3600)
-    assert [[task.offset for task in later.take(now)] for now in (0, 1, 59, 60)] == [[], [0], [], [1]]
+    successor = new_tracker(2, text=tracker.commits()[TP].text, wall_time=10000 - 3600)
+    assert [[task.offset for task in successor.take(now)] for now in (0, 1, 59, 60)] == [[], [0], [], [1]]

@@ -1,4 +1,7 @@
-"""What such runners got wrong elsewhere: something small holds up everything."""
+"""One failing record, partition or callback must not stall process().
+
+Similar libraries have had bugs in these cases.
+"""
 
 import asyncio
 import time
@@ -32,7 +35,7 @@ def unclosed(brokers):
     asyncio.run(close())
 
 
-def test_dropped_partitions_free_their_slots():
+def test_dropped_partitions_free_their_concurrency_slots():
     tracker = OffsetTracker(5, 3, Schedule(float))
     for _ in range(100):
         tracker.begin(TP, 0, "", 10)
@@ -45,10 +48,10 @@ def test_dropped_partitions_free_their_slots():
     assert (tracker.running, tracker.buffer.load, tracker.take(0), tracker.next_due()) == (0, 0, [], None)
 
 
-def test_failing_partition_blocks_no_other(brokers, logbook):
+def test_failing_partition_does_not_block_other_partitions(brokers, logbook):
     """One partition has more failing records than the buffer holds."""
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             for number in range(3000):
                 producer.produce("orders", "bad", partition=0)
@@ -68,13 +71,13 @@ def test_failing_partition_blocks_no_other(brokers, logbook):
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("retry")
     logbook.allow("circuit breaker")
 
 
-def test_tombstone_is_dead_lettered(brokers, logbook):
-    async def scene():
+def test_tombstone_that_fails_is_dead_lettered_as_a_tombstone(brokers, logbook):
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             await producer.produce("orders", None, key="gone")
         consumer = member(brokers)
@@ -85,23 +88,23 @@ def test_tombstone_is_dead_lettered(brokers, logbook):
         assert [(record.key, record.value) for record in await dead_letters(brokers)] == [(b"gone", None)]
         assert await committed(brokers) == 1
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("dead-letter topic: TypeError")
 
 
-def test_slow_record_blocks_only_the_commit(brokers):
-    """Its partition has as many records here as there may be, waits, and goes on."""
+def test_slow_record_blocks_the_committed_offset_but_not_later_records(brokers):
+    """The slow record's partition fills the buffer, is paused by backpressure, and resumes."""
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             for number in range(3000):
                 producer.produce("orders", number, partition=0)
         done = []
-        may_end = asyncio.Event()
+        release = asyncio.Event()
 
         async def handle(record):
             if record.value == 0:
-                await may_end.wait()
+                await release.wait()
             done.append(record.value)
 
         consumer = member(brokers)
@@ -112,17 +115,17 @@ def test_slow_record_blocks_only_the_commit(brokers):
 
         await until(lambda: len(done) == 2999 and health()["undone"] == 1)
         assert (health()["committed"], health()["oldest"]["state"]) == (0, "running")
-        may_end.set()
+        release.set()
         await until(lambda: len(done) == 3000)
         await consumer.close()
         await processing
         assert await committed(brokers) == 3000
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_failing_on_event_receives_every_attempt(brokers, logbook):
-    async def scene():
+def test_on_event_receives_every_event_even_if_it_raises(brokers, logbook):
+    async def scenario():
         await sent(brokers, 3, keys=1)
         events = []
 
@@ -159,64 +162,64 @@ def test_failing_on_event_receives_every_attempt(brokers, logbook):
             "dead_lettered": 2,
         }
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("on_event failed")
     logbook.expect("dead-letter topic")
 
 
-def test_program_exit_cancels_failure_handling(brokers, unclosed, logbook):
+def test_program_exit_cancels_retries_of_on_failure(brokers, unclosed, logbook):
     """asyncio.run() cancels all tasks once, and waits for them."""
-    tried = []
+    calls = []
 
-    async def keep(record, error):
-        tried.append(record.value)
+    async def archive(record, error):
+        calls.append(record.value)
         raise OSError("the disk is full")
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 1)
-        unclosed.process(lambda record: 1 / 0, max_attempts=1, on_failure=keep, **SOON)
-        await until(lambda: len(tried) > 1)
+        unclosed.process(lambda record: 1 / 0, max_attempts=1, on_failure=archive, **SOON)
+        await until(lambda: len(calls) > 1)
         raise RuntimeError("over")
 
     with pytest.raises(RuntimeError, match="over"):
-        asyncio.run(scene())
+        asyncio.run(scenario())
     logbook.expect("on_failure) failed; retrying: OSError: the disk is full")
     logbook.allow("wasn't closed")
 
 
-def test_program_exit_uses_no_attempt(brokers, unclosed):
-    """asyncio.run() cancels them along with all else, before anybody has closed the consumer."""
+def test_program_exit_does_not_count_as_an_attempt(brokers, unclosed):
+    """asyncio.run() cancels the handlers with all other tasks, before the consumer is closed."""
     handled = []
 
     async def handle(record):
         await asyncio.sleep(60)
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 40, keys=None)
         unclosed.process(handle, max_attempts=1, on_failure="skip")
         await until(lambda: unclosed.health()["processing"]["running"] == 40)
 
-    async def again():
+    async def restart():
         consumer = member(brokers)
         processing = consumer.process(lambda record: handled.append(record.value), on_failure="skip")
         await until(lambda: len(handled) == 40)
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
-    asyncio.run(again())
+    asyncio.run(scenario())
+    asyncio.run(restart())
     assert sorted(handled) == list(range(40))
 
 
-def test_unprintable_errors_are_dead_lettered(brokers, logbook):
+def test_unprintable_errors_and_base_exceptions_are_dead_lettered(brokers, logbook):
     class Silent(Exception):
         def __str__(self):
             return None
 
     class Panic(BaseException):
-        """What a library in another language may raise"""
+        """An exception that is not an Exception subclass, as an extension module may raise."""
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 5, keys=1)
         done = []
 
@@ -232,7 +235,7 @@ def test_unprintable_errors_are_dead_lettered(brokers, logbook):
         await processing
         assert done == [0, 3, 4] and await committed(brokers) == 5
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("dead-letter topic: Silent")
     logbook.expect("dead-letter topic: Panic")
     logbook.expect("retry")

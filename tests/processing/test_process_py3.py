@@ -1,4 +1,4 @@
-"""process(): each record is handled, in its key's order, or kept elsewhere; and no more than that is committed."""
+"""process() handles each record in key order or dead-letters it, and commits only finished records."""
 
 import asyncio
 import collections
@@ -15,14 +15,14 @@ from tests.support.clients import SCRIPTED
 from tests.support.handling import REAL_TIMES, SOON, committed, dead_letters, member, sent, until, used_partitions
 from tests.support.transactional import ended, scripted
 
-# What a handler fails with is said, and what becomes of the record
-EXPECTED = ("retry", "failed and was", "require Kafka 0.11", "process()")
+# process() logs each handler error, and what it does with the failed record.
+EXPECTED_WARNINGS = ("retry", "failed and was", "require Kafka 0.11", "process()")
 
 
 @pytest.fixture(autouse=True)
-def quiet(logbook):
+def allow_expected_warnings(logbook):
     yield
-    for text in EXPECTED:
+    for text in EXPECTED_WARNINGS:
         logbook.allow(text)
 
 
@@ -34,17 +34,17 @@ def brokers(kiel_cluster):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_each_record_is_handled_in_the_order_of_its_key(brokers):
-    async def scene():
+def test_records_are_handled_concurrently_in_key_order(brokers):
+    async def scenario():
         await sent(brokers, 200)
         handled = collections.defaultdict(list)
         active = collections.Counter()
-        most = 0
+        max_active = 0
 
         async def handle(record):
-            nonlocal most
+            nonlocal max_active
             active[record.key] += 1
-            most = max(most, sum(active.values()))
+            max_active = max(max_active, sum(active.values()))
             assert active[record.key] == 1
             await asyncio.sleep(0.001 * (record.value % 5))
             active[record.key] -= 1
@@ -53,7 +53,7 @@ def test_each_record_is_handled_in_the_order_of_its_key(brokers):
         consumer = member(brokers)
         processing = consumer.process(handle, concurrency=4)
         await until(lambda: sum(map(len, handled.values())) == 200)
-        assert all(each == sorted(each) for each in handled.values()) and most == 4
+        assert all(each == sorted(each) for each in handled.values()) and max_active == 4
         with pytest.raises(kiel.UsageError, match="is running"):
             consumer.consume("orders")
         assert consumer.health()["processing"]["waiting"] == 0
@@ -61,12 +61,12 @@ def test_each_record_is_handled_in_the_order_of_its_key(brokers):
         assert await processing is None
         assert await committed(brokers) == 200
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_failure_is_retried_then_dead_lettered(brokers):
-    async def scene():
+    async def scenario():
         await sent(brokers, 30, keys=3)
         attempts = collections.Counter()
         done = set()
@@ -82,25 +82,25 @@ def test_failure_is_retried_then_dead_lettered(brokers):
             done.add(record.value)
 
         consumer = member(brokers)
-        began = time.monotonic()
+        started_at = time.monotonic()
         processing = consumer.process(handle, max_attempts=3, **SOON)
         await until(lambda: len(done) == 28)
-        assert time.monotonic() - began > 0.3
+        assert time.monotonic() - started_at > 0.3
         await consumer.close()
         await processing
         assert (attempts[7], attempts[8], attempts[9], attempts[10]) == (3, 3, 1, 2)
         assert await committed(brokers) == 30
-        kept = {record.value: record for record in await dead_letters(brokers)}
-        assert sorted(kept) == [b"7", b"9"]
-        headers = {name: value.decode() for name, value in kept[b"7"].headers}
-        assert (kept[b"7"].key, headers["__dlq.errors.topic"], headers["__dlq.errors.delivery.count"]) == (
+        by_value = {record.value: record for record in await dead_letters(brokers)}
+        assert sorted(by_value) == [b"7", b"9"]
+        headers = {name: value.decode() for name, value in by_value[b"7"].headers}
+        assert (by_value[b"7"].key, headers["__dlq.errors.topic"], headers["__dlq.errors.delivery.count"]) == (
             b"1",
             "orders",
             "3",
         )
         assert headers["kiel.error.type"] == "ValueError" and "not today" in headers["kiel.error.traceback"]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def price(order):
@@ -108,21 +108,21 @@ def price(order):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_the_log_has_the_line_that_failed(brokers, logbook):
-    async def scene():
+def test_retry_log_names_the_source_line_that_raised(brokers, logbook):
+    async def scenario():
         await sent(brokers, 1)
         async with member(brokers) as consumer:
             with pytest.raises(TypeError):
                 await consumer.process(lambda record: price(record.value), max_attempts=2, on_failure="raise", **SOON)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     (line,) = logbook.expect("retry")
     assert re.search(r"TypeError: .* \(test_process_py3.py:%d, in price\)$" % (price.__code__.co_firstlineno + 1), line)
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_timeout_fails_the_attempt(brokers):
-    async def scene():
+def test_handler_timeout_fails_the_attempt(brokers):
+    async def scenario():
         await sent(brokers, 3)
         exhausted = []
         done = []
@@ -145,40 +145,40 @@ def test_timeout_fails_the_attempt(brokers):
         await processing
         assert await committed(brokers) == 3
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize(
     "options, topic",
     [({}, "dlq.billing.orders"), ({"retry_later_ms": 5000, "on_failure": "skip"}, "retry.billing.orders.5s")],
 )
-def test_uncreatable_topic_is_reported(kiel_cluster, logbook, options, topic):
+def test_uncreatable_retry_or_dead_letter_topic_raises_configuration_error(kiel_cluster, logbook, options, topic):
     kiel_cluster.set_api_versions("create_topics", None, None)
 
-    async def scene():
+    async def scenario():
         kiel_cluster.create_topic("orders")
         async with member(kiel_cluster.brokers) as consumer:
             with pytest.raises(kiel.ConfigurationError, match=topic + " does not exist"):
                 await consumer.process(print, **options)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("ConfigurationError")
 
 
 def test_dead_letters_require_header_support(kiel_cluster, brokers):
-    async def scene():
+    async def scenario():
         await sent(brokers, 3)
         kiel_cluster.set_api_versions(0, 0, 2)
         async with member(brokers) as consumer:
             with pytest.raises(kiel.KielError, match="Kafka 0.11"):
                 await consumer.process(lambda record: 1 / record.value, max_attempts=1)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_on_failure_raise(brokers):
-    async def scene():
+def test_on_failure_raise_stops_and_commits_up_to_the_failed_record(brokers):
+    async def scenario():
         await sent(brokers, 5, keys=1)
         seen = []
 
@@ -195,10 +195,10 @@ def test_on_failure_raise(brokers):
             with pytest.raises(ValueError, match="stop"):
                 await consumer.process(handle, max_attempts=1, on_failure="raise")
             assert seen == [3]
-            # The consumer goes on where the handler has failed.
+            # The consumer resumes at the failed record.
             assert await consumer.consume("orders") == [3, 4]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_rebalances_redeliver_no_finished_record(kafka):
@@ -215,39 +215,39 @@ def test_rebalances_redeliver_no_finished_record(kafka):
         async with kiel.Producer(brokers) as producer:
             await asyncio.gather(*[producer.produce("processed", number) for number in range(first, first + 300)])
 
-    def begun():
+    def start_consumer():
         consumer = kiel.ManagedConsumer(brokers, "processing", ["processed"], **REAL_TIMES)
         return consumer, consumer.process(handle, concurrency=10)
 
-    async def scene():
+    async def scenario():
         await send(0)
-        first, one = begun()
+        first, first_processing = start_consumer()
         await until(lambda: len(handled) > 50)
-        second, other = begun()
+        second, second_processing = start_consumer()
         await until(lambda: second.allocation)
         await send(300)
         await until(lambda: len(handled) > 400)
         await first.close()
         await until(lambda: len(handled) == 600)
         await second.close()
-        await asyncio.gather(one, other)
+        await asyncio.gather(first_processing, second_processing)
         assert set(handled.values()) == {1}
         async with kiel.Admin(brokers) as admin:
             assert sum((await admin.committed("processing"))["processed"].values()) == 600
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
-    async def scene():
+    async def scenario():
         await sent(brokers, 20, keys=None)
-        begun = []
+        started = []
         done = []
         cancelled = []
 
         async def handle(record):
-            begun.append(record.value)
+            started.append(record.value)
             try:
                 await until(lambda: consumer.closing)
                 await asyncio.sleep(0.3)
@@ -258,32 +258,32 @@ def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
 
         consumer = member(brokers)
         processing = consumer.process(handle, concurrency=5)
-        await until(lambda: len(begun) == 5)
+        await until(lambda: len(started) == 5)
         processing.cancel()
         with pytest.raises(asyncio.CancelledError):
             await processing
         assert len(cancelled) == 5 and not done
         processing = consumer.process(handle, concurrency=5)
-        await until(lambda: len(begun) == 10)
+        await until(lambda: len(started) == 10)
         await consumer.close()
         await processing
         assert len(done) == 5 and len(cancelled) == 5 and await committed(brokers) <= 5
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_record_cancelled_by_close_is_not_committed(brokers):
-    async def scene():
+    async def scenario():
         await sent(brokers, 20, keys=None)
 
-        async def call_back(consumer, revoked):
+        async def on_revoke(consumer, revoked):
             await asyncio.sleep(0.3)
 
         async def handle(record):
             await asyncio.sleep(60 if record.offset else 0)
 
-        consumer = member(brokers, rebalance_drain_ms=100, pre_rebalance_callback=call_back)
+        consumer = member(brokers, rebalance_drain_ms=100, pre_rebalance_callback=on_revoke)
         processing = consumer.process(handle, concurrency=50)
         await until(lambda: consumer._processing.health().get("running", 0) > 10)
         with pytest.raises(kiel.UsageError, match="is running"):
@@ -292,12 +292,12 @@ def test_record_cancelled_by_close_is_not_committed(brokers):
         await processing
         assert await committed(brokers) <= 3
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_suspected_poison_pills_run_alone(brokers):
-    async def scene():
+def test_suspected_poison_pill_and_finished_record_are_not_redelivered(brokers):
+    async def scenario():
         await sent(brokers, 6, keys=1)
         (partition,) = await used_partitions(brokers)
         text = commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [(2, 3)], {1: 5}))
@@ -310,44 +310,44 @@ def test_suspected_poison_pills_run_alone(brokers):
         await until(lambda: len(seen) == 4)
         await consumer.close()
         await processing
-        # One was done, and one has failed too often.
+        # According to the commit metadata, offset 2 is finished and offset 1 has exhausted its retries.
         assert seen == [0, 3, 4, 5] and await committed(brokers) == 6
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_rebalance_callbacks_set_offsets_and_may_fail(brokers, logbook):
-    async def scene():
+def test_rebalance_callback_sets_offsets_and_callback_errors_are_logged(brokers, logbook):
+    async def scenario():
         await sent(brokers, 6, keys=1)
         (partition,) = await used_partitions(brokers)
         seen = []
 
-        async def share(consumer, old, new):
+        async def on_assign(consumer, old, new):
             return {("orders", partition): 4}
 
         def part(consumer, revoked):
             raise ValueError("not now")
 
-        consumer = member(brokers, post_rebalance_callback=share, pre_rebalance_callback=part)
+        consumer = member(brokers, post_rebalance_callback=on_assign, pre_rebalance_callback=part)
         processing = consumer.process(lambda record: seen.append(record.value))
         await until(lambda: len(seen) == 2)
-        # Offsets that go back, as those of a topic that was made again
+        # The offsets go backwards, as they do when a topic is recreated.
         consumer.seek("orders", partition, 1)
         await until(lambda: len(seen) == 7)
         await consumer.close()
         await processing
         assert seen == [4, 5, 1, 2, 3, 4, 5] and await committed(brokers) == 6
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("part failed")
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_unacknowledged_batch_is_redelivered(brokers):
-    """... also where the partition's offsets go back, to a place behind it."""
+def test_process_redelivers_unacknowledged_batch_from_consume(brokers):
+    """process() redelivers the batch from consume(). A seek past an unfinished record does not skip that record."""
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 6, keys=1)
         (partition,) = await used_partitions(brokers)
         seen = []
@@ -374,12 +374,12 @@ def test_unacknowledged_batch_is_redelivered(brokers):
             processing.cancel()
         assert seen == [0, 1, 2, 3, 4, 5, 1, 2, 3, 4, 5] and await committed(brokers) == 6
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
 def test_double_cancellation_loses_no_record(brokers):
-    async def scene():
+    async def scenario():
         await sent(brokers, 5, keys=1)
         seen = []
 
@@ -401,19 +401,19 @@ def test_double_cancellation_loses_no_record(brokers):
                 await processing
             assert await consumer.consume("orders") == [0, 1, 2, 3, 4]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_foreign_cancellation_fails_the_attempt(brokers):
-    async def scene():
+def test_cancelled_future_awaited_by_handler_fails_the_attempt(brokers):
+    async def scenario():
         await sent(brokers, 1)
         exhausted = []
 
         async def handle(record):
-            gone = asyncio.get_running_loop().create_future()
-            gone.cancel()
-            await gone
+            future = asyncio.get_running_loop().create_future()
+            future.cancel()
+            await future
 
         consumer = member(brokers)
         options = dict(SOON, max_attempts=2, on_failure=lambda record, error: exhausted.append(str(error)))
@@ -423,25 +423,25 @@ def test_foreign_cancellation_fails_the_attempt(brokers):
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_stuck_handlers_keep_their_slots(brokers):
-    async def scene():
+def test_process_raises_when_stuck_handlers_fill_all_concurrency_slots(brokers):
+    async def scenario():
         await sent(brokers, 3, keys=None)
-        begun = []
+        started = []
 
         @gen.coroutine
         def handle(record):
-            begun.append(record.value)
+            started.append(record.value)
             yield gen.sleep(600)
 
         async with member(brokers) as consumer:
             with pytest.raises(kiel.KielError, match="all 2 handlers exceeded timeout_ms"):
                 await consumer.process(handle, concurrency=2, timeout_ms=100, **SOON)
-            assert len(begun) == 2 and await committed(brokers) == 0
+            assert len(started) == 2 and await committed(brokers) == 0
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize(
@@ -453,7 +453,7 @@ def test_stuck_handlers_keep_their_slots(brokers):
         (dict(dont_retry=["ValueError"]), "dont_retry"),
     ],
 )
-def test_invalid_arguments(options, text):
+def test_invalid_arguments_raise_configuration_error(options, text):
     consumer = kiel.ManagedConsumer("localhost", "billing", ["orders"])
     with pytest.raises(kiel.ConfigurationError, match=text):
         consumer.process(print, **options)
@@ -464,25 +464,25 @@ async def bill(record):
 
 
 @pytest.mark.parametrize(
-    "make, text",
+    "make_handler, text",
     [
         (lambda: bill(None), r"handler itself: process\(bill\), not process\(bill\("),
         (lambda: "bill", "callable, not a string"),
         (lambda: None, "not None"),
     ],
 )
-def test_invalid_handler(make, text):
+def test_non_callable_handler_raises_configuration_error(make_handler, text):
     consumer = kiel.ManagedConsumer("localhost", "billing", ["orders"])
     with pytest.raises(kiel.ConfigurationError, match=text):
-        consumer.process(make())
+        consumer.process(make_handler())
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_each_handler_has_a_context_of_its_own(brokers):
-    """What one has set, a trace's id for instance, is nothing for the next one."""
+def test_each_handler_call_gets_its_own_contextvars_context(brokers):
+    """A context variable that one handler call sets, such as a trace ID, is not visible to the next call."""
     trace = contextvars.ContextVar("trace", default="none")
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 20, keys=2)
         seen = []
 
@@ -499,7 +499,7 @@ def test_each_handler_has_a_context_of_its_own(brokers):
         await processing
         assert set(seen) == {"application"}
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_transactions_require_managed_consumer():
@@ -509,8 +509,8 @@ def test_transactions_require_managed_consumer():
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_message_requires_transactional_id(brokers, logbook):
-    async def scene():
+def test_returning_a_message_requires_transactional_id(brokers, logbook):
+    async def scenario():
         await sent(brokers, 3)
         consumer = member(brokers)
         with pytest.raises(kiel.UsageError, match="needs a transactional_id"):
@@ -518,36 +518,36 @@ def test_message_requires_transactional_id(brokers, logbook):
         await consumer.close()
         assert not await committed(brokers)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("process()")
 
 
-def test_output_beyond_unfinished_record_is_not_repeated():
-    async def scene():
+def test_output_after_an_unfinished_record_is_not_duplicated_on_restart():
+    async def scenario():
         with scripted() as cluster:
             cluster.topics["orders"] = {0: 1}
-            held = asyncio.Event()
+            release = asyncio.Event()
             cluster.put_messages("orders", 0, [b"%d" % number for number in range(9)])
 
             async def handle(record):
                 if record.value == 2:
-                    await held.wait()
+                    await release.wait()
                 return kiel.Message("t", record.value)
 
-            def counted():
+            def committed_output():
                 return [int(value) for state, values in ended(cluster) for value in values if state == "committed"]
 
             options = dict(SCRIPTED, auto_offset_reset="earliest")
             consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["orders"], **options)
             processing = consumer.process(handle, transactional_id="id", on_failure="skip")
-            await until(lambda: len(counted()) == 8)
+            await until(lambda: len(committed_output()) == 8)
             processing.cancel()
             await asyncio.wait([processing])
-            held.set()
+            release.set()
             processing = consumer.process(handle, transactional_id="id", on_failure="skip")
             await until(lambda: cluster.group("g").offsets["orders", 0][0] == 9)
             await consumer.close()
             await processing
-            assert counted() == [0, 1, 3, 4, 5, 6, 7, 8, 2]
+            assert committed_output() == [0, 1, 3, 4, 5, 6, 7, 8, 2]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())

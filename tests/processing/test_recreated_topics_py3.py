@@ -1,4 +1,4 @@
-"""process() where a topic is deleted and made again: the next member passes over nothing by old offsets."""
+"""After a topic is deleted and recreated, its old committed offsets do not make process() skip records."""
 
 import asyncio
 
@@ -10,39 +10,39 @@ from tests.support.handling import until
 from tests.support.scripted import KAFKA_4_4
 from tests.support.transactional import scripted
 
-# Before Kafka 4.1 commits name topics, as those in transactions always do.
-BY_NAME = [(dict(KAFKA_4_4, offset_commit=(2, 9)), None), (KAFKA_4_4, "id")]
+# Before Kafka 4.1, offset commits identify topics by name. Transactional offset commits always do.
+COMMITS_BY_TOPIC_NAME = [(dict(KAFKA_4_4, offset_commit=(2, 9)), None), (KAFKA_4_4, "id")]
 
 
-@pytest.mark.parametrize("versions, transactional_id", BY_NAME, ids=["4.0", "in transactions"])
-@pytest.mark.parametrize("hears", [True, False])
-def test_the_next_member_handles_all_records(hears, versions, transactional_id):
-    """... also if the first one hasn't heard that the topic is another one when it leaves."""
+@pytest.mark.parametrize("versions, transactional_id", COMMITS_BY_TOPIC_NAME, ids=["4.0", "in transactions"])
+@pytest.mark.parametrize("refresh_metadata", [True, False])
+def test_next_member_handles_all_records_of_a_recreated_topic(refresh_metadata, versions, transactional_id):
+    """This holds even if the first member leaves before a metadata refresh shows that the topic was recreated."""
     handled = []
 
-    async def processing_until(cluster, count):
+    async def process_until(cluster, count):
         consumer = await member_of(cluster)
         processing = consumer.process(lambda record: handled.append(record.value), transactional_id=transactional_id)
         await until(lambda: len(handled) >= count)
         return consumer, processing
 
-    async def scene():
+    async def scenario():
         with scripted(versions=versions, partitions=2) as cluster:
             append(cluster, 0, 1, 2, 3)
-            consumer, processing = await processing_until(cluster, 3)
+            consumer, processing = await process_until(cluster, 3)
             await until(lambda: committed(cluster) == {0: 3, 1: 0})
             cluster.delete("t")
             cluster.topics = {"t": {0: 1}}
             append(cluster, 0, 4, 5, 6, 7)
-            if hears:
+            if refresh_metadata:
                 await consumer.cluster.refresh()
             await consumer.close()
             await processing
-            consumer, processing = await processing_until(cluster, 7)
+            consumer, processing = await process_until(cluster, 7)
             await consumer.close()
             await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert handled == [1, 2, 3, 4, 5, 6, 7]
 
 
@@ -56,7 +56,7 @@ def test_recreated_retry_topic_ignores_old_offsets(logbook):
         if attempts.count(record.value) == 1:
             raise ValueError("once")
 
-    async def scene():
+    async def scenario():
         with scripted() as cluster:
             cluster.topics[retry] = {0: 1}
             append(cluster, 0, 1)
@@ -73,7 +73,7 @@ def test_recreated_retry_topic_ignores_old_offsets(logbook):
             await consumer.close()
             await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert attempts == [1, 1, 2, 2]
     logbook.expect("retry topic %s was deleted" % retry)
     logbook.allow("retry")

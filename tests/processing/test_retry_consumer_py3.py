@@ -1,4 +1,4 @@
-"""Records that are tried much later: by way of retry topics, in the order of their keys, and none left out."""
+"""Delayed retries go through retry topics, keep their key order, and lose no record."""
 
 import asyncio
 import collections
@@ -20,22 +20,22 @@ def brokers(kiel_cluster):
 
 
 @pytest.fixture(autouse=True)
-def quiet(logbook):
+def allow_expected_warnings(logbook):
     yield
     for text in ("retry", "dead-letter topic", "process()"):
         logbook.allow(text)
 
 
-def test_a_record_is_tried_after_each_delay_and_its_key_waits(brokers):
-    async def scene():
+def test_record_is_retried_after_each_delay_and_blocks_its_key(brokers):
+    async def scenario():
         await sent(brokers, 40, keys=4)
-        tried = collections.defaultdict(list)
+        attempts = collections.defaultdict(list)
         done = []
-        began = time.monotonic()
+        started_at = time.monotonic()
 
         def handle(record):
-            tried[record.value].append((time.monotonic() - began, record))
-            if record.value == 6 or record.value == 9 and len(tried[9]) < 3:
+            attempts[record.value].append((time.monotonic() - started_at, record))
+            if record.value == 6 or record.value == 9 and len(attempts[9]) < 3:
                 raise ValueError("not today")
             done.append(record.value)
 
@@ -49,38 +49,40 @@ def test_a_record_is_tried_after_each_delay_and_its_key_waits(brokers):
         assert events()["put_off"] > 2
         await consumer.close()
         await processing
-        # Two attempts here, and as many after each delay
-        first, _, second, _, third, _ = [when for when, _ in tried[6]]
+        # The record gets two attempts from the source topic, and two more after each delay.
+        first, _, second, _, third, _ = [when for when, _ in attempts[6]]
         assert 0.9 < second - first and 2.4 < third - second
-        assert len(tried[9]) == 3
+        assert len(attempts[9]) == 3
         for key in range(4):
             assert [value for value in done if value % 4 == key] == [
                 value for value in range(40) if value % 4 == key and value != 6
             ]
-        # The handler gets it as it was.
-        records = {(each.topic, each.partition, each.offset, each.timestamp, str(each.headers)) for _, each in tried[6]}
+        # Every attempt receives the original record.
+        records = {
+            (each.topic, each.partition, each.offset, each.timestamp, str(each.headers)) for _, each in attempts[6]
+        }
         assert len(records) == 1 and next(iter(records))[0] == "orders"
-        (dead,) = await dead_letters(brokers)
-        headers = dict(dead.headers)
-        assert (dead.value, headers["__dlq.errors.topic"]) == (b"6", b"orders")
+        (dead_letter,) = await dead_letters(brokers)
+        headers = dict(dead_letter.headers)
+        assert (dead_letter.value, headers["__dlq.errors.topic"]) == (b"6", b"orders")
         assert headers["__dlq.errors.delivery.count"] == b"6"
         assert await committed(brokers) == 40
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("commit", [{}, {"metadata": ""}], ids=["uncommitted", "reset"])
-def test_new_owner_finds_waiting_retries(brokers, commit):
-    """Of a key that has records there nothing is handled before these, and none is put off twice."""
+def test_new_owner_handles_pending_retries_before_newer_records_of_the_key(brokers, commit):
+    """A key's records in the retry topic are handled before its newer records, and none is sent there twice."""
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 6, keys=2)
         seen = []
-        is_bad = True
+        is_failing = True
 
         def handle(record):
             seen.append(record.value)
-            if record.value == 1 and is_bad:
+            if record.value == 1 and is_failing:
                 raise ValueError("not yet")
 
         options = dict(max_attempts=1, retry_later_ms=2500, **SOON)
@@ -90,13 +92,13 @@ def test_new_owner_finds_waiting_retries(brokers, commit):
         await consumer.close()
         await processing
         assert sorted(seen) == [0, 1, 2, 4]
-        # One that was killed might have put it off, and not have committed that.
+        # Simulate a member that crashed after it wrote to the retry topic and before it committed.
         partition = (await records_of(brokers, "retry.billing.orders.2500ms"))[0].partition
         async with member(brokers) as consumer:
             await consumer.determine_offsets("orders")
             await consumer.commit_offsets({"orders": {partition: 0}}, **commit)
         seen.clear()
-        is_bad = False
+        is_failing = False
         await sent(brokers, 2, keys=2, first=6)
         consumer = member(brokers)
         processing = consumer.process(handle, **options)
@@ -105,12 +107,12 @@ def test_new_owner_finds_waiting_retries(brokers, commit):
         await processing
         assert [value for value in seen if value % 2] == [1, 3, 5, 7]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("on_failure", ["dead-letter", "skip"])
-def test_removed_delay_is_drained(brokers, on_failure):
-    async def scene():
+def test_retry_topic_is_drained_after_its_delay_is_removed(brokers, on_failure):
+    async def scenario():
         await sent(brokers, 3, keys=None)
         seen = []
 
@@ -129,7 +131,7 @@ def test_removed_delay_is_drained(brokers, on_failure):
         await processing
         assert sorted(seen) == [0, 1, 2]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize(
@@ -143,50 +145,52 @@ def test_removed_delay_is_drained(brokers, on_failure):
         ({"on_event": 1}, "on_event"),
     ],
 )
-def test_invalid_retry_options(brokers, options, text):
-    async def scene():
+def test_invalid_retry_options_raise_configuration_error(brokers, options, text):
+    async def scenario():
         async with member(brokers) as consumer:
             with pytest.raises(kiel.ConfigurationError, match=text):
                 await consumer.process(print, **options)
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_retry_topic_names_and_headers():
+def test_retry_topic_names_are_valid_and_headers_restore_the_original():
     name = TopicNames("web shop").retry("orders", 90000)
     assert name == "retry.web-20shop.orders.90s"
-    long = [TopicNames("g").retry("t" * 249, delay) for delay in (0, 1500, 86400000)]
-    assert len(set(long)) == 3 and max(map(len, long)) <= 249
+    long_names = [TopicNames("g").retry("t" * 249, delay) for delay in (0, 1500, 86400000)]
+    assert len(set(long_names)) == 3 and max(map(len, long_names)) <= 249
     record = kiel.Record("orders", 2, 17, 1000, "create", b"k", b"v", [("a", b"1"), ("kiel.record.offset", b"3")])
-    there = record._replace(topic=name, offset=5, timestamp=9, headers=retry_topics.headers_of(record, 4, "g", "E"))
-    assert retry_topics.original(there, "orders", "another group") is None
-    found = retry_topics.original(there, "orders", "g")
+    retry_record = record._replace(
+        topic=name, offset=5, timestamp=9, headers=retry_topics.headers_of(record, 4, "g", "E")
+    )
+    assert retry_topics.original(retry_record, "orders", "another group") is None
+    found = retry_topics.original(retry_record, "orders", "g")
     assert found == (record._replace(headers=[("a", b"1")]), 4, "E")
-    # The same name means another topic of another group.
-    assert retry_topics.original(there, "shop.orders", "g") is None
-    # Who else puts something there needn't know of these headers.
-    foreign = there._replace(headers=[("kiel.record.offset", b"what")])
+    # Another combination of group and source topic can have the same retry topic name.
+    assert retry_topics.original(retry_record, "shop.orders", "g") is None
+    # Other producers may write to a retry topic without valid kiel headers.
+    foreign = retry_record._replace(headers=[("kiel.record.offset", b"what")])
     assert retry_topics.original(foreign, "orders", "g") == (foreign._replace(topic="orders", headers=[]), 0, None)
 
 
-def test_new_owner_scans_unconfigured_delays(brokers):
-    """... and begins with none of its records before all of them are looked through."""
+def test_new_owner_keeps_key_order_with_retry_topics_of_removed_delays(brokers):
+    """The new owner starts no record of a partition until it has scanned all of the partition's retry topics."""
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 60, keys=6)
-        tried = collections.Counter()
+        attempts = collections.Counter()
         done = []
 
         def handle(record):
-            tried[record.value] += 1
-            if record.value < 6 and tried[record.value] < 3:
+            attempts[record.value] += 1
+            if record.value < 6 and attempts[record.value] < 3:
                 raise ValueError("not yet")
             done.append(record.value)
 
-        # Of each key the first one is in the second topic at last, and the others are in both.
+        # Each key's first record ends up in the second retry topic. Its other records are in both retry topics.
         consumer = member(brokers)
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=[1000, 2500])
-        await until(lambda: consumer.health()["processing"]["events"]["put_off"] >= 60 and min(tried.values()) == 2)
+        await until(lambda: consumer.health()["processing"]["events"]["put_off"] >= 60 and min(attempts.values()) == 2)
         await sent(brokers, 60, keys=6, first=60)
         await consumer.close()
         await processing
@@ -198,4 +202,4 @@ def test_new_owner_scans_unconfigured_delays(brokers):
         for key in range(6):
             assert [value for value in done if value % 6 == key] == list(range(key, 120, 6))
 
-    asyncio.run(scene())
+    asyncio.run(scenario())

@@ -1,4 +1,4 @@
-"""process(): handlers go on with the traces of their records."""
+"""process() runs each handler in an OpenTelemetry span that continues the record's trace."""
 
 import asyncio
 
@@ -21,8 +21,8 @@ def brokers(kiel_cluster):
     return kiel_cluster.brokers
 
 
-async def ordered(brokers, spans, *values, **options):
-    """Produce each value in a span of its own; gives these, and the spans with which they were sent."""
+async def produce_traced(brokers, spans, *values, **options):
+    """Produce each value in its own request span. Return the request spans and the send spans."""
     requests = []
     async with kiel.Producer(brokers) as producer:
         for value in values:
@@ -32,16 +32,16 @@ async def ordered(brokers, spans, *values, **options):
     return requests, spans.named("send orders")
 
 
-def test_a_handler_is_in_a_span_that_continues_the_trace(brokers, spans):
-    async def scene():
+def test_handler_span_continues_the_producers_trace(brokers, spans):
+    async def scenario():
         await sent(brokers, 1)
-        requests, sends = await ordered(brokers, spans, "a", "b", key="k")
+        requests, sends = await produce_traced(brokers, spans, "a", "b", key="k")
         seen = {}
 
         async def handle(record):
             seen[record.value] = trace.get_current_span().get_span_context(), baggage.get_all()
             await asyncio.sleep(0.01 if record.value == "a" else 0)
-            # Others were at work meanwhile.
+            # Other handlers have run during the sleep.
             assert trace.get_current_span().get_span_context() == seen[record.value][0]
 
         with spans.tracer.start_as_current_span("main"):
@@ -54,10 +54,10 @@ def test_a_handler_is_in_a_span_that_continues_the_trace(brokers, spans):
         assert found[0].parent is None and not found[0].links
         for offset, value in (1, "a"), (2, "b"):
             span = found[offset]
-            before = sends[offset - 1].context
+            send_context = sends[offset - 1].context
             assert span.context == seen[value][0] and span.kind is SpanKind.CONSUMER
             assert span.context.trace_id == requests[offset - 1].get_span_context().trace_id
-            assert span.parent.span_id == before.span_id and links_of(span) == [before.span_id]
+            assert span.parent.span_id == send_context.span_id and links_of(span) == [send_context.span_id]
             assert span.status.status_code is StatusCode.UNSET
             assert span.attributes == {
                 "messaging.system": "kafka",
@@ -72,17 +72,17 @@ def test_a_handler_is_in_a_span_that_continues_the_trace(brokers, spans):
             }
         assert found[0].context.trace_id not in {span.context.trace_id for span in sends}
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_batch_span_links_each_record(brokers, spans):
-    async def scene():
+    async def scenario():
         await sent(brokers, 1)
-        _, sends = await ordered(brokers, spans, "a", "b")
-        inside = []
+        _, sends = await produce_traced(brokers, spans, "a", "b")
+        handler_spans = []
 
         def handle(records):
-            inside.append(trace.get_current_span().get_span_context())
+            handler_spans.append(trace.get_current_span().get_span_context())
 
         consumer = member(brokers)
         processing = consumer.process(handle, batch_size=3, on_failure="skip")
@@ -90,47 +90,49 @@ def test_batch_span_links_each_record(brokers, spans):
         await consumer.close()
         await processing
         span = spans.one("process orders")
-        assert span.parent is None and [span.context] == inside
+        assert span.parent is None and [span.context] == handler_spans
         assert span.attributes["messaging.batch.message_count"] == 3
         assert span.attributes["messaging.destination.partition.id"] == "0"
         assert "messaging.kafka.offset" not in span.attributes
         assert links_of(span) == [each.context.span_id for each in sends]
         assert [link.attributes["messaging.kafka.offset"] for link in span.links] == [1, 2]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 def test_tornado_coroutines_keep_their_spans(brokers, spans):
-    async def scene():
+    async def scenario():
         await sent(brokers, 5)
-        inside = {}
+        handler_spans = {}
         exhausted = {}
 
         @gen.coroutine
         def handle(record):
             for _ in range(3):
                 yield gen.sleep(0.001 * record.value)
-                inside.setdefault(record.offset, set()).add(trace.get_current_span().get_span_context().span_id)
+                handler_spans.setdefault(record.offset, set()).add(trace.get_current_span().get_span_context().span_id)
             raise kiel.Reject("no")
 
-        def give_up(record, error):
+        def on_failure(record, error):
             exhausted[record.offset] = {trace.get_current_span().get_span_context().span_id}
 
         consumer = member(brokers)
-        processing = consumer.process(handle, on_failure=give_up)
+        processing = consumer.process(handle, on_failure=on_failure)
         await until(lambda: len(exhausted) == 5)
         await consumer.close()
         await processing
         ended = spans.named("process orders")
         assert (
-            inside == exhausted == {span.attributes["messaging.kafka.offset"]: {span.context.span_id} for span in ended}
+            handler_spans
+            == exhausted
+            == {span.attributes["messaging.kafka.offset"]: {span.context.span_id} for span in ended}
         )
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_tombstone_differs_from_json_null(brokers, spans):
-    async def scene():
+def test_tombstone_attribute_is_set_for_tombstones_but_not_json_null(brokers, spans):
+    async def scenario():
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in b"null", None:
                 await producer.produce("orders", value)
@@ -144,12 +146,12 @@ def test_tombstone_differs_from_json_null(brokers, spans):
         tombstones = ["messaging.kafka.message.tombstone" in span.attributes for span in spans.named("process orders")]
         assert tombstones == [False, True]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_a_later_attempt_continues_the_trace_and_so_does_a_dead_letter(brokers, spans, logbook):
-    async def scene():
-        _, (send,) = await ordered(brokers, spans, "a")
+def test_retries_and_dead_letters_continue_the_original_trace(brokers, spans, logbook):
+    async def scenario():
+        _, (send,) = await produce_traced(brokers, spans, "a")
 
         async def handle(record):
             raise ValueError("not today")
@@ -166,23 +168,23 @@ def test_a_later_attempt_continues_the_trace_and_so_does_a_dead_letter(brokers, 
             assert span.status.status_code is StatusCode.ERROR and span.status.description == "not today"
             assert span.attributes["error.type"] == "ValueError"
             assert span.events[0].attributes["exception.message"] == "not today"
-        # What becomes of the record belongs to the attempt that has failed.
+        # The write to the retry or dead-letter topic is a child of the failed attempt's span.
         assert spans.one("send retry.billing.orders.200ms").parent.span_id == attempts[1].context.span_id
         assert spans.one("send dlq.billing.orders").parent.span_id == attempts[3].context.span_id
-        (kept,) = await dead_letters(brokers)
-        # It is sent once more with all that it had.
-        record, headers = for_replay(kept)
-        for each in kept, record, record._replace(headers=headers):
+        (dead_letter,) = await dead_letters(brokers)
+        # A replayed record keeps its original trace context.
+        record, headers = for_replay(dead_letter)
+        for each in dead_letter, record, record._replace(headers=headers):
             assert trace.get_current_span(tracing.extract(each)).get_span_context().span_id == send.context.span_id
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("retry")
     logbook.expect("failed and was")
 
 
-def test_a_record_that_follows_another_into_a_retry_topic_stays_in_its_own_trace(brokers, spans, logbook):
-    async def scene():
-        _, sends = await ordered(brokers, spans, "a", "b", key="k")
+def test_record_sent_to_retry_topic_for_key_order_keeps_its_own_trace(brokers, spans, logbook):
+    async def scenario():
+        _, sends = await produce_traced(brokers, spans, "a", "b", key="k")
         async with kiel.Producer(brokers) as producer:
             await producer.produce("orders", "c", key="k")
         handled = []
@@ -199,17 +201,17 @@ def test_a_record_that_follows_another_into_a_retry_topic_stays_in_its_own_trace
         await consumer.close()
         await processing
         assert [record.value for record in handled] == ["a", "a", "b", "c"] and handled[3].headers == []
-        # Nothing of "c" belongs to a trace.
+        # Record "c" has no trace context, so its write to the retry topic has no span.
         attempt = spans.named("process orders")[0]
-        put_off = spans.named("send retry.billing.orders.200ms")
-        assert [span.parent.span_id for span in put_off] == [attempt.context.span_id, sends[1].context.span_id]
+        retry_sends = spans.named("send retry.billing.orders.200ms")
+        assert [span.parent.span_id for span in retry_sends] == [attempt.context.span_id, sends[1].context.span_id]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("failed and was")
 
 
-def test_untraced_retry_keeps_its_headers(brokers, spans, logbook):
-    async def scene():
+def test_record_without_a_trace_keeps_its_headers_through_a_retry_topic(brokers, spans, logbook):
+    async def scenario():
         async with kiel.Producer(brokers) as producer:
             await producer.produce("orders", 1, headers={"a": "b"})
         seen = []
@@ -226,13 +228,13 @@ def test_untraced_retry_keeps_its_headers(brokers, spans, logbook):
         await processing
         assert seen[0] == seen[1] and seen[0].headers == [("a", b"b")]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("failed and was")
 
 
-def test_output_belongs_to_handler_span(brokers, spans):
-    async def scene():
-        await ordered(brokers, spans, 1, 2, 3)
+def test_output_send_span_is_a_child_of_the_handler_span(brokers, spans):
+    async def scenario():
+        await produce_traced(brokers, spans, 1, 2, 3)
         consumer = member(brokers)
         processing = consumer.process(
             lambda record: kiel.Message("bills", record.value), transactional_id="t", on_failure="skip"
@@ -248,46 +250,46 @@ def test_output_belongs_to_handler_span(brokers, spans):
         by_id = {span.context.span_id: span for span in spans.named("send bills")}
         assert len(bills) == 3
         for bill in bills:
-            carried = trace.get_current_span(tracing.extract(bill)).get_span_context()
-            assert handled[by_id[carried.span_id].parent.span_id] == bill.value - 1
+            propagated = trace.get_current_span(tracing.extract(bill)).get_span_context()
+            assert handled[by_id[propagated.span_id].parent.span_id] == bill.value - 1
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_span_records_handler_outcome(brokers, spans, logbook):
-    async def scene():
+def test_span_records_deserialization_error_timeout_and_cancellation(brokers, spans, logbook):
+    async def scenario():
         async with kiel.Producer(brokers, serializer=bytes) as producer:
             for value in b"{", b"1", b"2":
                 await producer.produce("orders", value)
-        begun = []
+        started = []
 
         async def handle(record):
-            begun.append(record.value)
+            started.append(record.value)
             await asyncio.sleep(60)
 
         consumer = member(brokers, rebalance_drain_ms=0)
         processing = consumer.process(
             handle, timeout_ms=300, max_attempts=1, concurrency=1, on_failure="skip", ordering="unordered"
         )
-        await until(lambda: begun == [1, 2])
+        await until(lambda: started == [1, 2])
         await consumer.close()
         await processing
-        unreadable, late, ended = spans.named("process orders")
-        assert unreadable.attributes["error.type"] == "DeserializationError"
-        assert late.attributes["error.type"] == "HandlerTimeoutError"
-        assert "longer than 0.3 s" in late.status.description
-        assert ended.status.status_code is StatusCode.UNSET and ended.events[0].name == "cancelled"
+        undecodable, timed_out, cancelled = spans.named("process orders")
+        assert undecodable.attributes["error.type"] == "DeserializationError"
+        assert timed_out.attributes["error.type"] == "HandlerTimeoutError"
+        assert "longer than 0.3 s" in timed_out.status.description
+        assert cancelled.status.status_code is StatusCode.UNSET and cancelled.events[0].name == "cancelled"
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("failed and was")
 
 
-def test_unprintable_error_ends_span(brokers, spans, logbook):
+def test_unprintable_error_ends_the_span_with_its_error_type(brokers, spans, logbook):
     class Silent(Exception):
         def __str__(self):
             raise RuntimeError("no words")
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 1)
 
         def handle(record):
@@ -301,12 +303,12 @@ def test_unprintable_error_ends_span(brokers, spans, logbook):
         span = spans.one("process orders")
         assert span.attributes["error.type"] == span.events[0].attributes["exception.type"] == "Silent"
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("skipped")
 
 
-def test_a_handler_that_ends_the_program_ends_its_span(brokers, spans):
-    async def scene():
+def test_system_exit_in_a_handler_ends_its_span(brokers, spans):
+    async def scenario():
         await sent(brokers, 1)
 
         def handle(record):
@@ -316,19 +318,19 @@ def test_a_handler_that_ends_the_program_ends_its_span(brokers, spans):
             await consumer.process(handle, on_failure="skip")
 
     with pytest.raises(SystemExit):
-        asyncio.run(scene())
+        asyncio.run(scenario())
     assert spans.one("process orders").attributes["error.type"] == "SystemExit"
 
 
-def test_handlers_run_where_opentelemetry_fails(brokers, spans, logbook, monkeypatch):
-    class Broken(trace.TracerProvider):
+def test_handlers_still_run_when_the_tracer_provider_fails(brokers, spans, logbook, monkeypatch):
+    class BrokenProvider(trace.TracerProvider):
         def get_tracer(self, *arguments, **options):
             raise RuntimeError("no tracer today")
 
-    async def scene():
+    async def scenario():
         await sent(brokers, 3)
         handled = []
-        monkeypatch.setattr(trace, "_TRACER_PROVIDER", Broken())
+        monkeypatch.setattr(trace, "_TRACER_PROVIDER", BrokenProvider())
         monkeypatch.setattr(tracing, "_has_failed", False)
         consumer = member(brokers)
         processing = consumer.process(handled.append, on_failure="skip")
@@ -336,5 +338,5 @@ def test_handlers_run_where_opentelemetry_fails(brokers, spans, logbook, monkeyp
         await consumer.close()
         await processing
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     assert len(logbook.expect("no tracer today")) == 1

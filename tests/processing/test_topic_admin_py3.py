@@ -64,7 +64,7 @@ class HostedAdmin:
 
 
 @pytest.mark.parametrize("configs", [None, {}, {"retention.ms": None, "max.message.bytes": ""}])
-def test_unreported_configs(configs):
+def test_source_configs_that_the_broker_omits_are_not_copied(configs):
     assert HostedAdmin(configs).prepare(1000) == [None, None]
 
 
@@ -77,13 +77,13 @@ def test_unreported_configs(configs):
         ({"retention.ms": DAY, "max.message.bytes": 100, "retention.bytes": 1}, [DAY, 100]),
     ],
 )
-def test_capped_configs(caps, expected):
+def test_retry_topic_configs_fall_back_to_source_values_on_policy_violation(caps, expected):
     admin = HostedAdmin({"retention.ms": str(DAY), "max.message.bytes": "100"}, caps)
     assert admin.prepare(1000) == [str(each) for each in expected]
 
 
 @pytest.mark.parametrize("days, policy, ms", [(1, "delete", 7 * DAY), (30, "delete", 30 * DAY), (1, "compact", -1)])
-def test_dead_letters_outlive_source_records(days, policy, ms):
+def test_dead_letter_retention_is_at_least_7_days_and_source_retention(days, policy, ms):
     assert HostedAdmin({"retention.ms": str(days * DAY), "cleanup.policy": policy}).prepare(None)[0] == str(ms)
 
 
@@ -101,7 +101,7 @@ def test_retention_capped_below_the_delay_is_logged(logbook):
         (kiel.UnsupportedVersionError("no"), True, "partition count to 3"),
     ],
 )
-def test_refusal_names_the_remedy(error, exists, text):
+def test_failure_to_create_or_expand_a_retry_topic_says_what_to_do(error, exists, text):
     admin = HostedAdmin({}, error=error)
     if exists:
         admin.topics["new"] = [0]
@@ -110,8 +110,8 @@ def test_refusal_names_the_remedy(error, exists, text):
 
 
 @pytest.mark.parametrize("delay", [None, 1000])
-def test_topic_hidden_by_acls_names_the_permission(delay, monkeypatch):
-    """With Create alone, the topic can be created but never appears in the metadata."""
+def test_topic_hidden_by_acls_raises_error_that_names_write_permission(delay, monkeypatch):
+    """With only the Create permission, the topic can be created but never appears in the metadata."""
     monkeypatch.setattr(topic_admin, "PROPAGATION_SECONDS", 0)
     admin = HostedAdmin({}, error=kiel.BrokerError(36, "TOPIC_ALREADY_EXISTS", False))
     admin.topic_errors["new"] = DENIED
@@ -121,7 +121,7 @@ def test_topic_hidden_by_acls_names_the_permission(delay, monkeypatch):
 
 @pytest.mark.parametrize("delay", [None, 1000])
 @pytest.mark.parametrize("policy", ["compact", "compact,delete"])
-def test_compacted_topic_is_logged(policy, delay, logbook):
+def test_compacted_retry_or_dead_letter_topic_logs_a_warning(policy, delay, logbook):
     admin = HostedAdmin({})
     admin.topics["new"] = range(3)
     admin.configs["new"] = {"cleanup.policy": policy}

@@ -1,4 +1,4 @@
-"""What an Outbox sends counts once with the offsets of its records, whatever fails, ends or goes meanwhile."""
+"""An Outbox commits its output exactly once with the input offsets, despite failures, shutdowns and rebalances."""
 
 import asyncio
 import collections
@@ -22,38 +22,38 @@ TPS = ("t", 0), ("t", 1)
 RECORDS = 50
 
 
-class World:
-    """What is committed: messages, and {tp: Commit}."""
+class Cluster:
+    """The committed state that outlives a member: the output messages, and the offsets as {tp: Commit}."""
 
     def __init__(self, seed, failing=()):
-        self.chance = random.Random(seed)
-        self.out = []
+        self.rng = random.Random(seed)
+        self.output = []
         self.offsets = {}
-        self.producer = Producer(self.commit, self.chance, failing)
-        self.stopped = []
+        self.producer = Producer(self.commit, self.rng, failing)
+        self.fatal_errors = []
 
     def commit(self, messages, offsets):
-        self.out += messages
+        self.output += messages
         self.offsets.update(offsets)
 
 
 class Member:
-    """Handles records by a OffsetTracker and an Outbox, and commits now and then."""
+    """A simulated group member that handles records with an OffsetTracker and an Outbox, and commits periodically."""
 
-    def __init__(self, world, tps=TPS):
-        self.world = world
+    def __init__(self, cluster, tps=TPS):
+        self.cluster = cluster
         self.jobs = []
         self.tracker = OffsetTracker(8, 5, Schedule(lambda attempts: 0.001), is_exact=True)
         self.outbox = Outbox(
-            world.producer,
-            lambda transaction, made, _: transaction.send_offsets(made),
+            cluster.producer,
+            lambda transaction, commits, _: transaction.send_offsets(commits),
             self.tracker.source_of,
             lambda: None,
-            world.stopped.append,
+            cluster.fatal_errors.append,
         )
         self.lock = asyncio.Lock()
         for tp in tps:
-            stored = world.offsets.get(tp)
+            stored = cluster.offsets.get(tp)
             offset, text = (0, "") if stored is None else stored
             self.tracker.begin(tp, offset, text, RECORDS)
             for number in range(offset, RECORDS):
@@ -64,7 +64,7 @@ class Member:
             self.jobs.append(asyncio.ensure_future(self.handle([task])))
 
     async def handle(self, tasks):
-        await asyncio.sleep(self.world.chance.random() * 0.004)
+        await asyncio.sleep(self.cluster.rng.random() * 0.004)
         messages = [Message("out", task.record) for task in tasks]
         await self.outbox.send({task.partition for task in tasks}, messages)
         for task in tasks:
@@ -74,16 +74,16 @@ class Member:
     async def commit(self):
         async with self.lock:
             with contextlib.suppress(KielError):
-                for tp, made in (await self.outbox.commit(self.tracker.commits)).items():
-                    self.tracker.confirm(tp, made)
+                for tp, commit in (await self.outbox.commit(self.tracker.commits)).items():
+                    self.tracker.confirm(tp, commit)
         self.start()
 
-    async def work(self, seconds):
-        """Until all is done, or so long."""
+    async def process(self, seconds):
+        """Process and commit until all records are committed, or for at most `seconds`."""
         end = asyncio.get_running_loop().time() + seconds
         while any(offset < RECORDS for offset in self.tracker.confirmed().values()):
             await self.commit()
-            await asyncio.sleep(self.world.chance.random() * 0.01)
+            await asyncio.sleep(self.cluster.rng.random() * 0.01)
             if asyncio.get_running_loop().time() > end:
                 return
 
@@ -99,82 +99,82 @@ class Member:
         await self.outbox.close()
 
 
-async def begun(world, tps=TPS):
-    """A member whose records may start."""
-    member = Member(world, tps)
+async def new_member(cluster, tps=TPS):
+    """Return a Member whose initial commits are confirmed, so that its records can start."""
+    member = Member(cluster, tps)
     await member.outbox.commit(lambda: {})
-    for tp, made in member.tracker.commits().items():
-        member.tracker.confirm(tp, made)
+    for tp, commit in member.tracker.commits().items():
+        member.tracker.confirm(tp, commit)
     return member
 
 
-def run(scene):
-    asyncio.run(asyncio.wait_for(scene(), 20))
+def run(scenario):
+    asyncio.run(asyncio.wait_for(scenario(), 20))
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_exactly_once_across_rebalances(seed):
-    async def scene():
+def test_output_is_exactly_once_across_rebalances(seed):
+    async def scenario():
         failing = {"%d-%d" % (partition, random.Random(seed).randrange(RECORDS)) for partition in (0, 1)}
-        world = World(seed, failing)
+        cluster = Cluster(seed, failing)
         is_done = False
-        world.producer.is_slow = bool(seed % 3)
+        cluster.producer.is_slow = bool(seed % 3)
         while not is_done:
-            member = Member(world)
-            await member.work(world.chance.uniform(0.03, 0.1))
-            await member.end(world.chance.random() < 0.5)
-            is_done = all(tp in world.offsets and world.offsets[tp].offset == RECORDS for tp in TPS)
-        assert not world.stopped
-        counts = collections.Counter(world.out)
+            member = Member(cluster)
+            await member.process(cluster.rng.uniform(0.03, 0.1))
+            await member.end(cluster.rng.random() < 0.5)
+            is_done = all(tp in cluster.offsets and cluster.offsets[tp].offset == RECORDS for tp in TPS)
+        assert not cluster.fatal_errors
+        counts = collections.Counter(cluster.output)
         assert set(counts.values()) == {1} and len(counts) == 2 * RECORDS
 
-    run(scene)
+    run(scenario)
 
 
 def test_cancelled_commit_is_not_repeated():
-    async def scene():
-        world = World(1)
-        member = await begun(world, TPS[:1])
+    async def scenario():
+        cluster = Cluster(1)
+        member = await new_member(cluster, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
         group = SimpleNamespace(name="g", offsets=SimpleNamespace(shortest_refused_text=None))
         committer = TransactionalCommitter(consumer, group, member.tracker, member.outbox)
         await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
         committer.wake()
         running = asyncio.ensure_future(committer.run(lambda: None))
-        while world.producer.current is None or world.producer.current.state != "ending":
+        while cluster.producer.current is None or cluster.producer.current.state != "ending":
             await asyncio.sleep(0)
         running.cancel()
         await asyncio.wait([running])
         await committer.commit_last()
-        assert world.out == ["0-0"] and world.offsets[TPS[0]].offset == 1
+        assert cluster.output == ["0-0"] and cluster.offsets[TPS[0]].offset == 1
         await member.end(is_graceful=True)
 
-    run(scene)
+    run(scenario)
 
 
 def test_partly_revoked_batch_stops_processing():
-    async def scene():
-        world = World(2)
-        member = await begun(world)
+    async def scenario():
+        cluster = Cluster(2)
+        member = await new_member(cluster)
         tasks = member.tracker.take(0.0)
         both = [next(task for task in tasks if task.tp == tp) for tp in TPS]
         await asyncio.ensure_future(member.handle(both))
-        gone = member.tracker.of([TPS[0]])
-        member.tracker.close(gone)
-        member.tracker.drop(gone)
+        revoked = member.tracker.of([TPS[0]])
+        member.tracker.close(revoked)
+        member.tracker.drop(revoked)
         await member.commit()
-        assert len(world.stopped) == 1 and "partitions of a batch" in str(world.stopped[0])
+        assert len(cluster.fatal_errors) == 1 and "partitions of a batch" in str(cluster.fatal_errors[0])
         await member.commit()
-        assert world.out == [] and world.offsets == {}
+        assert cluster.output == [] and cluster.offsets == {}
         await member.end(is_graceful=False)
 
-    run(scene)
+    run(scenario)
 
 
 def test_revocation_cancels_pending_send():
-    async def scene():
-        world = World(3)
-        member = await begun(world)
+    async def scenario():
+        cluster = Cluster(3)
+        member = await new_member(cluster)
         member.start()
         while not member.outbox._sent:
             await asyncio.sleep(0.001)
@@ -183,55 +183,55 @@ def test_revocation_cancels_pending_send():
         member.tracker.drop(tps)
         await member.commit()
         await asyncio.wait(member.jobs, timeout=5)
-        assert all(job.done() for job in member.jobs) and world.out == []
+        assert all(job.done() for job in member.jobs) and cluster.output == []
         await member.end(is_graceful=False)
 
-    run(scene)
+    run(scenario)
 
 
 def test_fencing_is_reported_once():
-    async def scene():
-        world = World(4)
-        world.producer.is_fenced = True
-        member = await begun(world)
+    async def scenario():
+        cluster = Cluster(4)
+        cluster.producer.is_fenced = True
+        member = await new_member(cluster)
         member.start()
-        while not world.stopped:
+        while not cluster.fatal_errors:
             await asyncio.sleep(0.001)
         await asyncio.sleep(0.05)
-        assert len(world.stopped) == 1
+        assert len(cluster.fatal_errors) == 1
         await member.end(is_graceful=True)
-        assert world.out == []
+        assert cluster.output == []
 
-    run(scene)
+    run(scenario)
 
 
-def test_missing_topic_blocks_no_other_output():
-    async def scene():
-        world = World(5)
-        member = await begun(world)
+def test_missing_output_topic_does_not_block_other_output():
+    async def scenario():
+        cluster = Cluster(5)
+        member = await new_member(cluster)
         (task, other) = member.tracker.take(0.0)[:2]
         with pytest.raises(UnknownTopicError):
             await member.outbox.send([task.partition], [Message("missing", "x")])
         await asyncio.ensure_future(member.handle([other]))
         await member.commit()
-        assert world.out == [other.record or "%d-%d" % (other.tp[1], other.offset)]
+        assert cluster.output == [other.record or "%d-%d" % (other.tp[1], other.offset)]
         await member.end(is_graceful=False)
 
-    run(scene)
+    run(scenario)
 
 
-async def sent_again(name, times):
-    """Have a message accepted, its transaction aborted, and refused so often when it is sent again; gives the World."""
-    world = World(6)
-    left = [None] + [errors.exception(errors.named(name).code)] * times
-    member = await begun(world)
-    produce = world.producer.produce
+async def resend_with_errors(name, times):
+    """Send a message, abort its transaction, and fail `times` resends with the error `name`. Return the Cluster."""
+    cluster = Cluster(6)
+    outcomes = [None] + [errors.exception(errors.named(name).code)] * times
+    member = await new_member(cluster)
+    produce = cluster.producer.produce
 
-    def refuse(topic, message, *others):
-        error = left.pop(0) if left else None
+    def produce_or_fail(topic, message, *others):
+        error = outcomes.pop(0) if outcomes else None
         if error is None:
             return produce(topic, message, *others)
-        world.producer.current.sent.append(None)
+        cluster.producer.current.sent.append(None)
         sending = asyncio.get_running_loop().create_future()
         sending.set_exception(ProduceError(topic, 0, error))
         return sending
@@ -239,31 +239,31 @@ async def sent_again(name, times):
     def abort():
         raise TransactionAbortedError("the group rebalances")
 
-    world.producer.produce = refuse
+    cluster.producer.produce = produce_or_fail
     await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
     with pytest.raises(TransactionAbortedError):
         await member.outbox.commit(abort)
-    while not (world.out or world.stopped):
+    while not (cluster.output or cluster.fatal_errors):
         await member.commit()
         await asyncio.sleep(0.001)
     await member.end(is_graceful=False)
-    return world
+    return cluster
 
 
 def test_broker_error_on_resend_is_retried():
-    async def scene():
-        world = await sent_again("UNKNOWN_SERVER_ERROR", 5)
-        assert world.out == ["0-0"] and not world.stopped
+    async def scenario():
+        cluster = await resend_with_errors("UNKNOWN_SERVER_ERROR", 5)
+        assert cluster.output == ["0-0"] and not cluster.fatal_errors
 
-    run(scene)
+    run(scenario)
 
 
 @pytest.mark.parametrize("name, seconds", [("UNKNOWN_SERVER_ERROR", 0.1), ("MESSAGE_TOO_LARGE", 1000)])
 def test_permanent_error_on_resend_stops_processing(name, seconds, monkeypatch):
     monkeypatch.setattr(transactional_output, "REFUSED_SECONDS", seconds)
 
-    async def scene():
-        world = await sent_again(name, 10**5)
-        assert world.out == [] and world.stopped[0].cause.name == name
+    async def scenario():
+        cluster = await resend_with_errors(name, 10**5)
+        assert cluster.output == [] and cluster.fatal_errors[0].cause.name == name
 
-    run(scene)
+    run(scenario)

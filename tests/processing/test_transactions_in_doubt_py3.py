@@ -1,4 +1,4 @@
-"""process() with transactions whose coordinator doesn't answer: it ends in time, and what it has sent counts once."""
+"""If the transaction coordinator does not respond, process() stops promptly and its output stays exactly-once."""
 
 import asyncio
 
@@ -20,9 +20,9 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(transactional_output, "CLOSE_SECONDS", 1.0)
 
-    async def scene(cluster):
-        times = dict(SCRIPTED, request_timeout_ms=300, api_timeout_ms=api_timeout_ms, auto_offset_reset="earliest")
-        consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **times)
+    async def scenario(cluster):
+        settings = dict(SCRIPTED, request_timeout_ms=300, api_timeout_ms=api_timeout_ms, auto_offset_reset="earliest")
+        consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **settings)
         offsets = cluster.group("g").offsets
 
         def process():
@@ -36,10 +36,10 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
         before = len(cluster.seen("end_txn"))
         cluster.put_messages("in", 0, [b"3"])
         await until(lambda: len(cluster.seen("end_txn")) > before)
-        began = clock.now()
+        started_at = clock.now()
         processing.cancel()
         await asyncio.wait([processing])
-        assert clock.now() - began < 5
+        assert clock.now() - started_at < 5
         cluster.brokers[0].on("end_txn", None)
         cluster.put_messages("in", 0, [b"4"])
         processing = process()
@@ -51,7 +51,7 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
         with scripted() as cluster:
             cluster.topics["in"] = {0: 1}
             cluster.put_messages("in", 0, [b"1", b"2"])
-            await scene(cluster)
+            await scenario(cluster)
             return [value for state, values in ended(cluster) for value in values if state == "committed"]
 
     assert asyncio.run(run()) == [b"1", b"2", b"3", b"4"]
@@ -64,12 +64,12 @@ def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
     monkeypatch.setattr(committer, "LAST_SECONDS", 0.5)
     monkeypatch.setattr(transactional_output, "CLOSE_SECONDS", 0.5)
 
-    async def scene():
+    async def scenario():
         with scripted() as cluster:
             cluster.topics["in"] = {0: 1}
             handled = []
-            times = dict(SCRIPTED, api_timeout_ms=60000, request_timeout_ms=300, auto_offset_reset="earliest")
-            consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **times)
+            settings = dict(SCRIPTED, api_timeout_ms=60000, request_timeout_ms=300, auto_offset_reset="earliest")
+            consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["in"], **settings)
 
             def handle(record):
                 handled.append(record.value)
@@ -84,11 +84,11 @@ def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
             await until(lambda: len(cluster.seen("end_txn")) > before)
             cluster.put_messages("in", 0, [b"3"])
             await until(lambda: handled == [1, 2, 3])
-            began = clock.now()
+            started_at = clock.now()
             await consumer.close()
             await processing
-            assert clock.now() - began < 5
+            assert clock.now() - started_at < 5
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     for text in "is unknown", "last commit is unknown":
         logbook.allow(text)
