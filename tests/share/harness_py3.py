@@ -28,12 +28,12 @@ class JobQueue:
         self.group = "workers-" + uuid.uuid4().hex
 
     async def create(self, partitions=1, replication=1, **configs):
-        """`configs` are the group's share.* configs, with underscores for dots."""
+        """Create the clients and the topic. `configs` are the group's share.* configs, with underscores for dots."""
         self.admin = await self.cleanup.enter_async_context(kiel.Admin(self.brokers))
         self.producer = await self.cleanup.enter_async_context(kiel.Producer(self.brokers))
         configs = dict(auto_offset_reset="earliest", heartbeat_interval_ms=200, assignment_interval_ms=0, **configs)
-        named = {"share." + name.replace("_", "."): value for name, value in configs.items()}
-        await self.admin.alter_configs("group", {self.group: named})
+        share_configs = {"share." + name.replace("_", "."): value for name, value in configs.items()}
+        await self.admin.alter_configs("group", {self.group: share_configs})
         # A broker that knows the topic has also applied the earlier config change.
         await self.admin.create_topics(self.topic, partitions, replication)
 

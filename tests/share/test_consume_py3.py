@@ -14,7 +14,7 @@ from tests.support.waiting import until
 
 
 @scenario(EMBEDDED + [pytest.param("kafka", marks=pytest.mark.kafka)])
-async def test_accept_release_and_reject(queue):
+async def test_released_record_is_redelivered_but_accepted_and_rejected_are_not(queue):
     await queue.put(range(3))
     consumer = await queue.consumer()
     seen = []
@@ -45,7 +45,7 @@ async def test_broker_drops_record_at_delivery_limit(queue, logbook):
 
 
 @scenario()
-async def test_give_back_and_close_release_the_rest(queue):
+async def test_give_back_and_close_release_unhandled_records(queue):
     await queue.put(range(3))
     first = await queue.consumer()
     second = await queue.consumer()
@@ -61,7 +61,7 @@ async def test_give_back_and_close_release_the_rest(queue):
 
 
 @scenario(BOTH, record_lock_duration_ms=1000, renew_acknowledge_enable="false")
-async def test_lock_expires_where_renewal_is_forbidden(queue, logbook):
+async def test_lock_expires_and_commit_fails_when_renewal_is_disabled(queue, logbook):
     await queue.put([0])
     slow = await queue.consumer()
     await batch(slow)
@@ -76,7 +76,7 @@ async def test_lock_expires_where_renewal_is_forbidden(queue, logbook):
 
 
 @scenario(record_lock_duration_ms=3000, renew_acknowledge_enable="false")
-async def test_refused_renewal_warns_once_and_keeps_the_lock(queue, logbook):
+async def test_disabled_lock_renewal_warns_once_and_keeps_the_lock(queue, logbook):
     await queue.put(range(2))
     consumer = await queue.consumer()
     for _ in range(2):
@@ -98,7 +98,7 @@ async def test_locks_outlast_connections_max_idle_ms(queue):
 
 
 @scenario()
-async def test_concurrent_commits_all_report_a_failure(queue, logbook):
+async def test_concurrent_commits_all_raise_when_acknowledgement_fails(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     await batch(consumer)
@@ -111,7 +111,7 @@ async def test_concurrent_commits_all_report_a_failure(queue, logbook):
 
 
 @pytest.mark.real_time
-def test_acknowledgements_between_event_loop_runs():
+def test_acknowledgements_made_while_event_loop_is_stopped_are_committed():
     with EmbeddedCluster() as cluster, contextlib.closing(ioloop.IOLoop(make_current=False)) as loop:
         queue = JobQueue(cluster.brokers)
         try:
@@ -128,7 +128,7 @@ def test_acknowledgements_between_event_loop_runs():
 
 
 @scenario()
-async def test_max_poll_interval_releases_the_batch(queue, logbook):
+async def test_exceeding_max_poll_interval_releases_the_batch(queue, logbook):
     await queue.put([0])
     slow = await queue.consumer(max_poll_interval_ms=2000)
     other = await queue.consumer()
@@ -143,7 +143,7 @@ async def test_max_poll_interval_releases_the_batch(queue, logbook):
 
 
 @scenario(BOTH, isolation_level="read_committed")
-async def test_markers_and_aborted_records_are_skipped(queue):
+async def test_read_committed_skips_transaction_markers_and_aborted_records(queue):
     async with kiel.Producer(queue.brokers, transactional_id=queue.group, compression="gzip") as producer:
         for value in range(5):
             transaction = await producer.transaction().begin()
@@ -157,7 +157,7 @@ async def test_markers_and_aborted_records_are_skipped(queue):
 
 @pytest.mark.parametrize("limit", [1, 2, 7])
 @scenario(brokers=3, partitions=3)
-async def test_record_limit_is_divided_among_leaders(queue, limit):
+async def test_max_records_limits_acquired_records_across_all_leaders(queue, limit):
     for partition, values in enumerate([range(20), range(20, 24)]):
         await queue.put(values, partition)
     consumer = await queue.consumer(max_records=limit)
@@ -169,12 +169,12 @@ async def test_record_limit_is_divided_among_leaders(queue, limit):
     assert sorted(record.value for record in seen) == list(range(24))
 
 
-async def ignore(record, error):
+async def ignore_error(record, error):
     await asyncio.sleep(0)
     assert record.value == b'"bad"'
 
 
-@pytest.mark.parametrize("on_error", ["skip", ignore, lambda record, error: None])
+@pytest.mark.parametrize("on_error", ["skip", ignore_error, lambda record, error: None])
 @scenario()
 async def test_undecodable_record_is_rejected(queue, on_error, logbook):
     await queue.put([0, "bad", 2])
@@ -186,7 +186,7 @@ async def test_undecodable_record_is_rejected(queue, on_error, logbook):
 
 
 @scenario()
-async def test_on_error_raise_releases_only_that_record(queue):
+async def test_on_error_raise_releases_only_the_undecodable_record(queue):
     await queue.put([0, "bad", 2])
     consumer = await queue.consumer(deserializer=int, on_error="raise")
     with pytest.raises(kiel.DeserializationError):
@@ -196,7 +196,7 @@ async def test_on_error_raise_releases_only_that_record(queue):
 
 
 @scenario(record_lock_duration_ms=1000)
-async def test_deserializer_outage_uses_no_deliveries(queue, logbook):
+async def test_deserializer_outage_does_not_increase_delivery_count(queue, logbook):
     failures = [ConnectionError()] * 6
 
     async def deserializer(data):
@@ -242,7 +242,7 @@ async def test_batch_over_max_decompressed_bytes_stops_fetching(queue, codec, si
 
 
 @scenario()
-async def test_empty_rack_is_not_sent(queue):
+async def test_empty_rack_is_sent_as_null_in_heartbeats(queue):
     await queue.put([0])
     proxy, consumer = await queue.proxied(rack="")
     await batch(consumer)
@@ -261,7 +261,7 @@ async def test_authorization_error_is_raised_and_the_next_call_recovers(queue, a
 
 
 @scenario()
-async def test_invalid_topic_is_raised(queue):
+async def test_invalid_topic_error_is_raised_to_the_caller(queue):
     queue.cluster.topic_error(queue.topic, "INVALID_TOPIC_EXCEPTION")
     with pytest.raises(kiel.InvalidTopicError):
         await batch(await queue.consumer())
@@ -279,7 +279,7 @@ async def test_recreated_topic_is_consumed(queue):
 
 
 @scenario()
-async def test_misuse_raises_usage_error(queue):
+async def test_concurrent_call_stale_release_and_wrong_topic_raise_usage_error(queue):
     await queue.put([0])
     consumer = await queue.consumer()
     (record,) = await batch(consumer)
@@ -302,13 +302,13 @@ async def test_misuse_raises_usage_error(queue):
         ({"max_records": 0}, "max_records"),
     ],
 )
-def test_invalid_setting_is_explained(settings, advice):
+def test_invalid_setting_raises_configuration_error_with_advice(settings, advice):
     with pytest.raises(kiel.ConfigurationError, match=advice):
         kiel.ShareConsumer("localhost", "workers", **{"topics": ["jobs"], **settings})
 
 
 @scenario()
-async def test_unsupported_broker_is_refused(queue):
+async def test_broker_without_share_groups_raises_unsupported_version_error(queue):
     queue.cluster._store.state.features["share.version"] = 0
     with pytest.raises(kiel.UnsupportedVersionError, match="share.version=1"):
         await queue.consumer()
@@ -318,7 +318,7 @@ async def test_unsupported_broker_is_refused(queue):
 
 
 @scenario(BOTH)
-async def test_name_of_a_consumer_group_is_refused(queue):
+async def test_group_id_of_a_consumer_group_raises_configuration_error(queue):
     await queue.put([0])
     await queue.admin.set_offsets(queue.group, {queue.topic: {0: 0}})
     with pytest.raises(kiel.ConfigurationError, match="not a share group"):
@@ -326,7 +326,7 @@ async def test_name_of_a_consumer_group_is_refused(queue):
 
 
 @scenario(BOTH)
-async def test_admin_describes_resets_and_deletes(queue):
+async def test_admin_describes_resets_and_deletes_a_share_group(queue):
     admin = queue.admin
     group = queue.group
     topic = queue.topic

@@ -1,4 +1,4 @@
-"""How often a share group's member fetches, and what it reports about that."""
+"""How often a share consumer fetches, and which fetch problems it logs or raises."""
 
 import asyncio
 
@@ -25,7 +25,7 @@ def failed_fetch(request, consumer, topic, name):
 async def test_throttled_fetch_pauses_fetches_but_not_acknowledgements(queue, logbook):
     await queue.put(range(2))
     proxy, consumer = await queue.proxied()
-    held = asyncio.Event()
+    resume = asyncio.Event()
 
     async def throttle(request, forward):
         proxy.hooks.clear()
@@ -35,12 +35,12 @@ async def test_throttled_fetch_pauses_fetches_but_not_acknowledgements(queue, lo
     async def handle(record):
         if record.value == 0:
             proxy.hooks["share_fetch"] = throttle
-            await held.wait()
+            await resume.wait()
 
     processing = consumer.process(handle, concurrency=2)
     await until(lambda: logbook.records)
     proxy.seen.clear()
-    held.set()
+    resume.set()
     await asyncio.sleep(10)
     assert outcomes(consumer)["accepted"] >= 1 and not proxy.seen["share_fetch"]
     await until(lambda: proxy.seen["share_fetch"])
@@ -50,7 +50,7 @@ async def test_throttled_fetch_pauses_fetches_but_not_acknowledgements(queue, lo
 
 
 @scenario(KAFKA)
-async def test_kafka_uses_up_a_delivery_for_a_throttled_fetch(queue, logbook):
+async def test_kafka_increments_delivery_count_for_a_throttled_fetch(queue, logbook):
     entity = QuotaEntity(client_id=queue.group)
     await queue.admin.alter_quotas({entity: {"consumer_byte_rate": 10000}})
     queue.cleanup.push_async_callback(queue.admin.alter_quotas, {entity: {"consumer_byte_rate": None}})
@@ -67,7 +67,7 @@ async def test_kafka_uses_up_a_delivery_for_a_throttled_fetch(queue, logbook):
 
 @pytest.mark.parametrize("batch_size, warnings", [(100, 1), (5, 0)])
 @scenario()
-async def test_large_record_batches_are_reported_once(queue, batch_size, warnings, logbook, monkeypatch):
+async def test_overfetching_of_large_record_batches_is_logged_once(queue, batch_size, warnings, logbook, monkeypatch):
     monkeypatch.setattr("kiel.share.fetcher.OVERFETCH_SAMPLE_BYTES", 20000)
     async with kiel.Producer(queue.brokers, batch_size=batch_size, linger_ms=100) as producer:
         await producer.produce_many(queue.topic, ["x" * 100] * 100)
@@ -80,7 +80,7 @@ async def test_large_record_batches_are_reported_once(queue, batch_size, warning
 
 @pytest.mark.parametrize("concurrency", [1, 2])
 @scenario(brokers=3, partitions=3)
-async def test_hung_leader_does_not_speed_up_fetches_from_the_others(queue, concurrency):
+async def test_unresponsive_leader_does_not_increase_fetch_rate_of_other_brokers(queue, concurrency):
     await queue.put(range(1000))
     leader = queue.producer.cluster.leader(queue.topic, 0)
     proxy = await queue.proxy(leader - 1)

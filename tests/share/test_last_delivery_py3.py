@@ -1,4 +1,7 @@
-"""The broker drops a record whose last delivery ends unfinished, so kiel isolates, keeps, dead-letters or logs it."""
+"""The broker drops a record whose last delivery ends unfinished.
+
+kiel therefore processes such a record in isolation, and retries, dead-letters or logs it.
+"""
 
 import asyncio
 import contextlib
@@ -14,8 +17,8 @@ from tests.share.harness_py3 import BOTH, batch, collect, outcomes, scenario
 from tests.support.waiting import until
 
 
-async def use_deliveries(queue, deliveries, count):
-    """Acquire and release the first `count` records this many times."""
+async def raise_delivery_count(queue, deliveries, count):
+    """Acquire and release the first `count` records `deliveries` times."""
     consumer = await queue.consumer()
     for _ in range(deliveries):
         assert len(await batch(consumer, count)) == count
@@ -29,8 +32,8 @@ async def first_dead_letter(queue):
         return await reader.records("dlq.%s.%s" % (queue.group, queue.topic), reader.BEGINNING).__anext__()
 
 
-class Calls:
-    """A handler that takes `seconds`. ``started`` has each call's value, and the values that were running then."""
+class RecordingHandler:
+    """A handler that runs for `seconds`. ``started`` lists each call's value with the values already running."""
 
     def __init__(self, seconds=0.2):
         self.started = []
@@ -53,11 +56,11 @@ def fail(record):
 
 @pytest.mark.parametrize("used", [3, 4])
 @scenario()
-async def test_last_two_deliveries_are_acquired_and_run_alone(queue, used):
+async def test_last_two_deliveries_are_acquired_and_processed_one_at_a_time(queue, used):
     await queue.put(range(7))
-    await use_deliveries(queue, used, 3)
+    await raise_delivery_count(queue, used, 3)
     consumer = await queue.consumer()
-    calls = Calls()
+    calls = RecordingHandler()
     processing = consumer.process(calls)
     await until(lambda: calls.started)
     assert consumer.health()["locks"][queue.topic][0]["records"] == 1
@@ -70,16 +73,14 @@ async def test_last_two_deliveries_are_acquired_and_run_alone(queue, used):
 @pytest.mark.parametrize("batch_size", [None, 5])
 @pytest.mark.parametrize("used, order", [(3, [0, 1, 2]), (4, [2, 1, 0])])
 @scenario()
-async def test_records_acquired_together_wait_for_running_ones_and_alternate_their_order(
-    queue, used, order, batch_size
-):
+async def test_last_two_deliveries_of_a_batch_run_serially_in_opposite_orders(queue, used, order, batch_size):
     await queue.put(range(3))
-    await use_deliveries(queue, used - 1, 3)
+    await raise_delivery_count(queue, used - 1, 3)
     other = await queue.consumer()
     await batch(other)
     await queue.put([3])
     consumer = await queue.consumer()
-    calls = Calls(3)
+    calls = RecordingHandler(3)
     processing = consumer.process(calls, batch_size=batch_size, batch_wait_ms=0)
     await until(lambda: calls.started)
     await other.close()
@@ -89,11 +90,11 @@ async def test_records_acquired_together_wait_for_running_ones_and_alternate_the
 
 
 @scenario(delivery_count_limit=2)
-async def test_retry_of_a_last_delivery_runs_alone(queue, logbook):
+async def test_retry_of_a_last_delivery_runs_without_concurrent_handlers(queue, logbook):
     await queue.put(range(4))
-    await use_deliveries(queue, 1, 1)
+    await raise_delivery_count(queue, 1, 1)
     consumer = await queue.consumer()
-    calls = Calls(2)
+    calls = RecordingHandler(2)
     failures = [fail]
     processing = consumer.process(lambda record: (failures.pop() if failures else calls)(record), concurrency=3)
     await until(lambda: len(calls.finished) == 4)
@@ -132,18 +133,18 @@ async def test_last_delivery_does_not_wait_for_a_stuck_handler(queue, logbook):
 @scenario(delivery_count_limit=2)
 async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, ending, logbook):
     await queue.put([7])
-    await use_deliveries(queue, 1, 1)
+    await raise_delivery_count(queue, 1, 1)
     consumer = await queue.consumer()
     events = []
-    handler = Calls(1000) if state == "running" else fail
+    handler = RecordingHandler(1000) if state == "running" else fail
     processing = consumer.process(handler, circuit_breaker_threshold=1, on_event=events.append)
     await until(lambda: consumer.health()["processing"][state])
     while ending == "cancel" and processing.cancel():
         await asyncio.wait([processing], timeout=0.001)
     await consumer.close(timeout_ms=5000)
     await asyncio.wait([processing])
-    dead = await first_dead_letter(queue)
-    assert dead.value == 7 and b"last delivery (2)" in dict(dead.headers)["__dlq.errors.message"]
+    dead_letter = await first_dead_letter(queue)
+    assert dead_letter.value == 7 and b"last delivery (2)" in dict(dead_letter.headers)["__dlq.errors.message"]
     assert outcomes(consumer) == {"accepted": 1} and events[-1].kind == "dead_lettered"
     logbook.expect("at offset 0 was sent to the dead-letter topic")
     logbook.allow("circuit breaker open")
@@ -152,7 +153,7 @@ async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, en
 @scenario(BOTH, delivery_count_limit=2)
 async def test_last_delivery_is_dead_lettered_after_a_fatal_error(queue, logbook):
     await queue.put([7])
-    await use_deliveries(queue, 1, 1)
+    await raise_delivery_count(queue, 1, 1)
     consumer = await queue.consumer()
     with pytest.raises(kiel.KielError, match="transactional_id"):
         await consumer.process(lambda record: kiel.Message("output", 1))
@@ -164,16 +165,16 @@ async def test_last_delivery_is_dead_lettered_after_a_fatal_error(queue, logbook
 @scenario(delivery_count_limit=2)
 async def test_last_delivery_that_arrives_during_close_is_dead_lettered(queue, logbook):
     await queue.put([7])
-    await use_deliveries(queue, 1, 1)
+    await raise_delivery_count(queue, 1, 1)
     proxy, consumer = await queue.proxied()
 
-    async def close_meanwhile(request, forward):
+    async def close_during_fetch(request, forward):
         proxy.hooks.clear()
         consumer.close()
         await asyncio.sleep(1)
         return await forward()
 
-    proxy.hooks["share_fetch"] = close_meanwhile
+    proxy.hooks["share_fetch"] = close_during_fetch
     await consumer.process(fail)
     assert (await first_dead_letter(queue)).value == 7
     logbook.expect("was sent to the dead-letter topic")
@@ -182,7 +183,7 @@ async def test_last_delivery_that_arrives_during_close_is_dead_lettered(queue, l
 @scenario(delivery_count_limit=2)
 async def test_last_delivery_is_retried_after_its_lock_is_lost(queue, logbook):
     await queue.put([7])
-    await use_deliveries(queue, 1, 1)
+    await raise_delivery_count(queue, 1, 1)
     consumer = await queue.consumer()
     done = []
 
@@ -203,9 +204,9 @@ async def test_last_delivery_is_retried_after_its_lock_is_lost(queue, logbook):
 @scenario(delivery_count_limit=2)
 async def test_last_delivery_that_cannot_be_dead_lettered_is_logged(queue, on_failure, logbook):
     await queue.put([7])
-    await use_deliveries(queue, 1, 1)
+    await raise_delivery_count(queue, 1, 1)
     consumer = await queue.consumer()
-    calls = Calls(1000)
+    calls = RecordingHandler(1000)
     processing = consumer.process(calls, on_failure=on_failure)
     await until(lambda: calls.started)
     queue.cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"])
@@ -216,9 +217,9 @@ async def test_last_delivery_that_cannot_be_dead_lettered_is_logged(queue, on_fa
 
 
 @scenario(delivery_count_limit=2)
-async def test_consume_logs_a_lost_last_delivery(queue, logbook):
+async def test_consume_logs_a_last_delivery_whose_lock_is_lost(queue, logbook):
     await queue.put(range(3))
-    await use_deliveries(queue, 1, 3)
+    await raise_delivery_count(queue, 1, 3)
     consumer = await queue.consumer()
     consumer.reject((await batch(consumer))[0])
     queue.cluster.broker_down()
@@ -229,14 +230,14 @@ async def test_consume_logs_a_lost_last_delivery(queue, logbook):
     logbook.allow("could not acknowledge")
 
 
-@pytest.mark.parametrize("answer, limit", [("denied", 5), ("broker config", 3), ("disconnect", 8)])
+@pytest.mark.parametrize("response, limit", [("denied", 5), ("broker config", 3), ("disconnect", 8)])
 @scenario(delivery_count_limit=8)
-async def test_limit_falls_back_to_the_broker_config_and_the_default(queue, answer, limit, logbook):
+async def test_delivery_limit_falls_back_to_broker_config_then_default(queue, response, limit, logbook):
     async def describe(request, forward):
         result = DescribeConfigsResult(resource_name=queue.group)
-        if answer == "disconnect":
+        if response == "disconnect":
             return proxy.hooks.clear()
-        if answer == "denied":
+        if response == "denied":
             result.error_code = errors.named("GROUP_AUTHORIZATION_FAILED").code
         elif request.resources[0].resource_type == BROKER:
             result.configs = [DescribeConfigsResourceResult(name=BROKER_CONFIG, value="3")]
@@ -254,7 +255,7 @@ async def test_limit_falls_back_to_the_broker_config_and_the_default(queue, answ
 
 
 @scenario()
-async def test_changed_limit_is_read_again(queue, logbook):
+async def test_changed_delivery_limit_is_read_after_metadata_max_age(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer(metadata_max_age_ms=1000)
     await batch(consumer)
@@ -266,7 +267,7 @@ async def test_changed_limit_is_read_again(queue, logbook):
 
 
 @scenario()
-async def test_restarts_in_an_outage_spare_the_backlog(queue, logbook):
+async def test_restarts_during_an_outage_do_not_exhaust_backlog_deliveries(queue, logbook):
     await queue.put(range(200))
     for _ in range(4):
         consumer = await queue.consumer()

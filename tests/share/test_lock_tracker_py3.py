@@ -37,17 +37,17 @@ def due(locks, now):
     return [each[:3] for each in locks.due(now).get(TP, [])]
 
 
-def test_held_offsets_are_renewed_after_half_of_the_lock_time(locks):
-    (held,) = locks.acquire(TP, [(0, 4, 1)], 0)
-    held.acknowledge(REJECT, 1, 1)
-    held.acknowledge(ACCEPT, 0, 2)
+def test_locks_are_renewed_after_half_of_the_lock_duration(locks):
+    (acquisition,) = locks.acquire(TP, [(0, 4, 1)], 0)
+    acquisition.acknowledge(REJECT, 1, 1)
+    acquisition.acknowledge(ACCEPT, 0, 2)
     assert due(locks, 14) == [(0, 0, ACCEPT), (1, 1, REJECT), (2, 2, ACCEPT)]
     assert due(locks, 15) == due(locks, 14) + [(3, 4, RENEW)]
     locks.confirm(locks.due(15)[TP], 15)
     assert due(locks, 29) == [] and locks.renew_at() == 30
 
 
-def test_expired_lock_does_not_fail_the_partitions_other_ranges(locks, failures):
+def test_expired_lock_does_not_fail_other_acknowledgements_of_the_partition(locks, failures):
     (old,) = locks.acquire(TP, [(0, 1, 1)], 0)
     (new,) = locks.acquire(TP, [(2, 3, 1)], 10)
     old.acknowledge(ACCEPT, 0, 1)
@@ -63,12 +63,12 @@ def test_earlier_delivery_cannot_acknowledge_a_reacquired_offset(locks, failures
     assert due(locks, 31) == [] and failures == [1]
 
 
-def test_unfinished_offsets_are_reported_once(locks, unfinished):
-    (held,) = locks.acquire(TP, [(10, 15, 5)], 0)
-    held.acknowledge(ACCEPT, 11, 11)
-    held.acknowledge(RELEASE, 10, 13)
+def test_released_and_expired_offsets_are_reported_as_unfinished_once(locks, unfinished):
+    (acquisition,) = locks.acquire(TP, [(10, 15, 5)], 0)
+    acquisition.acknowledge(ACCEPT, 11, 11)
+    acquisition.acknowledge(RELEASE, 10, 13)
     locks.expire(30)
-    held.acknowledge(RELEASE, 10, 15)
+    acquisition.acknowledge(RELEASE, 10, 15)
     assert unfinished == [(10, 10), (12, 13), (14, 15)]
 
 

@@ -1,4 +1,7 @@
-"""Faults that other share consumers have had. A proxy in front of the broker provokes them."""
+"""Share session, membership and lock failures, most of them injected by a proxy in front of the broker.
+
+Other share consumer implementations have had bugs in these cases.
+"""
 
 import asyncio
 
@@ -11,7 +14,7 @@ from tests.share.harness_py3 import BOTH, KAFKA, batch, check_failure_is_reporte
 from tests.support.waiting import until
 
 
-def named(request):
+def partitions_of(request):
     return [each for topic in request.topics for each in topic.partitions]
 
 
@@ -38,27 +41,27 @@ async def test_member_rejoins_a_deleted_group(queue, logbook):
 
 @pytest.mark.parametrize("error", ["INVALID_SHARE_SESSION_EPOCH", "SHARE_SESSION_LIMIT_REACHED"])
 @scenario(BOTH)
-async def test_acknowledgements_follow_the_request_that_reopens_a_session(queue, error):
+async def test_acknowledgements_are_resent_after_the_share_session_is_reopened(queue, error):
     await queue.put(range(2))
     proxy, consumer = await queue.proxied()
     await batch(consumer, 1)
 
-    async def refuse(request, forward):
+    async def return_error(request, forward):
         proxy.hooks.clear()
         return request.response(error_code=errors.named(error).code)
 
-    proxy.hooks["share_acknowledge"] = refuse
+    proxy.hooks["share_acknowledge"] = return_error
     consumer.acknowledge()
     await consumer.commit()
     assert outcomes(consumer) == {"accepted": 1} and not consumer.health()["locks"]
     assert await collect(consumer, 1) == [(1, 1)]
     for request in proxy.seen["share_fetch"] + proxy.seen["share_acknowledge"]:
-        assert request.share_session_epoch or not any(each.acknowledgement_batches for each in named(request))
+        assert request.share_session_epoch or not any(each.acknowledgement_batches for each in partitions_of(request))
 
 
 @pytest.mark.parametrize("fault", ["restart", "SHARE_SESSION_NOT_FOUND"])
 @scenario()
-async def test_lost_session_fails_acknowledgements(queue, fault, logbook):
+async def test_lost_share_session_fails_acknowledgements(queue, fault, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     await batch(consumer)
@@ -85,7 +88,7 @@ async def test_disconnect_fails_acknowledgements(queue, logbook):
 
 
 @scenario(brokers=2)
-async def test_leader_error_without_a_hint_refreshes_metadata(queue, logbook):
+async def test_leader_error_without_new_leader_refreshes_metadata(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     await batch(consumer)
@@ -95,7 +98,7 @@ async def test_leader_error_without_a_hint_refreshes_metadata(queue, logbook):
 
 
 @scenario(KAFKA, partitions=2)
-async def test_acknowledgement_does_not_return_a_revoked_partition_to_the_session(queue):
+async def test_acknowledgement_does_not_add_revoked_partition_to_share_session(queue):
     proxy, consumer = await queue.proxied()
     running = []
     finish = asyncio.Event()
@@ -117,23 +120,25 @@ async def test_acknowledgement_does_not_return_a_revoked_partition_to_the_sessio
     await until(lambda: outcomes(consumer).get("accepted") == 2)
     await queue.put([2], revoked)
     assert await collect(other, 1) == [(2, 1)]
-    assert revoked not in [each.partition_index for request in proxy.seen["share_fetch"] for each in named(request)]
+    assert revoked not in [
+        each.partition_index for request in proxy.seen["share_fetch"] for each in partitions_of(request)
+    ]
     await asyncio.gather(consumer.close(), processing)
 
 
 @scenario(BOTH, record_lock_duration_ms=6000)
-async def test_late_renewal_response_keeps_the_final_state(queue):
+async def test_late_renewal_response_does_not_undo_a_reject(queue):
     await queue.put([0])
     proxy, consumer = await queue.proxied()
     (record,) = await batch(consumer)
 
-    async def reject_meanwhile(request, forward):
+    async def reject_during_renewal(request, forward):
         proxy.hooks.clear()
         response = await forward()
         consumer.reject(record)
         return response
 
-    proxy.hooks["share_acknowledge"] = reject_meanwhile
+    proxy.hooks["share_acknowledge"] = reject_during_renewal
     await until(lambda: "renewed" in outcomes(consumer))
     with pytest.raises(kiel.UsageError):
         consumer.release(record)
@@ -142,7 +147,7 @@ async def test_late_renewal_response_keeps_the_final_state(queue):
 
 
 @scenario(BOTH, record_lock_duration_ms=5000)
-async def test_slow_member_holds_only_what_it_requested(queue):
+async def test_slow_member_locks_only_the_records_it_requested(queue):
     await queue.put(range(300))
     slow = await queue.consumer()
     held = len(await batch(slow, 3))

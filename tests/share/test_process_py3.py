@@ -1,4 +1,4 @@
-"""ShareConsumer.process(), and the web integrations."""
+"""ShareConsumer.process(), and the share consumer's health checks, metrics, tracing and graceful shutdown."""
 
 import asyncio
 import threading
@@ -15,7 +15,7 @@ from tests.share.harness_py3 import BOTH, batch, collect, outcomes, scenario
 from tests.support.waiting import until
 
 
-def locked(consumer):
+def locked_count(consumer):
     return sum(each["records"] for topic in consumer.health()["locks"].values() for each in topic.values())
 
 
@@ -25,14 +25,14 @@ def fail(record):
 
 @pytest.mark.parametrize("batch_size", [None, 3])
 @scenario(brokers=2, partitions=2, record_lock_duration_ms=1000)
-async def test_acquires_only_for_free_handlers_and_renews(queue, batch_size):
+async def test_process_acquires_records_only_for_free_slots_and_renews_locks(queue, batch_size):
     consumer = await queue.consumer()
     done = []
-    held = []
+    lock_counts = []
 
     async def handle(records):
         await asyncio.sleep(1.5)
-        held.append(locked(consumer))
+        lock_counts.append(locked_count(consumer))
         done.extend((each.value, each.delivery_count) for each in (records if batch_size else [records]))
 
     await queue.put(range(20))
@@ -41,20 +41,24 @@ async def test_acquires_only_for_free_handlers_and_renews(queue, batch_size):
     await until(lambda: len(done) == 24)
     await asyncio.gather(consumer.close(), processing)
     assert sorted(done) == [(value, 1) for value in range(24)]
-    assert max(held) == 4 * (batch_size or 1) and outcomes(consumer)["accepted"] == 24
+    assert max(lock_counts) == 4 * (batch_size or 1) and outcomes(consumer)["accepted"] == 24
 
 
 @scenario(BOTH)
-async def test_dead_letter_is_written_then_accepted(queue, logbook):
+async def test_failed_record_is_dead_lettered_then_accepted(queue, logbook):
     await queue.put([7])
     consumer = await queue.consumer()
     processing = consumer.process(fail, max_attempts=2, backoff_ms=1)
     await until(lambda: outcomes(consumer).get("accepted"))
     await asyncio.gather(consumer.close(), processing)
     async with kiel.SingleConsumer(queue.brokers) as reader:
-        dead = await reader.records("dlq.%s.%s" % (queue.group, queue.topic), reader.BEGINNING).__anext__()
-    headers = dict(dead.headers)
-    assert (dead.value, headers["__dlq.errors.delivery.count"], headers["kiel.share.delivery.count"]) == (7, b"2", b"1")
+        dead_letter = await reader.records("dlq.%s.%s" % (queue.group, queue.topic), reader.BEGINNING).__anext__()
+    headers = dict(dead_letter.headers)
+    assert (dead_letter.value, headers["__dlq.errors.delivery.count"], headers["kiel.share.delivery.count"]) == (
+        7,
+        b"2",
+        b"1",
+    )
     logbook.expect("bad job")
 
 
@@ -70,7 +74,7 @@ async def test_skipped_record_is_rejected(queue, on_failure, logbook):
 
 
 @scenario()
-async def test_batch_over_max_decompressed_bytes_ends_process(queue, logbook):
+async def test_batch_over_max_decompressed_bytes_stops_process(queue, logbook):
     async with kiel.Producer(queue.brokers, compression="gzip") as producer:
         await producer.produce(queue.topic, "x" * 2000)
     consumer = await queue.consumer(max_decompressed_bytes=1000)
@@ -82,7 +86,7 @@ async def test_batch_over_max_decompressed_bytes_ends_process(queue, logbook):
 
 
 @scenario()
-async def test_raise_releases_the_record(queue, logbook):
+async def test_on_failure_raise_releases_the_record(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     with pytest.raises(ValueError):
@@ -96,21 +100,21 @@ async def test_raise_releases_the_record(queue, logbook):
 async def test_record_acquired_after_cancellation_is_released(queue):
     proxy, consumer = await queue.proxied()
 
-    async def cancel_meanwhile(request, forward):
+    async def cancel_during_fetch(request, forward):
         proxy.hooks.clear()
         processing.cancel()
         await asyncio.wait([processing])
         await queue.put([0])
         return await forward()
 
-    proxy.hooks["share_fetch"] = cancel_meanwhile
+    proxy.hooks["share_fetch"] = cancel_during_fetch
     processing = consumer.process(fail, on_failure="skip")
     await until(lambda: outcomes(consumer) == {"released": 1}, 5)
 
 
 @pytest.mark.parametrize("bound", ["RECORDS", "BYTES"])
 @scenario(record_lock_duration_ms=2000)
-async def test_outage_holds_a_bounded_number_of_records_and_drops_nothing(queue, bound, logbook, monkeypatch):
+async def test_outage_locks_a_bounded_number_of_records_and_drops_none(queue, bound, logbook, monkeypatch):
     monkeypatch.setattr("kiel.processing.share_runner.MAX_RETRYING_" + bound, 10)
     await queue.put(range(100))
     consumer = await queue.consumer()
@@ -122,7 +126,7 @@ async def test_outage_holds_a_bounded_number_of_records_and_drops_nothing(queue,
 
     processing = consumer.process(handle, concurrency=5, max_attempts=2, circuit_breaker_threshold=5)
     await asyncio.sleep(9)
-    assert 10 < locked(consumer) < 40
+    assert 10 < locked_count(consumer) < 40
     await queue.until_lag()
     await asyncio.gather(consumer.close(), processing)
     assert done == [1] * 100
@@ -130,7 +134,7 @@ async def test_outage_holds_a_bounded_number_of_records_and_drops_nothing(queue,
 
 
 @scenario()
-async def test_bad_records_do_not_delay_good_ones(queue, logbook):
+async def test_failing_records_do_not_delay_other_records(queue, logbook):
     await queue.put([None] * 600 + [1])
     consumer = await queue.consumer()
     done = []
@@ -142,7 +146,7 @@ async def test_bad_records_do_not_delay_good_ones(queue, logbook):
 
 @pytest.mark.real_time
 @scenario()
-async def test_executor_acquires_only_for_its_threads(queue):
+async def test_executor_thread_count_limits_acquired_records(queue):
     await queue.put(range(20))
     consumer = await queue.consumer()
     started = []
@@ -151,7 +155,7 @@ async def test_executor_acquires_only_for_its_threads(queue):
     queue.cleanup.callback(resume.set)
     processing = consumer.process(lambda record: started.append(record) or resume.wait(), executor=executor)
     await until(lambda: len(started) == 3)
-    assert locked(consumer) == 3
+    assert locked_count(consumer) == 3
     resume.set()
     await until(lambda: len(started) == 20)
     await asyncio.gather(consumer.close(), processing)
@@ -161,15 +165,15 @@ async def test_executor_acquires_only_for_its_threads(queue):
 async def test_rate_limit_also_limits_acquisition(queue):
     await queue.put(range(50))
     consumer = await queue.consumer()
-    held = []
-    processing = consumer.process(lambda record: held.append(locked(consumer)), max_records_per_second=5)
-    await until(lambda: len(held) >= 10)
+    lock_counts = []
+    processing = consumer.process(lambda record: lock_counts.append(locked_count(consumer)), max_records_per_second=5)
+    await until(lambda: len(lock_counts) >= 10)
     await asyncio.gather(consumer.close(), processing)
-    assert max(held) <= 2
+    assert max(lock_counts) <= 2
 
 
 @scenario()
-async def test_running_record_continues_under_a_new_lock(queue):
+async def test_running_handler_is_not_repeated_when_its_record_is_reacquired(queue):
     await queue.put([0])
     consumer = await queue.consumer()
     calls = []
@@ -186,24 +190,24 @@ async def test_running_record_continues_under_a_new_lock(queue):
 
 
 @scenario()
-async def test_close_drains_handlers_and_releases_overdue_ones(queue):
+async def test_close_drains_handlers_and_releases_records_that_time_out(queue):
     await queue.put([2, 1000, 3])
     consumer = await queue.consumer()
     processing = consumer.process(lambda record: asyncio.sleep(record.value), concurrency=2)
-    await until(lambda: locked(consumer) == 2)
+    await until(lambda: locked_count(consumer) == 2)
     await asyncio.gather(consumer.close(timeout_ms=10000), processing)
     assert await collect(await queue.consumer(), 2) == [(3, 1), (1000, 2)]
 
 
 @pytest.mark.parametrize("name", ["ordering", "retry_later_ms", "transactional_id", "serializer", "unknown"])
-def test_consumer_group_argument_is_refused(name):
+def test_process_rejects_consumer_group_and_unknown_arguments(name):
     with pytest.raises(kiel.ConfigurationError, match="no argument " + name):
         kiel.ShareConsumer("localhost", "workers", ["jobs"]).process(print, **{name: "key"})
 
 
 @pytest.mark.real_time
 @scenario()
-async def test_schemas_decode_keys_and_values(queue):
+async def test_avro_deserializer_decodes_keys_and_values(queue):
     with EmbeddedRegistry() as server:
         writer = Avro(Registry(server.url), {"type": "string"})
         async with kiel.Producer(queue.brokers, serializer=writer, key_serializer=writer) as producer:
@@ -218,7 +222,7 @@ async def test_schemas_decode_keys_and_values(queue):
 
 
 @scenario()
-async def test_probes_and_metrics(queue):
+async def test_health_detects_a_stall_and_metrics_count_records_and_outcomes(queue):
     await queue.put(range(2))
     consumer = await queue.consumer()
     consumer.reject((await batch(consumer))[0])
@@ -254,5 +258,5 @@ async def test_shutdown_waits_for_the_delivered_batch(queue):
             await batch(consumer, 1)
             await asyncio.sleep(0.5)
 
-    await kiel.run_until_stopped(consumer, work(), until(lambda: locked(consumer)))
+    await kiel.run_until_stopped(consumer, work(), until(lambda: locked_count(consumer)))
     assert await collect(await queue.consumer(), 1) == [(1, 1)]

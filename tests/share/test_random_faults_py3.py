@@ -1,4 +1,4 @@
-"""Whatever fails, every job is finished, and no worker ends up with a lock, a task or an unexpected error."""
+"""Under random faults, every job is finished, and no worker leaks a lock or a task or logs an unexpected error."""
 
 import asyncio
 import random
@@ -14,14 +14,14 @@ SESSION_ERRORS = "SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "NOT_
 
 @pytest.mark.parametrize("seed", [0] + [pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 12)])
 @scenario(brokers=3, partitions=3, record_lock_duration_ms=600, delivery_count_limit=100)
-async def test_every_job_is_finished(queue, seed, logbook):
-    chance = random.Random(seed)
+async def test_every_record_is_processed_despite_random_faults(queue, seed, logbook):
+    rng = random.Random(seed)
     cluster = queue.cluster
     done = set()
 
     async def handle(record):
-        await asyncio.sleep(chance.random())
-        if chance.random() < 0.2:
+        await asyncio.sleep(rng.random())
+        if rng.random() < 0.2:
             raise ValueError("flaky job")
         done.add(record.value)
 
@@ -38,12 +38,12 @@ async def test_every_job_is_finished(queue, seed, logbook):
     workers = [await queue.consumer() for _ in range(2)]
     running = workers[0].process(handle, 8, max_attempts=100, backoff_ms=50), asyncio.ensure_future(consume(workers[1]))
     for _ in range(15):
-        await asyncio.sleep(chance.random() / 2)
-        error = chance.choice([cluster.DISCONNECT, *SESSION_ERRORS])
-        cluster.push_errors(chance.choice(["share_fetch", "share_acknowledge"]), [error])
-        if chance.random() < 0.3:
-            cluster.set_leader(queue.topic, chance.randrange(3), chance.randint(1, 3))
-        if chance.random() < 0.2:
+        await asyncio.sleep(rng.random() / 2)
+        error = rng.choice([cluster.DISCONNECT, *SESSION_ERRORS])
+        cluster.push_errors(rng.choice(["share_fetch", "share_acknowledge"]), [error])
+        if rng.random() < 0.3:
+            cluster.set_leader(queue.topic, rng.randrange(3), rng.randint(1, 3))
+        if rng.random() < 0.2:
             cluster.push_errors("share_group_heartbeat", ["UNKNOWN_MEMBER_ID"])
     await cluster.caught_up(queue.group, [queue.topic], 120000)
     assert done == set(range(JOBS))

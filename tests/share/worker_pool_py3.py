@@ -30,7 +30,7 @@ class WorkerPool:
         self.workers.append(self._start())
 
     def finished(self):
-        """[(job, delivery count, worker's pid)]"""
+        """Return (job, delivery count, worker pid) for each finished job."""
         return [tuple(map(int, line.split())) for line in self._log.read_text().split("\n")[:-1]]
 
     async def enqueue(self, count, seconds=0.1):
