@@ -19,21 +19,21 @@ pytestmark = pytest.mark.embedded
 
 
 @pytest.fixture(autouse=True)
-def outages(logbook):
+def allow_outage_warnings(logbook):
     yield
     logbook.allow("no broker could be reached")
 
 
 def run_script(brokers, source, prelude=""):
     """Run `source` with a module-level producer that lingers until it is flushed. Returns (stdout, stderr)."""
-    start = "%s\nimport os, sys, kiel\nproducer = kiel.BlockingProducer(%r, linger_ms=100000)\n" % (prelude, brokers)
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", start + textwrap.dedent(source)]
-    done = subprocess.run(command, env=dict(os.environ, PYTHONPATH=ROOT), capture_output=True, text=True, timeout=60)
-    assert done.returncode == 0, done.stderr
-    return done.stdout, done.stderr
+    header = "%s\nimport os, sys, kiel\nproducer = kiel.BlockingProducer(%r, linger_ms=100000)\n" % (prelude, brokers)
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", header + textwrap.dedent(source)]
+    result = subprocess.run(command, env=dict(os.environ, PYTHONPATH=ROOT), capture_output=True, text=True, timeout=60)
+    assert result.returncode == 0, result.stderr
+    return result.stdout, result.stderr
 
 
-def test_starts_on_first_use_and_leaves_no_thread(cluster):
+def test_thread_starts_on_first_produce_and_stops_on_close(cluster):
     def threads():
         return [each for each in threading.enumerate() if each.name == "kiel-producer"]
 
@@ -49,8 +49,11 @@ def test_starts_on_first_use_and_leaves_no_thread(cluster):
         producer.produce("orders", 2)
 
 
-def interrupted(producer, line, handler):
-    """Produce a record, and call `handler` as a signal would, before that line of submit(). Return whether it ran."""
+def produce_with_interrupt(producer, line, handler):
+    """Produce a record, and simulate a signal by calling `handler` before the `line`-th line that submit() executes.
+
+    Return whether submit() executed that many lines.
+    """
     lines = []
 
     def trace(frame, event, _):
@@ -80,7 +83,7 @@ def test_signal_handler_may_interrupt_any_line_of_produce(cluster, action):
             producer.produce("orders", -line)
             expected.append(-line)
             try:
-                if not interrupted(producer, line, getattr(producer, action, stop)):
+                if not produce_with_interrupt(producer, line, getattr(producer, action, stop)):
                     break
                 expected.append(line)
             except (kiel.ClosedError, SystemExit):
@@ -90,7 +93,7 @@ def test_signal_handler_may_interrupt_any_line_of_produce(cluster, action):
     assert line > 8 and [each for each in stored if action != "raise" or each in expected] == expected
 
 
-def test_each_thread_keeps_its_order_through_a_small_buffer(cluster):
+def test_records_of_each_thread_stay_in_order_with_a_small_buffer(cluster):
     def send(name):
         for number in range(200):
             producer.produce("orders", [name, number])
@@ -102,7 +105,7 @@ def test_each_thread_keeps_its_order_through_a_small_buffer(cluster):
         assert [number for sender, number in cluster.values("orders") if sender == name] == list(range(200))
 
 
-def test_record_is_serialized_during_the_call(cluster):
+def test_produce_serializes_the_record_before_it_returns(cluster):
     value = {"id": "a"}
     header = bytearray(b"before")
     options = dict(linger_ms=100000, key_maker=lambda order: order["id"], key_serializer=str.upper)
@@ -116,7 +119,7 @@ def test_record_is_serialized_during_the_call(cluster):
     assert found == [(b"A", {"id": "a"}, [("state", b"before")]), (b"GONE", None, [])]
 
 
-def test_invalid_record_fails_alone(cluster, logbook):
+def test_invalid_record_fails_only_its_own_future(cluster, logbook):
     with kiel.BlockingProducer(cluster.brokers) as producer:
         for arguments in dict(message=object()), dict(message=1, headers=5), dict(message=1, partition="first"):
             assert isinstance(producer.produce("orders", **arguments).exception(), kiel.ProduceError)
@@ -124,7 +127,7 @@ def test_invalid_record_fails_alone(cluster, logbook):
     logbook.expect("cannot be sent")
 
 
-def test_schema_format_registers_in_the_background(cluster):
+def test_avro_serializer_registers_its_schema_and_encodes_records(cluster):
     from kiel.schemas import Avro, Registry
     from kiel.testing import EmbeddedRegistry
 
@@ -148,7 +151,7 @@ def test_unreachable_cluster_fails_records_then_recovers(cluster, logbook):
     logbook.expect("could not connect")
 
 
-def test_full_buffer_blocks_until_close(refusing_address, logbook):
+def test_produce_blocks_on_a_full_buffer_until_close(refusing_address, logbook):
     producer = kiel.BlockingProducer(refusing_address, buffer_bytes=1024)
     first = producer.produce("orders", 1)
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
@@ -163,7 +166,7 @@ def test_full_buffer_blocks_until_close(refusing_address, logbook):
     logbook.expect("before close() timed out")
 
 
-def test_close_reports_records_that_a_connected_producer_could_not_send(cluster, logbook):
+def test_close_timeout_raises_and_fails_unsent_records(cluster, logbook):
     producer = kiel.BlockingProducer(cluster.brokers)
     producer.produce("orders", 1).result()
     cluster.broker_down()
@@ -174,7 +177,7 @@ def test_close_reports_records_that_a_connected_producer_could_not_send(cluster,
     logbook.expect("were not acknowledged")
 
 
-def test_done_callback_cannot_deadlock(cluster):
+def test_flush_and_close_in_a_done_callback_raise_usage_error(cluster):
     errors = queue.Queue()
 
     def callback(_):
@@ -195,7 +198,7 @@ def test_invalid_settings_fail_in_the_constructor():
         kiel.BlockingProducer("localhost", acks=1)
 
 
-def test_child_neither_sends_nor_loses_its_parents_records(cluster):
+def test_forked_child_neither_duplicates_nor_loses_parent_records(cluster):
     source = """
         producer.produce("orders", "connected")
         producer.flush()
@@ -213,8 +216,8 @@ def test_child_neither_sends_nor_loses_its_parents_records(cluster):
     assert cluster.values("orders") == ["connected", "child", "parent", "parent again"]
 
 
-def test_fork_waits_until_the_thread_holds_no_lock(cluster):
-    """The lock stands for any that the thread takes, such as that of a lazy import."""
+def test_fork_waits_until_the_producer_thread_holds_no_lock(cluster):
+    """The test's lock represents any lock that the producer thread acquires, such as the lock of a lazy import."""
     source = """
         import threading, time
         lock, entered = threading.Lock(), threading.Event()
@@ -256,7 +259,7 @@ def test_exit_logs_unsent_records(refusing_address):
     assert "exiting: 1 records were not acknowledged" in run_script(refusing_address, source)[1]
 
 
-def test_gevent_is_refused_with_the_reason(refusing_address):
+def test_produce_raises_usage_error_under_gevent_monkey_patching(refusing_address):
     pytest.importorskip("gevent")
     source = """
         try:

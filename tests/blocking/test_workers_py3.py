@@ -20,8 +20,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 COUNT = 40
 
-# Only a flush at shutdown sends the records of such a producer.
-LINGERING = "%r, linger_ms=100000"
+# With these arguments, the producer sends its records only when it is flushed at shutdown.
+LINGERING_ARGUMENTS = "%r, linger_ms=100000"
 
 CELERY = """
 import os, pathlib
@@ -62,8 +62,8 @@ def app(environ, start_response):
 
 
 @contextlib.contextmanager
-def running(source, *arguments):
-    """Run a module of the interpreter in a directory that has `source` as shop.py, then stop it gracefully."""
+def running_server(source, *arguments):
+    """Run ``python -m`` with `arguments` in a directory that contains `source` as shop.py, then stop it gracefully."""
     server = process.Server("kiel-workers-")
     try:
         pathlib.Path(server.directory, "shop.py").write_text(source)
@@ -94,12 +94,14 @@ def assert_stored_once(cluster):
     assert sorted(cluster.values("orders"), key=str) == sorted(["parent", *range(COUNT)], key=str)
 
 
-def test_celery_prefork_with_the_manuals_hook(cluster):
+def test_celery_prefork_with_documented_hook_writes_each_record_once(cluster):
     pytest.importorskip("celery")
     (example,) = [each for each in blocks.python("docs/blocking.rst") if "Celery(" in each]
-    source = example.replace('["localhost:9092"]', LINGERING % cluster.brokers) + "COUNT = %d" % COUNT + CELERY
+    source = (
+        example.replace('["localhost:9092"]', LINGERING_ARGUMENTS % cluster.brokers) + "COUNT = %d" % COUNT + CELERY
+    )
     options = "--pool=prefork", "--concurrency=2", "--max-tasks-per-child=15"
-    with running(source, "celery", "-A", "shop", "worker", *options) as server:
+    with running_server(source, "celery", "-A", "shop", "worker", *options) as server:
         directory = pathlib.Path(server.directory)
         wait_for(server, lambda: len(list(directory.glob("done-*"))) == COUNT)
         assert len({each.name.split("-")[2] for each in directory.glob("done-*")}) >= 3
@@ -107,10 +109,10 @@ def test_celery_prefork_with_the_manuals_hook(cluster):
 
 
 @pytest.mark.parametrize("threads", [1, 4])
-def test_gunicorn_preload(cluster, threads):
+def test_gunicorn_with_preload_writes_each_record_once(cluster, threads):
     pytest.importorskip("gunicorn")
     options = "--preload", "--workers=2", "--threads=%d" % threads, "--bind=127.0.0.1:0"
-    with running(WSGI % (LINGERING % cluster.brokers), "gunicorn", *options, "shop:app") as server:
+    with running_server(WSGI % (LINGERING_ARGUMENTS % cluster.brokers), "gunicorn", *options, "shop:app") as server:
         url = wait_for(server, lambda: re.search(r"http://127\.0\.0\.1:\d+", server.log())).group()
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 

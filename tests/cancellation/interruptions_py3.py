@@ -32,7 +32,7 @@ class SteppedLoop(asyncio.SelectorEventLoop):
         super().__init__(self._steps)
 
     def after_iterations(self, count, action):
-        """Call `action` between two iterations. None withdraws the previous action."""
+        """Call `action` between two iterations. None cancels the previous action."""
         self._steps.countdown = count
         self._steps.action = action
 
@@ -55,8 +55,8 @@ class SteppedLoop(asyncio.SelectorEventLoop):
         return [(callback, args) for _, callback, args in self._timers.values()]
 
 
-# Each method awaits start(), appends the result to `received` as application code would see it, and passes
-# a function that cancels the call to `arm`.
+# Each cancellation method awaits start(), appends the result to `received` as application code would see it, and
+# passes a function that cancels the call to `arm`.
 
 
 async def by_cancel(start, received, arm):

@@ -19,14 +19,14 @@ from tests.cancellation.trial_py3 import INTERRUPTED, VALUES, until_empty
 from tests.support.batches import batch_of
 from tests.support.logs import values_in
 
-# `covers` names public methods of `kind`; `servers` names the real servers that it needs.
+# `covers` names public methods of `kind`; `servers` names the real servers that the scenario needs.
 # `stride` is the number of iterations from one interruption to the next.
 Scenario = collections.namedtuple("Scenario", "kind name covers run servers stride")
 SCENARIOS = []
 SERVER_STRIDE = 17
 
-MEMBERS = ["ManagedConsumer", "GroupedConsumer"]
-CONSUMERS = ["SingleConsumer"] + MEMBERS
+GROUP_CONSUMERS = ["ManagedConsumer", "GroupedConsumer"]
+CONSUMERS = ["SingleConsumer"] + GROUP_CONSUMERS
 SHARE = ["ShareConsumer"]
 CLIENTS = ["Producer", "Admin"] + CONSUMERS + SHARE
 CLOSABLE = CLIENTS + ["TransactionalProducer", "TopicStream", "Table"]
@@ -57,7 +57,7 @@ def scenarios(kinds, servers=(), stride=4, **calls):
     return register
 
 
-def start_of(consumer):
+def earliest_offset(consumer):
     return getattr(consumer, "BEGINNING", None)
 
 
@@ -65,7 +65,7 @@ def produced(trial):
     return [int(value) for value in values_in(trial.cluster.log("out"))]
 
 
-def transacted(trial):
+def committed_output(trial):
     ended = trial.cluster.transactional(trial.group).ended
     return [int(value) for state, values, _ in ended if state == "committed" for value in values]
 
@@ -126,7 +126,7 @@ async def async_with(trial):
 
 @scenario(CLOSABLE, ["close", "wind_down"])
 async def close(trial):
-    """Once close() has started it flushes, commits and leaves the group, without a second call."""
+    """Once close() has started, it flushes, commits and leaves the group, without a second call."""
     client = await trial.connected()
     if trial.kind in CONSUMERS + SHARE:
         await next_batch(client)
@@ -144,7 +144,7 @@ async def close(trial):
     await trial.interrupt(client, call if inspect.iscoroutinefunction(client.close) else client.close)
     if getattr(client, "closing", False):
         trial.clients.clear()
-    if trial.kind in MEMBERS + SHARE:
+    if trial.kind in GROUP_CONSUMERS + SHARE:
         await until_empty(lambda: VALUES[trial.committed :], "not committed")
     elif trial.kind == "Producer":
         await until_empty(lambda: {0} - set(produced(trial)), "not produced")
@@ -161,9 +161,11 @@ def send(client):
 @scenarios(["TopicStream"], catch_up=lambda stream: stream.catch_up(""))
 @scenarios(CONSUMERS + ["Admin"], stride=7, offsets_for_times=lambda client: client.offsets_for_times({"in": {0: 0}}))
 @scenarios(CONSUMERS, stride=7, end_offsets=lambda client: client.end_offsets("in"))
-@scenarios(CONSUMERS, stride=13, determine_offsets=lambda client: client.determine_offsets("in", start_of(client)))
-@scenarios(MEMBERS, stride=13, determine_coordinator=lambda client: client.determine_coordinator())
-@scenarios(MEMBERS, stride=13, committed=lambda client: client.committed("in"))
+@scenarios(
+    CONSUMERS, stride=13, determine_offsets=lambda client: client.determine_offsets("in", earliest_offset(client))
+)
+@scenarios(GROUP_CONSUMERS, stride=13, determine_coordinator=lambda client: client.determine_coordinator())
+@scenarios(GROUP_CONSUMERS, stride=13, committed=lambda client: client.committed("in"))
 async def query(trial, call):
     client = await trial.connected()
     await trial.interrupt(client, lambda: call(client))
@@ -177,11 +179,11 @@ async def query(trial, call):
 
 @scenarios(
     CONSUMERS,
-    consume=lambda consumer: consumer.consume("in", start_of(consumer), max_records=1),
+    consume=lambda consumer: consumer.consume("in", earliest_offset(consumer), max_records=1),
     consume_records=lambda consumer: consumer.consume_records(
-        "in" if isinstance(consumer, kiel.SingleConsumer) else None, start_of(consumer), max_records=1
+        "in" if isinstance(consumer, kiel.SingleConsumer) else None, earliest_offset(consumer), max_records=1
     ),
-    records=lambda consumer: consumer.records("in", start_of(consumer)).__anext__(),
+    records=lambda consumer: consumer.records("in", earliest_offset(consumer)).__anext__(),
 )
 async def consume(trial, call):
     """The first record is either received or redelivered, and is committed only if it was received."""
@@ -227,7 +229,7 @@ async def table_wait(trial, call):
         assert (table["key"], changes) == (1, [("key", 0, 1)])
 
 
-@scenario(MEMBERS)
+@scenario(GROUP_CONSUMERS)
 async def commit_offsets(trial):
     """An interrupted commit never overwrites a later one."""
     consumer = await trial.connected(autocommit=False)
@@ -240,7 +242,7 @@ async def commit_offsets(trial):
         assert trial.committed == 2
 
 
-@scenario(MEMBERS + SHARE, stride=7)
+@scenario(GROUP_CONSUMERS + SHARE, stride=7)
 async def process(trial, **options):
     """Only handled records are committed. The last handler closes the consumer, so shutdown is interrupted too."""
     consumer = trial.new()
@@ -253,17 +255,17 @@ async def process(trial, **options):
             consumer.loop.add_callback(consumer.close)
         return kiel.Message("out", record.value) if options else None
 
-    in_order = {"concurrency": 1} if trial.kind in SHARE else {"ordering": "partition"}
-    await trial.interrupt(consumer, lambda: consumer.process(handle, **in_order, **options))
+    ordering = {"concurrency": 1} if trial.kind in SHARE else {"ordering": "partition"}
+    await trial.interrupt(consumer, lambda: consumer.process(handle, **ordering, **options))
     await consumer.close()
     assert handled[: trial.committed] == VALUES[: trial.committed]
-    assert trial.committed == len(VALUES) or not trial.was_too_late
+    assert trial.committed == len(VALUES) or not trial.finished_first
 
 
 @scenario(["ManagedConsumer"], ["process"], stride=17)
 async def process_in_transactions(trial):
     await process(trial, transactional_id=trial.group)
-    assert transacted(trial) == VALUES[: trial.committed]
+    assert committed_output(trial) == VALUES[: trial.committed]
 
 
 @scenarios(
@@ -317,7 +319,7 @@ async def produce(trial, call):
 
 
 async def copy_exactly_once(trial, first_attempt):
-    """Output and offsets stay atomic, and another transaction finishes the work of an interrupted one."""
+    """Output and offsets stay atomic, and a later transaction finishes the work of an interrupted one."""
     consumer = await trial.connected("ManagedConsumer", autocommit=False)
     producer = await trial.connected("TransactionalProducer")
     await first_attempt(producer, consumer)
@@ -325,7 +327,7 @@ async def copy_exactly_once(trial, first_attempt):
         async with producer.transaction(consumer):
             await producer.produce_many("out", await next_batch(consumer))
     await producer.close()
-    assert transacted(trial) == VALUES[: trial.committed]
+    assert committed_output(trial) == VALUES[: trial.committed]
 
 
 @scenario(["Transaction"], ["__aenter__", "__aexit__"], "async_with")
@@ -429,15 +431,15 @@ async def administer(trial, call):
     admin.cluster.disconnect(1, None)
 
     async def request():
-        # A rejection is a complete round trip too: the test broker has no authorizer, for example.
+        # An error response also completes the round trip: the test broker has no authorizer, for example.
         with contextlib.suppress(kiel.BrokerError):
             await call(admin)
 
-    async def bystander():
+    async def concurrent_call():
         with contextlib.suppress(kiel.KielError if trial.method == "close" else ()):
             await admin.describe_topics(TOPIC if trial.servers else "in")
 
-    other = asyncio.ensure_future(bystander())
+    other = asyncio.ensure_future(concurrent_call())
     await trial.interrupt(admin, request)
     await other
 
@@ -474,9 +476,9 @@ async def allocate(trial, call):
 async def run_until_stopped(trial):
     """A shutdown that is interrupted leaves clients that the application can still close."""
     clients = [await trial.connected(kind) for kind in ("Producer", "ManagedConsumer", "TopicStream")]
-    last_part = clients[0].produce("out", 0)
-    await trial.interrupt(clients[1], lambda: kiel.run_until_stopped(*clients, last_part))
-    await last_part
+    pending_send = clients[0].produce("out", 0)
+    await trial.interrupt(clients[1], lambda: kiel.run_until_stopped(*clients, pending_send))
+    await pending_send
     assert (produced(trial), trial.committed) == ([0], 0)
 
 

@@ -1,7 +1,7 @@
 """Every public awaitable can be cancelled, and its client closed, after 0, 1, 2, ... iterations of the event loop.
 
 No record is lost, nothing unexpected is logged, and no group member, socket, task, timer or thread remains.
-To save time, the cancellation methods take turns, and most scenarios skip iterations (see their stride).
+To save time, the cancellation methods alternate, and most scenarios skip iterations (see their stride).
 The quick tests run a sample of each sweep that needs no real server.
 Set KIEL_EXHAUSTIVE=1 to run every method at every iteration.
 """
@@ -30,16 +30,16 @@ from tests.support.embedded import embedded_cluster
 
 EXHAUSTIVE = bool(os.environ.get("KIEL_EXHAUSTIVE"))
 # The methods differ in how they treat a call that has not started, or has just finished. So all of them run at
-# iteration 0, and in the LAST iterations of the calls whose result must not be dropped.
-RETURNABLE = {"consume", "consume_records", "records", "begin"}
-LAST = 3
-# A sample tries one in this many strides, and the last iterations of consume() only.
+# iteration 0, and in the last LAST_ITERATIONS iterations of the calls whose result must not be dropped.
+MUST_KEEP_RESULT = {"consume", "consume_records", "records", "begin"}
+LAST_ITERATIONS = 3
+# A sampled sweep multiplies the stride by this factor, and runs the last iterations only for consume().
 SAMPLE_STRIDES = 5
 
 
 @pytest.fixture(scope="module", autouse=True)
 def fast_garbage_collection():
-    """Keep each test's collection from scanning what earlier modules left behind."""
+    """Exclude the objects of earlier test modules from each test's garbage collection."""
     gc.freeze()
 
 
@@ -102,31 +102,33 @@ def sweeps():
 
 @pytest.mark.parametrize("interruption", ["cancel", CLOSE])
 @pytest.mark.parametrize("scenario, is_sample", list(sweeps()))
-def test_interrupted_call_loses_and_leaks_nothing(scenario, is_sample, interruption, servers, logbook):
+def test_cancel_or_close_during_a_call_loses_no_record_and_leaks_nothing(
+    scenario, is_sample, interruption, servers, logbook
+):
     methods = [CLOSE] if interruption == CLOSE else list(CANCELLATIONS)
-    too_late = {}
+    finished_first = {}
 
     def run(method, iterations):
-        if (method, iterations) not in too_late:
+        if (method, iterations) not in finished_first:
             print("%s after %d iterations" % (method, iterations))
             trial = Trial(scenario.kind, method, iterations, servers)
             loop.run_until_complete(trial.run(scenario.run))
             if scenario.name == "process_in_transactions" and method != CLOSE:
                 logbook.allow("outcome of the final transaction is unknown")
             assert logbook.lines() == []
-            too_late[method, iterations] = trial.was_too_late
-        return too_late[method, iterations]
+            finished_first[method, iterations] = trial.finished_first
+        return finished_first[method, iterations]
 
     with stepped_loop() as loop:
         counts = itertools.count(0, 1 if EXHAUSTIVE else scenario.stride)
         end = next(count for count, method in zip(counts, itertools.cycle(methods)) if run(method, count))
         assert end > 0, "the scenario interrupts nothing"
         edges = [0]
-        returnable = {"consume"} if is_sample else RETURNABLE
-        if interruption != CLOSE and scenario.name in returnable and not scenario.servers:
+        must_keep_result = {"consume"} if is_sample else MUST_KEEP_RESULT
+        if interruption != CLOSE and scenario.name in must_keep_result and not scenario.servers:
             while run(methods[0], end - 1):
                 end -= 1
-            edges += range(max(0, end - LAST), end + 1)
+            edges += range(max(0, end - LAST_ITERATIONS), end + 1)
         for method, count in itertools.product(methods, range(end + 1) if EXHAUSTIVE else edges):
             run(method, count)
     # asyncio logs an exception that nobody retrieved when it collects the Future.
@@ -148,7 +150,7 @@ def test_asyncio_run_waits_for_cancelled_close():
 
 
 def stub_return_types():
-    """{method name: its declared return types} from the .pyi files."""
+    """Return {method name: its declared return types} from the .pyi files."""
     found = {}
     for path in pathlib.Path(kiel.__file__).parent.rglob("*.pyi"):
         source = path.read_text()
@@ -173,7 +175,7 @@ def public_functions():
                         yield name, method, function
 
 
-def test_every_public_awaitable_has_a_scenario():
+def test_every_public_awaitable_has_a_cancellation_scenario():
     """A function counts as awaitable unless its declared return type rules that out."""
     stubs = stub_return_types()
     awaitables = set()
@@ -186,6 +188,6 @@ def test_every_public_awaitable_has_a_scenario():
     assert {("Producer", "produce"), ("Admin", "lag"), ("Transaction", "__aenter__")} <= awaitables
     # finish() returns Tornado's own Future. abandon() is internal and synchronous.
     awaitables -= {("ProducingMixin", "finish"), ("PartitionAllocator", "abandon")}
-    # Its concurrent.futures.Future refuses cancellation, which tests/blocking checks.
+    # Its concurrent.futures.Future cannot be cancelled, which tests/blocking checks.
     awaitables.remove(("BlockingProducer", "produce"))
     assert awaitables - {(each.kind, name) for each in SCENARIOS for name in each.covers} == set()

@@ -1,4 +1,4 @@
-"""One interrupted call: its clients and cluster, and the check that nothing is left behind."""
+"""One interrupted call: its clients and cluster, and the checks for leaked resources."""
 
 import asyncio
 import contextlib
@@ -27,12 +27,12 @@ CLIENT = dict(retry_backoff_ms=1, retry_backoff_max_ms=20, reconnect_backoff_ms=
 CONSUMER = dict(CLIENT, auto_offset_reset="earliest", max_wait_time=20)
 
 
-async def until_empty(find, what):
-    """Wait until find() returns nothing."""
+async def until_empty(find, message):
+    """Wait until find() returns a false value. Fail with `message` after HANG_SECONDS."""
     deadline = time.monotonic() + HANG_SECONDS
     attempts = 0
     while find():
-        assert time.monotonic() < deadline, "%s: %r" % (what, find())
+        assert time.monotonic() < deadline, "%s: %r" % (message, find())
         attempts += 1
         await asyncio.sleep(0 if attempts < 10 else 0.002)
 
@@ -53,7 +53,8 @@ def close(client):
 class Trial:
     """Interrupts a call of the class named `kind` by `method`, after `iterations` of the event loop.
 
-    `servers` has the fixtures that the scenario asked for. ``was_too_late`` is set if the call ended first.
+    `servers` holds the fixtures that the scenario requires. ``finished_first`` is true if the call finished before the
+    interruption.
     """
 
     def __init__(self, kind, method, iterations, servers):
@@ -74,7 +75,7 @@ class Trial:
             self.cluster.group_configs[self.group] = {"share.auto.offset.reset": "earliest"}
             self.cluster.brokers[0].versions.update(each for each in apis.VERSIONS.items() if "share" in each[0])
         self.clients = []
-        self.was_too_late = True
+        self.finished_first = True
         self.has_closed = False
 
     def new(self, kind=None, **options):
@@ -103,7 +104,7 @@ class Trial:
 
     @property
     def committed(self):
-        """The group's committed offset in "in"."""
+        """The group's committed offset for the topic "in"."""
         return self.cluster.group(self.group).offsets.get(("in", 0), (0,))[0]
 
     async def interrupt(self, client, start):
@@ -116,7 +117,7 @@ class Trial:
             def fire():
                 if received or caller.done():
                     return
-                self.was_too_late = False
+                self.finished_first = False
                 if self.method == CLOSE:
                     self.has_closed = True
                     closing.append(asyncio.ensure_future(close(client)))
@@ -137,7 +138,7 @@ class Trial:
         try:
             caller.result()
         except expected:
-            if self.was_too_late:
+            if self.finished_first:
                 raise
         return received[0] if received else INTERRUPTED
 
