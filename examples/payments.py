@@ -7,16 +7,16 @@ from tornado import escape, httpserver, netutil, web
 
 
 class Payments:
-    """An HTTP server at ``url``, a free port of this machine.
+    """An HTTP server that listens at ``url``, on a free loopback port.
 
-    ``calls`` counts the calls for each order, by its number; ``charged`` are the numbers of those that were charged.
+    ``calls`` counts the requests per order number. ``charged`` is the set of charged order numbers.
     """
 
     def __init__(self):
         self.calls = collections.Counter()
         self.charged = set()
-        # (Without a line in the log for each call.)
-        application = web.Application([("/", _Charge, dict(payments=self))], log_function=lambda handler: None)
+        # log_function disables the access log.
+        application = web.Application([("/", _ChargeHandler, dict(payments=self))], log_function=lambda handler: None)
         (socket,) = netutil.bind_sockets(0, "127.0.0.1")
         self.url = "http://127.0.0.1:%d/" % socket.getsockname()[1]
         self._server = httpserver.HTTPServer(application)
@@ -30,7 +30,7 @@ class Payments:
         await self._server.close_all_connections()
 
 
-class _Charge(web.RequestHandler):
+class _ChargeHandler(web.RequestHandler):
     def initialize(self, payments):
         self.payments = payments
 
@@ -38,19 +38,19 @@ class _Charge(web.RequestHandler):
         order = escape.json_decode(self.request.body)
         number = order.get("number") if isinstance(order, dict) else None
         if not isinstance(number, int):
-            self.refuse("invalid order number: %s" % (number,))
+            self.reject("invalid order number: %s" % (number,))
             return
         self.payments.calls[number] += 1
         if number % 50 == 33:
-            self.refuse("the card has expired")
+            self.reject("the card has expired")
         elif number == 150 or (number % 7 == 0 and self.payments.calls[number] == 1):
             self.set_status(503)
             self.set_header("Retry-After", "1")
         else:
             await asyncio.sleep(0.5 if number % 11 == 0 else 0.1)
-            # (A set: an order that comes again isn't charged again.)
+            # Charging is idempotent: a redelivered order is not charged twice.
             self.payments.charged.add(number)
 
-    def refuse(self, why):
+    def reject(self, reason):
         self.set_status(422)
-        self.write({"error": why})
+        self.write({"error": reason})

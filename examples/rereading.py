@@ -8,23 +8,26 @@ import kiel
 
 
 @gen.coroutine
-def rates(brokers, topic, is_over):
-    """Read a whole topic twice, unless `is_over()` on the way; gives [(what was done, records, seconds, a second)]."""
-    measured = []
-    for name, deserializer in ("read again as bytes:", bytes), ("read again as JSON:", None):
+def rates(brokers, topic, should_stop):
+    """Read the whole topic twice, and stop early if `should_stop()` returns true.
+
+    Return a list of (label, record count, seconds, records per second).
+    """
+    results = []
+    for label, deserializer in ("read again as bytes:", bytes), ("read again as JSON:", None):
         consumer = kiel.SingleConsumer(brokers, deserializer=deserializer)
         yield consumer.connect()
         try:
-            ends = yield consumer.end_offsets(topic)
+            end_offsets = yield consumer.end_offsets(topic)
             count = 0
-            began = time.time()
-            while not is_over():
+            started = time.time()
+            while not should_stop():
                 count += len((yield consumer.consume(topic, start=consumer.BEGINNING)))
-                seconds = time.time() - began
+                seconds = time.time() - started
                 positions = consumer.offsets[topic]
-                if all(positions.get(partition, -1) >= end for partition, end in ends.items()):
-                    measured.append((name, count, seconds, count / seconds))
+                if all(positions.get(partition, -1) >= end for partition, end in end_offsets.items()):
+                    results.append((label, count, seconds, count / seconds))
                     break
         finally:
             yield consumer.close()
-    raise gen.Return(measured)
+    raise gen.Return(results)

@@ -26,17 +26,17 @@ from kiel.web import HealthHandler, MetricsHandler, ProducingMixin, TopicStream,
 
 STATIC = os.path.join(os.path.dirname(os.path.abspath(__file__)), "static")
 
-# A new page begins with so many flights, and is right about the airlines and delays of these at once.
-LATEST = 1000
+# A new page first receives this many recent flights, so its airline and delay statistics are complete at once.
+INITIAL_FLIGHTS = 1000
 
-# Whoever adds a flight while Kafka is away hears of it after so long.
+# While Kafka is unavailable, a request to add a flight fails after this timeout.
 DELIVERY_TIMEOUT_MS = 5000
 
-# Flights that are sent a second; with more than the most the loop would have little time to serve.
-RATE = 5
-MOST_PER_SECOND = 1000
+# Sample flights per second. Above the maximum, the event loop would have little time left to serve requests.
+DEFAULT_RATE = 5
+MAX_RATE = 1000
 
-# What the page shows of a flight, and what the form has to say about it
+# The flight fields that the page shows, as {name: (validation pattern, error message for the form)}.
 FIELDS = {
     "carrier": ("[A-Z0-9]{2}", "Choose an airline."),
     "flight": ("[1-9][0-9]{0,3}", "Enter a number from 1 to 9999."),
@@ -44,7 +44,7 @@ FIELDS = {
     "dest": ("[A-Z]{3}", "Enter a three-letter airport code, such as SFO."),
     "dep_delay": ("-?[0-9]{1,3}", "Enter whole minutes, such as 15, or -5 for five minutes early."),
 }
-NUMBERS = "flight", "dep_delay"
+INTEGER_FIELDS = "flight", "dep_delay"
 
 
 def render_flight(record, offsets):
@@ -52,7 +52,7 @@ def render_flight(record, offsets):
     flight = record.value if isinstance(record.value, dict) else {}
     return json.dumps(
         {
-            "place": place_of(record),
+            "place": partition_and_offset(record),
             # The stream's offsets include idle partitions, from which a restarted server reads no record.
             "count": sum({**offsets, record.partition: record.offset + 1}.values()),
             # The producer's clock may be ahead.
@@ -63,48 +63,51 @@ def render_flight(record, offsets):
     )
 
 
-def place_of(record):
+def partition_and_offset(record):
     return "%d:%d" % (record.partition, record.offset)
 
 
-class Flights(ProducingMixin, web.RequestHandler):
-    """Takes a flight from the form. The answer has its place in the topic, by which the page knows it again."""
+class FlightsHandler(ProducingMixin, web.RequestHandler):
+    """Produces a flight from the form.
+
+    The response contains the record's partition and offset, which the page uses to recognize it in the stream.
+    """
 
     def initialize(self, producer, topic):
         self.producer = producer
         self.topic = topic
 
     async def post(self):
-        # A page of another origin can't send this type, unless it is allowed to.
+        # CSRF protection: a cross-origin page cannot send this content type unless CORS allows it.
         if not self.request.headers.get("Content-Type", "").startswith("application/json"):
             raise web.HTTPError(415)
-        flight, errors = read_flight(self.request.body)
+        flight, errors = parse_flight(self.request.body)
         if errors:
             self.set_status(400)
             self.write({"errors": errors})
             return
-        # While Kafka is away this raises, and ProducingMixin answers 503.
-        sent = await self.producer.try_produce(self.topic, flight)
-        self.write({"place": place_of(sent)})
+        # If Kafka is unavailable, this raises an error and ProducingMixin responds with 503.
+        metadata = await self.producer.try_produce(self.topic, flight)
+        self.write({"place": partition_and_offset(metadata)})
 
 
-def read_flight(body):
-    """(the flight, {field: what is wrong with it}) of a JSON object with a text for each field."""
+def parse_flight(body):
+    """Parse and validate a JSON object with a string per field. Return (flight, {field: error message})."""
     try:
-        given = json.loads(body)
+        submitted = json.loads(body)
     except ValueError:
-        given = None
-    if not isinstance(given, dict):
-        given = {}
-    flight = {name: str(given.get(name, "")).strip().upper() for name in FIELDS}
+        submitted = None
+    if not isinstance(submitted, dict):
+        submitted = {}
+    flight = {name: str(submitted.get(name, "")).strip().upper() for name in FIELDS}
     errors = {name: hint for name, (pattern, hint) in FIELDS.items() if not re.fullmatch(pattern, flight[name])}
     if not errors:
-        flight.update((name, int(flight[name])) for name in NUMBERS)
+        flight.update((name, int(flight[name])) for name in INTEGER_FIELDS)
     return flight, errors
 
 
-class Page(web.StaticFileHandler):
-    """The page and its files; it runs no script and loads nothing but these."""
+class PageHandler(web.StaticFileHandler):
+    """Serves the static files, with a Content Security Policy that blocks all other scripts and resources."""
 
     def set_extra_headers(self, path):
         self.set_header("Content-Security-Policy", "default-src 'self'; base-uri 'none'; frame-ancestors 'none'")
@@ -118,22 +121,22 @@ async def serve(brokers, options):
     def render(record):
         return render_flight(record, stream.offsets)
 
-    stream = TopicStream(brokers, options.topic, render=render, latest=LATEST)
+    stream = TopicStream(brokers, options.topic, render=render, latest=INITIAL_FLIGHTS)
     producer = kiel.Producer(brokers, delivery_timeout_ms=DELIVERY_TIMEOUT_MS)
     async with stream, producer:
         logging.disable(logging.NOTSET)
         clients = {"clients": [stream, producer]}
         routes = [
             ("/events", TopicStreamHandler, {"stream": stream}),
-            ("/flights", Flights, {"producer": producer, "topic": options.topic}),
+            ("/flights", FlightsHandler, {"producer": producer, "topic": options.topic}),
             ("/health/(alive|ready)", HealthHandler, clients),
             ("/metrics", MetricsHandler, clients),
-            ("/(.*)", Page, {"path": STATIC, "default_filename": "index.html"}),
+            ("/(.*)", PageHandler, {"path": STATIC, "default_filename": "index.html"}),
         ]
         server = web.Application(routes).listen(options.port, options.address)
         print("The dashboard is at http://%s:%d (press Ctrl-C to stop)" % (options.address, options.port), flush=True)
-        sending = [replay.replay(brokers, options.topic, options.rate)] if options.rate else []
-        await kiel.run_until_stopped(server, stream, producer, *sending)
+        replay_tasks = [replay.replay(brokers, options.topic, options.rate)] if options.rate else []
+        await kiel.run_until_stopped(server, stream, producer, *replay_tasks)
 
 
 def main():
@@ -147,13 +150,13 @@ def main():
     )
     options = parser.parse_args()
     if options.rate is None:
-        options.rate = RATE if options.brokers is None else 0
-    if not 0 <= options.rate <= MOST_PER_SECOND:
-        parser.error("--rate must be from 0 to %d" % MOST_PER_SECOND)
+        options.rate = DEFAULT_RATE if options.brokers is None else 0
+    if not 0 <= options.rate <= MAX_RATE:
+        parser.error("--rate must be from 0 to %d" % MAX_RATE)
     if not 0 < options.port < 65536:
         parser.error("--port must be from 1 to 65535")
     logging.basicConfig(format="%(levelname)s: %(message)s")
-    # Until it is connected the error that ends it says all.
+    # Suppress warnings until the clients are connected. If they cannot connect, the exit message gives the reason.
     logging.disable(logging.WARNING)
     try:
         if options.brokers is not None:
@@ -167,8 +170,8 @@ def main():
     except (kiel.KielError, replay.flight_data.NoData) as error:
         sys.exit(str(error))
     except OSError as error:
-        text = "Cannot listen on %s:%d: %s. Try another --port."
-        sys.exit(text % (options.address, options.port, error.strerror))
+        message = "Cannot listen on %s:%d: %s. Try another --port."
+        sys.exit(message % (options.address, options.port, error.strerror))
 
 
 if __name__ == "__main__":

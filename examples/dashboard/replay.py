@@ -15,15 +15,15 @@ import flight_data
 
 
 async def replay(brokers, topic, rate):
-    """Send `rate` flights a second on average, and begin again after the last one, until this is cancelled."""
+    """Produce an average of `rate` flights per second until cancelled. The data set repeats after its last flight."""
     producer = kiel.Producer(brokers)
     try:
         await producer.connect()
-        at = time.monotonic()
+        send_at = time.monotonic()
         for flight in itertools.chain.from_iterable(flight_data.flights() for _ in itertools.count()):
-            at += random.expovariate(rate)
-            await asyncio.sleep(at - time.monotonic())
-            # Those that find no room while Kafka is away are left out.
+            send_at += random.expovariate(rate)
+            await asyncio.sleep(send_at - time.monotonic())
+            # Drop the flight if the producer's buffer is full, as it can be while Kafka is unavailable.
             with contextlib.suppress(kiel.BufferFullError):
                 producer.try_produce(topic, flight)
     finally:

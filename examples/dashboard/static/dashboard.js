@@ -1,13 +1,13 @@
-// Shows the flights that /events sends. What records contain gets into the page as text alone, never as HTML.
+// Shows the flights that /events sends. Record contents are inserted as text, never as HTML.
 "use strict";
 
-const KEPT = 1000;      // flights, of which the page tells airlines and delays
-const ROWS = 8;         // of the table
-const OWN_ROWS = 3;     // of these at most for flights that were added here
-const SECONDS = 60;     // of the chart
-const TOPS = [1, 1.2, 1.6, 2, 4, 6, 8, 10];  // of its scale, times 1, 10, 100, ...
+const SAMPLE_SIZE = 1000;  // recent flights used for the airline and delay statistics
+const ROWS = 8;            // rows in the table
+const OWN_ROWS = 3;        // maximum rows for flights added from this page
+const SECONDS = 60;        // time span of the chart
+const SCALE_STEPS = [1, 1.2, 1.6, 2, 4, 6, 8, 10];  // chart scale maxima, times a power of ten
 const AIRLINES = 8;
-const LATE = 15;        // minutes; a flight that leaves earlier is on time
+const LATE_MINUTES = 15;   // a flight with a shorter delay is on time
 const SUMMARY_MS = 15000;
 const HEALTH_MS = 3000;
 
@@ -18,44 +18,45 @@ const number = (value, digits = 0) =>
 const airlines = new Map([...byId("carrier").options].map((option) => [option.value, option.text]));
 const nameOf = (carrier) => airlines.get(carrier) ?? carrier ?? "unknown";
 
-let flights = [];             // the latest ones, the newest last
-let count = 0;                // how many the topic has had
-let missed = 0;               // how many this page wasn't sent
-const own = new Set();        // places in the topic of flights that were added here
-const offsets = new Map();    // {partition: the last offset received}
-const came = new Map();       // {second: flights}
-let clockAhead = 0;           // of the server's clock, in milliseconds
+let flights = [];                  // recent flights, newest last
+let count = 0;                     // total flights produced to the topic
+let missed = 0;                    // flights skipped because this page fell behind
+const own = new Set();             // "partition:offset" of each flight added from this page
+const offsets = new Map();         // {partition: the last offset received}
+const countsBySecond = new Map();  // {second: flights}
+let clockAhead = 0;                // how far the server's clock is ahead, in milliseconds
 let isPaused = false;
 
-// -- The connection
+// -- Connection
 
 let source;
-let mark = "";                // where to go on: the id of the last event
-let isCut = false;
+let lastEventId = "";  // the stream resumes after this event
+let needsReconnect = false;
 
 function connect() {
   source?.close();
-  source = new EventSource("events" + (mark && "?last=" + encodeURIComponent(mark)));
-  source.onopen = () => tell("connection", "good", "Live");
+  source = new EventSource("events" + (lastEventId && "?last=" + encodeURIComponent(lastEventId)));
+  source.onopen = () => setStatus("connection", "good", "Live");
   source.onmessage = (event) => {
-    mark = event.lastEventId;
-    take(JSON.parse(event.data));
+    lastEventId = event.lastEventId;
+    receiveFlight(JSON.parse(event.data));
   };
   source.addEventListener("missed", (event) => {
-    mark = event.lastEventId;
+    lastEventId = event.lastEventId;
     missed += Number(event.data);
   });
   source.addEventListener("position", (event) => {
-    mark = event.lastEventId;
+    lastEventId = event.lastEventId;
   });
   source.onerror = () => {
-    tell("connection", "bad", "Reconnecting");
-    // A browser tries again by itself, but not after an answer such as a proxy's 502.
-    isCut = source.readyState === EventSource.CLOSED;
+    setStatus("connection", "bad", "Reconnecting");
+    // The browser reconnects automatically, except after an error response such as a proxy's 502.
+    needsReconnect = source.readyState === EventSource.CLOSED;
   };
 }
 
-function take({ place, count: counted, at, flight }) {
+// `place` is the record's "partition:offset", and `at` is its timestamp in milliseconds.
+function receiveFlight({ place, count: serverCount, at, flight }) {
   const [partition, offset] = place.split(":").map(Number);
   if (offset <= offsets.get(partition)) {
     // The topic was recreated.
@@ -64,63 +65,63 @@ function take({ place, count: counted, at, flight }) {
   }
   offsets.set(partition, offset);
   // A restarted server may order this flight before others that the page has already counted.
-  count = Math.max(count + 1, counted);
-  // (What isn't there, or is no number, has no delay.)
+  count = Math.max(count + 1, serverCount);
+  // A missing or non-numeric delay becomes NaN, which the statistics ignore.
   flights.push({ ...flight, place, delay: parseFloat(flight.dep_delay) });
-  if (flights.length > 2 * KEPT) flights = flights.slice(-KEPT);
+  if (flights.length > 2 * SAMPLE_SIZE) flights = flights.slice(-SAMPLE_SIZE);
   const second = Math.floor(at / 1000);
-  came.set(second, (came.get(second) ?? 0) + 1);
+  countsBySecond.set(second, (countsBySecond.get(second) ?? 0) + 1);
 }
 
-// Asks how the server and its Kafka are. A connection that was cut without a word shows here, too.
+// Polls the server's readiness check. This also detects a connection that was dropped silently.
 async function checkHealth() {
-  let isWell = false;
+  let isHealthy = false;
   try {
-    const answer = await fetch("health/ready", { cache: "no-store", signal: AbortSignal.timeout(HEALTH_MS) });
-    const ahead = Date.parse(answer.headers.get("Date")) - Date.now();
+    const response = await fetch("health/ready", { cache: "no-store", signal: AbortSignal.timeout(HEALTH_MS) });
+    const ahead = Date.parse(response.headers.get("Date")) - Date.now();
     clockAhead = Math.abs(ahead) > 2000 ? ahead : 0;
-    const { problems } = await answer.json();
-    isWell = answer.ok;
-    tell("health", isWell ? "good" : "bad", isWell ? "Kafka healthy" : "Kafka unhealthy");
+    const { problems } = await response.json();
+    isHealthy = response.ok;
+    setStatus("health", isHealthy ? "good" : "bad", isHealthy ? "Kafka healthy" : "Kafka unhealthy");
     byId("problem").textContent = problems.join("; ");
-    byId("problem").hidden = isWell;
-    if (isCut) {
-      isCut = false;
+    byId("problem").hidden = isHealthy;
+    if (needsReconnect) {
+      needsReconnect = false;
       connect();
     }
   } catch {
-    isCut = true;
+    needsReconnect = true;
     source.close();
-    tell("connection", "bad", "Reconnecting");
-    tell("health", "waiting", "Kafka");
+    setStatus("connection", "bad", "Reconnecting");
+    setStatus("health", "waiting", "Kafka");
   }
-  setTimeout(checkHealth, isWell ? HEALTH_MS : 1000);
+  setTimeout(checkHealth, isHealthy ? HEALTH_MS : 1000);
 }
 
-function tell(id, state, text) {
+function setStatus(id, state, text) {
   byId(id).dataset.state = state;
-  // (Said again it would be read out again.)
+  // Setting the same text again would make a screen reader repeat it.
   if (byId(id).textContent !== text) byId(id).textContent = text;
 }
 
-// -- What is shown
+// -- Rendering
 
 const now = () => Math.floor((Date.now() + clockAhead - 500) / 1000);
 
-// Flights in each second of the last minute; the one that isn't over doesn't count.
+// Returns the flight count for each second of the last minute, excluding the current second.
 function lastMinute() {
   const end = now();
-  for (const second of came.keys()) if (second < end - SECONDS) came.delete(second);
-  return Array.from({ length: SECONDS }, (_, index) => came.get(end - SECONDS + index) ?? 0);
+  for (const second of countsBySecond.keys()) if (second < end - SECONDS) countsBySecond.delete(second);
+  return Array.from({ length: SECONDS }, (_, index) => countsBySecond.get(end - SECONDS + index) ?? 0);
 }
 
 const average = (values) => values.reduce((sum, value) => sum + value, 0) / values.length;
 
 function figures() {
-  const delays = flights.slice(-KEPT).map((flight) => flight.delay).filter(Number.isFinite);
+  const delays = flights.slice(-SAMPLE_SIZE).map((flight) => flight.delay).filter(Number.isFinite);
   return {
     rate: average(lastMinute().slice(-10)),
-    punctual: delays.length ? (100 * delays.filter((delay) => delay < LATE).length) / delays.length : null,
+    punctual: delays.length ? (100 * delays.filter((delay) => delay < LATE_MINUTES).length) / delays.length : null,
     delay: delays.length ? average(delays) : null,
   };
 }
@@ -148,7 +149,7 @@ function drawChart() {
   const values = lastMinute();
   const peak = Math.max(...values);
   const unit = 10 ** Math.floor(Math.log10(peak || 1));
-  const top = Math.max(2, unit * TOPS.find((each) => each * unit >= peak));
+  const top = Math.max(2, unit * SCALE_STEPS.find((each) => each * unit >= peak));
   byId("top").textContent = number(top);
   byId("middle").textContent = number(top / 2);
   values.forEach((value, index) => {
@@ -162,16 +163,16 @@ function drawChart() {
 
 function busiest() {
   const counts = new Map();
-  for (const { carrier } of flights.slice(-KEPT)) counts.set(carrier, (counts.get(carrier) ?? 0) + 1);
+  for (const { carrier } of flights.slice(-SAMPLE_SIZE)) counts.set(carrier, (counts.get(carrier) ?? 0) + 1);
   return [...counts].sort((one, other) => other[1] - one[1]).slice(0, AIRLINES);
 }
 
-// Rows are made once and filled anew: nothing moves, and a screen reader keeps its place.
+// Rows are created once and updated in place, so the layout is stable and a screen reader keeps its position.
 function element(name, className = "", ...children) {
-  const made = document.createElement(name);
-  made.className = className;
-  made.append(...children);
-  return made;
+  const node = document.createElement(name);
+  node.className = className;
+  node.append(...children);
+  return node;
 }
 
 function fill(node, text, className = node.className) {
@@ -189,7 +190,7 @@ byId("airlines").append(...airlineRows.map((row) => row.line));
 
 function drawAirlines() {
   const ranking = busiest();
-  fill(byId("sample"), `of the last ${number(Math.min(flights.length, KEPT))}`);
+  fill(byId("sample"), `of the last ${number(Math.min(flights.length, SAMPLE_SIZE))}`);
   airlineRows.forEach(({ line, name, value, bar }, index) => {
     const [carrier, flown] = ranking[index] ?? ["", 0];
     line.hidden = !flown;
@@ -213,7 +214,7 @@ byId("latest").append(...tableRows.map((row) => row.line));
 
 function departure({ delay }) {
   if (!Number.isFinite(delay)) return ["unknown", "quiet"];
-  return delay < LATE ? ["on time", ""] : [`${number(delay)} min late`, "late"];
+  return delay < LATE_MINUTES ? ["on time", ""] : [`${number(delay)} min late`, "late"];
 }
 
 function drawTable() {
@@ -243,7 +244,7 @@ function draw() {
   drawTable();
 }
 
-// For who can't see the page: now and then, since each change would be far too much.
+// Updates the summary for screen readers. It runs periodically, because announcing every change would be too much.
 function summarize() {
   if (isPaused || !flights.length) return;
   const { rate, punctual } = figures();
@@ -259,11 +260,11 @@ byId("pause").addEventListener("click", () => {
   draw();
 });
 
-// -- The form
+// -- Form
 
 const form = byId("form");
 
-// Errors are said below their fields, and the first of these gets the focus.
+// Shows each error below its field, and focuses the first invalid field.
 function showErrors(errors) {
   for (const field of form.querySelectorAll("input, select")) {
     byId(field.id + "-error")?.remove();
@@ -281,20 +282,20 @@ function showErrors(errors) {
 }
 
 async function add(flight) {
-  const answer = await fetch("flights", {
+  const response = await fetch("flights", {
     method: "POST",
     headers: { "Content-Type": "application/json" },
     body: JSON.stringify(flight),
   });
-  if (answer.status === 503) {
-    const seconds = Number(answer.headers.get("Retry-After")) || 1;
+  if (response.status === 503) {
+    const seconds = Number(response.headers.get("Retry-After")) || 1;
     return `Kafka is unavailable. Try again in ${seconds === 1 ? "a second" : seconds + " seconds"}.`;
   }
-  const told = answer.status === 200 || answer.status === 400 ? await answer.json() : {};
-  showErrors(told.errors ?? {});
-  if (told.errors) return "Flight not added. Correct the errors above.";
-  if (!answer.ok) return `The server could not add the flight: ${answer.status} ${answer.statusText}`;
-  own.add(told.place);
+  const body = response.status === 200 || response.status === 400 ? await response.json() : {};
+  showErrors(body.errors ?? {});
+  if (body.errors) return "Flight not added. Correct the errors above.";
+  if (!response.ok) return `The server could not add the flight: ${response.status} ${response.statusText}`;
+  own.add(body.place);
   const where = isPaused ? "Resume to see it." : "It is at the top of the latest flights.";
   return `${flight.carrier} ${flight.flight} added. ${where}`;
 }
