@@ -1,7 +1,7 @@
-"""A member of the group that benchmarks/members.py measures, as a process of its own.
+"""One member process of the consumer group that benchmarks/members.py measures.
 
-It prints lines of JSON: what it took and gave whenever that changes. "held" on stdin asks for how long its loop was
-held, "look" has it look for new topics, and the end of stdin ends it.
+It prints a JSON line with the assigned ("took") and revoked ("gave") partitions after each rebalance. On stdin, "held"
+requests the maximum event-loop lag and "look" triggers a metadata refresh. The process exits when stdin closes.
 """
 
 import asyncio
@@ -18,71 +18,71 @@ from tornado import ioloop
 
 import kiel
 
-MOST_SECONDS = 300
+TIMEOUT_SECONDS = 300
 
 
-class Selector(selectors.DefaultSelector):
-    """``held`` is the longest time for which the loop didn't come back to it, in the processor's time of its thread."""
+class LagSelector(selectors.DefaultSelector):
+    """``max_lag`` is the longest time between two ``select()`` calls, in CPU time of the event loop's thread."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.held = 0.0
+        self.max_lag = 0.0
         self._began = time.thread_time()
 
     def select(self, timeout: Any = None) -> Any:
-        self.held = max(self.held, time.thread_time() - self._began)
+        self.max_lag = max(self.max_lag, time.thread_time() - self._began)
         ready = super().select(timeout)
         self._began = time.thread_time()
         return ready
 
 
-def tell(**told: Any) -> None:
-    print(json.dumps(dict(told, time=time.time())), flush=True)
+def emit(**fields: Any) -> None:
+    print(json.dumps(dict(fields, time=time.time())), flush=True)
 
 
-def note(consumer: Any, old: Any, new: Any) -> None:
-    tell(took=sorted(set(new) - set(old)), gave=sorted(set(old) - set(new)))
+def on_rebalance(consumer: Any, old: Any, new: Any) -> None:
+    emit(took=sorted(set(new) - set(old)), gave=sorted(set(old) - set(new)))
 
 
-async def run(settings: Dict[str, Any], selector: Selector) -> None:
+async def run(settings: Dict[str, Any], selector: LagSelector) -> None:
     consumer = kiel.GroupedConsumer(
         settings["brokers"],
         "members",
         settings["zookeeper"],
         deserializer=bytes,
-        api_timeout_ms=MOST_SECONDS * 1000,
+        api_timeout_ms=TIMEOUT_SECONDS * 1000,
         partition_allocator=getattr(kiel, settings["allocator"]),
-        post_rebalance_callback=note,
+        post_rebalance_callback=on_rebalance,
     )
     loop = ioloop.IOLoop.current()
 
-    def tell_held() -> None:
-        tell(held=selector.held)
+    def report_lag() -> None:
+        emit(held=selector.max_lag)
         # As docs/performance.rst advises.
         gc.collect()
         gc.freeze()
-        selector.held = 0.0
+        selector.max_lag = 0.0
 
-    async def end() -> None:
+    async def shut_down() -> None:
         await consumer.close()
         os._exit(0)
 
-    def listen() -> None:
+    def read_commands() -> None:
         for line in sys.stdin:
-            loop.add_callback({"held\n": tell_held, "look\n": consumer.cluster.refresh}[line])
-        loop.add_callback(end)
+            loop.add_callback({"held\n": report_lag, "look\n": consumer.cluster.refresh}[line])
+        loop.add_callback(shut_down)
 
-    threading.Thread(target=listen, daemon=True).start()
-    tell(joins=True)
+    threading.Thread(target=read_commands, daemon=True).start()
+    emit(joins=True)
     await consumer.connect()
     try:
         while True:
             await consumer.consume_records()
     except kiel.ClosedError:
-        await asyncio.sleep(MOST_SECONDS)
+        await asyncio.sleep(TIMEOUT_SECONDS)
 
 
 if __name__ == "__main__":
-    watched = Selector()
-    asyncio.set_event_loop(asyncio.SelectorEventLoop(watched))
-    ioloop.IOLoop.current().run_sync(lambda: run(json.loads(sys.argv[1]), watched))
+    lag_selector = LagSelector()
+    asyncio.set_event_loop(asyncio.SelectorEventLoop(lag_selector))
+    ioloop.IOLoop.current().run_sync(lambda: run(json.loads(sys.argv[1]), lag_selector))

@@ -22,39 +22,39 @@ from typing import Any, Callable, Dict, List, Tuple
 
 from kazoo.client import KazooClient
 
-from benchmarks.member import MOST_SECONDS
+from benchmarks.member import TIMEOUT_SECONDS
 from tests.support.kafka import KafkaServers
 from tests.support.zookeeper import ZooKeeperServer
 
-# A group in which nothing has changed for so long has settled.
+# A group is stable when no assignment has changed for this long.
 QUIET_SECONDS = 2.0
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 ROW = "{:<20}{:>10}{:>10}{:>12}"
 
 
 class Member:
-    """A process that runs until it is told to `end`."""
+    """A member process, which runs until ``stop()`` is called."""
 
     def __init__(self, path: str, settings: Dict[str, Any]) -> None:
-        self.held = None
+        self.max_lag = None
         command = [sys.executable, "-m", "benchmarks.member", json.dumps(settings)]
         with open(path, "wb") as log:
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log)
         self._log = open(path)
-        self._begun = ""
+        self._partial_line = ""
 
-    def say(self, word: str) -> None:
+    def send_command(self, command: str) -> None:
         assert self._process.stdin is not None
-        self._process.stdin.write(word.encode() + b"\n")
+        self._process.stdin.write(command.encode() + b"\n")
         self._process.stdin.flush()
 
     def events(self) -> List[Dict[str, Any]]:
-        """What it has told since this was asked last."""
-        lines = (self._begun + self._log.read()).split("\n")
-        self._begun = lines.pop()
+        """Return the events that the member has printed since the last call."""
+        lines = (self._partial_line + self._log.read()).split("\n")
+        self._partial_line = lines.pop()
         return [json.loads(line) for line in lines]
 
-    def end(self) -> None:
+    def stop(self) -> None:
         assert self._process.stdin is not None
         self._process.stdin.close()
         self._process.wait()
@@ -62,7 +62,7 @@ class Member:
 
 
 class Group:
-    """``members`` are those that run, and ``owners`` is {partition: the Member that consumes it}."""
+    """``members`` lists the running members, and ``owners`` is {partition: the Member that consumes it}."""
 
     def __init__(self, directory: str, settings: Dict[str, Any]) -> None:
         self.members: List[Member] = []
@@ -73,70 +73,70 @@ class Group:
         self._joined = 0.0
         self._changed = 0.0
 
-    def come(self, count: int = 1) -> None:
+    def add_members(self, count: int = 1) -> None:
         for _ in range(count):
             self._count += 1
             self.members.append(Member(os.path.join(self._directory, str(self._count)), self._settings))
 
-    def go(self) -> None:
-        gone = self.members.pop(0)
-        gone.end()
-        self.owners = {place: owner for place, owner in self.owners.items() if owner is not gone}
+    def remove_member(self) -> None:
+        removed = self.members.pop(0)
+        removed.stop()
+        self.owners = {tp: owner for tp, owner in self.owners.items() if owner is not removed}
 
     def close(self) -> None:
         while self.members:
-            self.go()
+            self.remove_member()
 
-    def settle(self, began: float, total: int) -> float:
-        """Wait until so many partitions are consumed: how many seconds that took, or since the last member began."""
-        while not self._share(total) or time.time() < max(began, self._changed) + QUIET_SECONDS:
-            if time.time() > began + MOST_SECONDS:
+    def wait_until_stable(self, began: float, total: int) -> float:
+        """Wait until `total` partitions are assigned. Return the seconds since `began` or the last join, if later."""
+        while not self._is_fully_assigned(total) or time.time() < max(began, self._changed) + QUIET_SECONDS:
+            if time.time() > began + TIMEOUT_SECONDS:
                 raise SystemExit("rebalance timed out with %d of %d partitions assigned" % (len(self.owners), total))
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
             self._read()
         return self._changed - max(began, self._joined)
 
-    def _share(self, total: int) -> bool:
+    def _is_fully_assigned(self, total: int) -> bool:
         return len(self.owners) == total and set(self.owners.values()) == set(self.members)
 
-    def held(self) -> float:
-        """The longest time for which a member's loop was held since this was asked last, in seconds."""
+    def max_lag(self) -> float:
+        """Return the maximum event-loop lag of any member since the last call, in seconds."""
         for member in self.members:
-            member.held = None
-            member.say("held")
-        while any(member.held is None for member in self.members):
-            time.sleep(LOOK_SECONDS)
+            member.max_lag = None
+            member.send_command("held")
+        while any(member.max_lag is None for member in self.members):
+            time.sleep(POLL_SECONDS)
             self._read()
-        return max(member.held or 0.0 for member in self.members)
+        return max(member.max_lag or 0.0 for member in self.members)
 
     def _read(self) -> None:
         events = [(event, member) for member in self.members for event in member.events()]
         for event, member in sorted(events, key=lambda each: each[0]["time"]):
             if "held" in event:
-                member.held = event["held"]
+                member.max_lag = event["held"]
             elif "joins" in event:
                 self._joined = event["time"]
             else:
                 self._changed = event["time"]
-                for place in map(tuple, event["gave"]):
-                    if self.owners.get(place) is member:
-                        del self.owners[place]
-                self.owners.update((tuple(place), member) for place in event["took"])
+                for tp in map(tuple, event["gave"]):
+                    if self.owners.get(tp) is member:
+                        del self.owners[tp]
+                self.owners.update((tuple(tp), member) for tp in event["took"])
 
 
-def seconds_of_plain_client(address: str, count: int) -> float:
-    """How long a kazoo client takes to make and delete so many nodes."""
+def kazoo_baseline_seconds(address: str, count: int) -> float:
+    """Return the seconds that a kazoo client takes to create and delete `count` znodes."""
     client = KazooClient(address)
     client.start()
     client.ensure_path("/plain")
     began = time.time()
     for method in client.create_async, client.delete_async:
-        for asked in [method("/plain/%d" % number) for number in range(count)]:
-            asked.get()
-    took = time.time() - began
+        for result in [method("/plain/%d" % number) for number in range(count)]:
+            result.get()
+    elapsed = time.time() - began
     client.stop()
     client.close()
-    return took
+    return elapsed
 
 
 def measure(options: argparse.Namespace, kafka: Any, zookeeper: Any, directory: str) -> None:
@@ -146,33 +146,33 @@ def measure(options: argparse.Namespace, kafka: Any, zookeeper: Any, directory: 
     group = Group(directory, settings)
     total = options.topics * options.partitions
 
-    def row(what: str, change: Callable[[], Any], more: int = 0) -> int:
+    def row(label: str, change: Callable[[], Any], new_partitions: int = 0) -> int:
         nonlocal total
         before = dict(group.owners)
-        total = total + more
+        total = total + new_partitions
         began = time.time()
         change()
-        if more:
-            # It counts from when a member looks: usually that is a matter of metadata_max_age_ms.
-            group.members[0].say("look")
+        if new_partitions:
+            # Timing starts at the metadata refresh, which normally depends on metadata_max_age_ms.
+            group.members[0].send_command("look")
             began = time.time()
-        seconds = group.settle(began, total)
-        moved = sum(1 for place, owner in before.items() if group.owners[place] is not owner)
-        print(ROW.format(what, "%.1f" % seconds, moved, "%.0f" % (1000 * group.held())), flush=True)
+        seconds = group.wait_until_stable(began, total)
+        moved = sum(1 for tp, owner in before.items() if group.owners[tp] is not owner)
+        print(ROW.format(label, "%.1f" % seconds, moved, "%.0f" % (1000 * group.max_lag())), flush=True)
         return moved
 
     print(ROW.format("", "seconds", "moved", "lag (ms)"))
     try:
-        row("%d members join" % options.members, lambda: group.come(options.members))
+        row("%d members join" % options.members, lambda: group.add_members(options.members))
         topic = "topic-%03d-new" % (options.topics // 2)
         row("topic created", lambda: kafka.create_topic(topic, partitions=options.partitions), options.partitions)
         row("partitions added", lambda: kafka.create_partitions(topic, 2 * options.partitions), options.partitions)
-        moved = row("member joins", group.come)
-        row("member leaves", group.go)
+        moved = row("member joins", group.add_members)
+        row("member leaves", group.remove_member)
     finally:
         group.close()
     text = "A plain kazoo client creates and deletes %d znodes in %.1f s."
-    print(text % (moved, seconds_of_plain_client(zookeeper.address, moved)))
+    print(text % (moved, kazoo_baseline_seconds(zookeeper.address, moved)))
 
 
 def main() -> None:

@@ -25,25 +25,25 @@ from tornado import gen, ioloop
 import kiel
 from kiel.testing.remote import spawn
 
-PARTITIONS_A_TOPIC = 1000
+PARTITIONS_PER_TOPIC = 1000
 RECORDS = 1000
 TICK_SECONDS = 0.001
 
 
 class Ticker(object):
-    """The longest gaps between two ticks: ``worked`` in the thread's processor time, ``waited`` by the clock."""
+    """Records the longest gap between two ticks: ``cpu_gap`` in thread CPU time, ``wall_gap`` in wall-clock time."""
 
     def __init__(self) -> None:
-        self.worked = 0.0
-        self.waited = 0.0
+        self.cpu_gap = 0.0
+        self.wall_gap = 0.0
         self._loop = ioloop.IOLoop.current()
         self._last = time.thread_time(), time.monotonic()
         self._next = self._loop.call_later(TICK_SECONDS, self._tick)
 
     def _tick(self) -> None:
         now = time.thread_time(), time.monotonic()
-        self.worked = max(self.worked, now[0] - self._last[0])
-        self.waited = max(self.waited, now[1] - self._last[1])
+        self.cpu_gap = max(self.cpu_gap, now[0] - self._last[0])
+        self.wall_gap = max(self.wall_gap, now[1] - self._last[1])
         self._last = now
         self._next = self._loop.call_later(TICK_SECONDS, self._tick)
 
@@ -54,37 +54,37 @@ class Ticker(object):
 
 @gen.coroutine
 def fill(brokers: List[str], topics: Dict[str, int]) -> Any:
-    """Put RECORDS records into the topics' partitions, {topic: partitions}, in turn."""
-    places = [(topic, partition) for topic in topics for partition in range(topics[topic])]
+    """Produce RECORDS records, spread evenly across the partitions. `topics` is {topic: partition count}."""
+    tps = [(topic, partition) for topic in topics for partition in range(topics[topic])]
     producer = kiel.Producer(brokers, serializer=bytes)
     yield producer.connect()
-    step = max(1, len(places) // RECORDS)
-    chosen = (places[::step] * RECORDS)[:RECORDS]
+    step = max(1, len(tps) // RECORDS)
+    chosen = (tps[::step] * RECORDS)[:RECORDS]
     yield [producer.produce(topic, b"a record", partition=partition) for topic, partition in chosen]
     yield producer.close()
 
 
 @gen.coroutine
 def timed(work: Callable[[], Any]) -> Any:
-    """(seconds, the thread's processor time in seconds, the longest gaps in them) of `work`."""
+    """Run `work` and return (wall time, thread CPU time, longest CPU gap, longest wall gap), in seconds."""
     ticker = Ticker()
     began = (time.monotonic(), time.thread_time())
     yield work()
-    took = time.monotonic() - began[0], time.thread_time() - began[1]
+    elapsed = time.monotonic() - began[0], time.thread_time() - began[1]
     ticker.stop()
-    raise gen.Return(took + (ticker.worked, ticker.waited))
+    raise gen.Return(elapsed + (ticker.cpu_gap, ticker.wall_gap))
 
 
 @gen.coroutine
 def run(brokers: List[str], topics: Dict[str, int]) -> Any:
-    """What `timed` gives of a consumer's being ready, and of its reading the records."""
+    """Return the results of `timed` for a consumer's start-up and for reading the records."""
     yield fill(brokers, topics)
     consumer = kiel.ManagedConsumer(
         brokers, "partitions", list(topics), deserializer=bytes, auto_offset_reset="earliest", api_timeout_ms=600000
     )
 
     @gen.coroutine
-    def begin() -> Any:
+    def start_up() -> Any:
         yield consumer.connect()
         for topic in topics:
             yield consumer.determine_offsets(topic)
@@ -95,23 +95,23 @@ def run(brokers: List[str], topics: Dict[str, int]) -> Any:
         while count < RECORDS:
             count += len((yield consumer.consume_records()))
 
-    begun = yield timed(begin)
-    done = yield timed(read)
+    start_up_times = yield timed(start_up)
+    read_times = yield timed(read)
     yield consumer.close()
-    raise gen.Return((begun, done))
+    raise gen.Return((start_up_times, read_times))
 
 
 def measure(total: int) -> float:
-    """Print a row for so many partitions, and give the longest gap in milliseconds."""
-    counts = [min(PARTITIONS_A_TOPIC, total - start) for start in range(0, total, PARTITIONS_A_TOPIC)]
+    """Print the rows for `total` partitions, and return the longest CPU gap in milliseconds."""
+    counts = [min(PARTITIONS_PER_TOPIC, total - start) for start in range(0, total, PARTITIONS_PER_TOPIC)]
     topics = {"partitions-%d" % number: count for number, count in enumerate(counts)}
     loop = ioloop.IOLoop(make_current=False)
     with spawn(topics) as brokers:
         rows = loop.run_sync(lambda: run(brokers, topics))
     loop.close()
-    for what, (seconds, worked, gap, by_clock) in zip(("ready", "reading"), rows):
+    for phase, (seconds, cpu_seconds, gap, wall_gap_seconds) in zip(("ready", "reading"), rows):
         row = "{:>10,} {:<8}{:>9.2f}{:>11.2f}{:>13.1f}{:>13.1f}"
-        print(row.format(total, what, seconds, worked, 1000 * gap, 1000 * by_clock))
+        print(row.format(total, phase, seconds, cpu_seconds, 1000 * gap, 1000 * wall_gap_seconds))
     return 1000 * max(gap for _, _, gap, _ in rows)
 
 
@@ -119,7 +119,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Measure a consumer with thousands of partitions.")
     parser.add_argument("--partitions", default="1000,3000,10000", metavar="N,N,...", help="counts (%(default)s)")
     parser.add_argument("--limit-ms", type=float, metavar="MS", help="exit 1 if the event loop is blocked for longer")
-    parser.add_argument("--row", type=int, help=argparse.SUPPRESS)  # the process that measures one number of them
+    parser.add_argument("--row", type=int, help=argparse.SUPPRESS)  # runs one count in a child process
     options = parser.parse_args()
     if options.row is not None:
         gap = measure(options.row)

@@ -1,22 +1,22 @@
-"""What web applications do: a record at a time. Each client brings the functions that send and take them."""
+"""Single-record workloads, typical of web applications. Each client supplies its produce and consume functions."""
 
 import asyncio
 import collections
 import time
 
-# 200 records a second
-PAUSE_SECONDS = 0.005
-# 500 records a second
+# 200 records per second
+ECHO_INTERVAL_SECONDS = 0.005
+# 500 records per second
 PACED_SECONDS = 0.002
 
 
-async def echo(meter, send, take):
-    """Send a record every few milliseconds, and take them: ``take()`` gives the number of those that have come."""
+async def echo(meter, send, poll):
+    """Measure end-to-end latency at a fixed rate. ``poll()`` returns the number of records received."""
     sent = collections.deque()
 
     async def receive():
         while True:
-            count = await take()
+            count = await poll()
             now = time.perf_counter()
             for _ in range(count):
                 meter.latencies.append(now - sent.popleft())
@@ -26,10 +26,10 @@ async def echo(meter, send, take):
     for value in meter.values():
         sent.append(time.perf_counter())
         send(value)
-        due += PAUSE_SECONDS
+        due += ECHO_INTERVAL_SECONDS
         await asyncio.sleep(due - time.perf_counter())
     while sent and not receiving.done():
-        await asyncio.sleep(PAUSE_SECONDS)
+        await asyncio.sleep(ECHO_INTERVAL_SECONDS)
     meter.stop()
     receiving.cancel()
     await asyncio.gather(receiving, return_exceptions=True)
@@ -53,7 +53,7 @@ async def paced(meter, produce):
     meter.stop()
 
 
-async def quiet(meter, take):
-    """Wait for records that don't come."""
+async def quiet(meter, poll):
+    """Poll an idle topic."""
     while meter.is_quiet():
-        await take()
+        await poll()

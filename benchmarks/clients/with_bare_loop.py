@@ -1,4 +1,4 @@
-"""A task for each record, and a Semaphore that bounds them: what consumes with kiel and has no ``process()``."""
+"""The baseline for ``process()``: a kiel consume loop with one task per record, bounded by a Semaphore."""
 
 import asyncio
 
@@ -6,24 +6,24 @@ from benchmarks.clients import handling, with_kiel
 
 
 async def handle(job, meter):
-    """It commits nothing, and keeps no order."""
+    """Handle records concurrently, without committing offsets or preserving order."""
     consumer = with_kiel.member(job, autocommit=False)
     await consumer.connect()
     handler = handling.Handler(job, meter)
-    places = asyncio.Semaphore(job.at_once)
+    slots = asyncio.Semaphore(job.at_once)
     tasks = set()
 
     async def run(record):
         try:
             await handler(record)
         finally:
-            places.release()
+            slots.release()
 
     while not handler.enough.is_set():
         for record in await consumer.consume_records():
-            await places.acquire()
+            await slots.acquire()
             task = asyncio.create_task(run(record))
-            # (The loop alone doesn't keep it.)
+            # The event loop keeps only a weak reference to a task.
             tasks.add(task)
             task.add_done_callback(tasks.discard)
     await asyncio.gather(*tasks)

@@ -1,4 +1,4 @@
-"""confluent-kafka's clients for asyncio, which have threads do the work. So they answer soonest: nothing lingers."""
+"""confluent-kafka's thread-based asyncio clients, tuned for the lowest latency by disabling linger."""
 
 import asyncio
 
@@ -6,7 +6,7 @@ from confluent_kafka import aio
 
 from benchmarks.clients import singly
 
-# As they come a record waits for a second.
+# With the default settings, a record is buffered for one second.
 TUNED = {"batch_size": 1, "buffer_timeout": 0.01}
 
 
@@ -33,10 +33,10 @@ async def echo(job, meter):
         await consumer.poll(0.1)
     await consumer.poll(1)
 
-    async def take():
+    async def poll():
         return 0 if await consumer.poll(1) is None else 1
 
-    await singly.echo(meter, lambda value: asyncio.ensure_future(_produce(producer, job.topics[0], value)), take)
+    await singly.echo(meter, lambda value: asyncio.ensure_future(_produce(producer, job.topics[0], value)), poll)
     await consumer.close()
     await producer.close()
 

@@ -1,6 +1,6 @@
-"""The floor: the same exchanges with bare IOStreams and ready-made bytes, which no client can be below.
+"""The floor: a lower bound for any client, which sends pre-encoded requests over bare IOStreams.
 
-It knows that there is one broker and one partition, and looks at nothing that it needn't.
+It assumes one broker and one partition, and decodes only the response fields that it needs.
 """
 
 import asyncio
@@ -22,12 +22,12 @@ PRODUCE_VERSION = 7
 FETCH_VERSION = 4
 HEARTBEAT_VERSION = 2
 LIST_VERSION = 1
-# So long a broker may wait for records, and so long is between two heartbeats: as kiel and aiokafka have it.
-MOST_WAIT_MS = 500
+# The maximum fetch wait and the heartbeat interval match kiel's and aiokafka's.
+MAX_WAIT_MS = 500
 HEARTBEAT_SECONDS = 3
 OFFSET = struct.Struct(">q")
-# What stands in a fetch where the offset goes
-MARK = 0x0102030405060708
+# Marks the position of the offset in an encoded Fetch request.
+OFFSET_PLACEHOLDER = 0x0102030405060708
 
 
 async def _stream(job):
@@ -35,8 +35,8 @@ async def _stream(job):
     return await tcpclient.TCPClient().connect(host, int(port))
 
 
-async def _ask(stream, frame):
-    """The whole answer, which is taken to come in one piece."""
+async def _round_trip(stream, frame):
+    """Send a request and return its response, which is assumed to arrive in one read."""
     stream.write(frame)
     return await stream.read_bytes(READ_BYTES, partial=True)
 
@@ -46,7 +46,7 @@ def _frame(request, version):
 
 
 class Producer:
-    """Sends ready-made batches, one after the other, as large as there are records that wait."""
+    """Sends pre-encoded batches, one request at a time. Each batch covers all waiting records."""
 
     def __init__(self, stream, job):
         self._stream = stream
@@ -70,12 +70,12 @@ class Producer:
         while self._waiting:
             sent = self._waiting
             self._waiting = []
-            await _ask(self._stream, self._frames.get(len(sent)) or self._make(len(sent)))
+            await _round_trip(self._stream, self._frames.get(len(sent)) or self._encode(len(sent)))
             for future in sent:
                 future.set_result(None)
         self._is_sending = False
 
-    def _make(self, count):
+    def _encode(self, count):
         builder = records.builder(2)
         now = int(time.time() * 1000)
         for _ in range(count):
@@ -96,23 +96,23 @@ async def _producer(job):
 
 
 class Consumer:
-    """Fetches from the end on, and gives the number of records that came."""
+    """Fetches from the end of the log. ``poll()`` returns the number of new records."""
 
     def __init__(self, stream, topic, end):
-        part = FetchPartition(partition=0, fetch_offset=MARK, partition_max_bytes=READ_BYTES)
+        part = FetchPartition(partition=0, fetch_offset=OFFSET_PLACEHOLDER, partition_max_bytes=READ_BYTES)
         request = FetchRequest(
-            max_wait_ms=MOST_WAIT_MS, min_bytes=1, topics=[FetchTopic(topic=topic, partitions=[part])]
+            max_wait_ms=MAX_WAIT_MS, min_bytes=1, topics=[FetchTopic(topic=topic, partitions=[part])]
         )
         self._stream = stream
         self._end = end
-        self._before, self._after = _frame(request, FETCH_VERSION).split(OFFSET.pack(MARK))
-        # The high watermark: after the frame's length, the header, the throttle time, the topic's name and the error
-        self._at = 4 + 4 + 4 + 4 + 2 + len(topic) + 4 + 4 + 2
+        self._prefix, self._suffix = _frame(request, FETCH_VERSION).split(OFFSET.pack(OFFSET_PLACEHOLDER))
+        # The high watermark follows the frame length, header, throttle time, topic name and error code.
+        self._watermark_position = 4 + 4 + 4 + 4 + 2 + len(topic) + 4 + 4 + 2
 
-    async def take(self):
-        answer = await _ask(self._stream, self._before + OFFSET.pack(self._end) + self._after)
+    async def poll(self):
+        response = await _round_trip(self._stream, self._prefix + OFFSET.pack(self._end) + self._suffix)
         before = self._end
-        (self._end,) = OFFSET.unpack_from(answer, self._at)
+        (self._end,) = OFFSET.unpack_from(response, self._watermark_position)
         return self._end - before
 
 
@@ -121,27 +121,27 @@ async def _consumer(job):
     stream = await _stream(job)
     part = ListOffsetsPartition(partition_index=0, timestamp=LATEST)
     request = OffsetRequest(replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=[part])])
-    answer = await _ask(stream, _frame(request, LIST_VERSION))
-    return Consumer(stream, topic, *OFFSET.unpack(answer[-8:]))
+    response = await _round_trip(stream, _frame(request, LIST_VERSION))
+    return Consumer(stream, topic, *OFFSET.unpack(response[-8:]))
 
 
 async def echo(job, meter):
     producer = await _producer(job)
     consumer = await _consumer(job)
-    await singly.echo(meter, producer.produce, consumer.take)
+    await singly.echo(meter, producer.produce, consumer.poll)
 
 
 async def quiet(job, meter):
-    """The heartbeats are those of somebody whom the group doesn't know: the exchange is the same."""
+    """Poll an idle topic. The heartbeats use an unknown member id, which costs the same round trip."""
     consumer = await _consumer(job)
     stream = await _stream(job)
-    beat = _frame(HeartbeatRequest(group_id=job.group, generation_id=1, member_id="nobody"), HEARTBEAT_VERSION)
+    heartbeat = _frame(HeartbeatRequest(group_id=job.group, generation_id=1, member_id="nobody"), HEARTBEAT_VERSION)
 
-    async def keep_beating():
+    async def send_heartbeats():
         while True:
-            await _ask(stream, beat)
+            await _round_trip(stream, heartbeat)
             await asyncio.sleep(HEARTBEAT_SECONDS)
 
-    beating = asyncio.ensure_future(keep_beating())
-    await singly.quiet(meter, consumer.take)
-    beating.cancel()
+    heartbeat_task = asyncio.ensure_future(send_heartbeats())
+    await singly.quiet(meter, consumer.poll)
+    heartbeat_task.cancel()

@@ -7,7 +7,7 @@ import uuid
 from typing import Any, Collection, Dict, List
 
 import kiel
-from benchmarks.partitions import PARTITIONS_A_TOPIC, Ticker
+from benchmarks.partitions import PARTITIONS_PER_TOPIC, Ticker
 from benchmarks.suites.rebalance import row
 from kiel.testing.remote import spawn
 
@@ -25,12 +25,12 @@ async def longest_block(brokers: List[str], topics: Collection[str], group_proto
         for topic in topics:
             await consumer.determine_offsets(topic)
     ticker.stop()
-    return ticker.worked
+    return ticker.cpu_gap
 
 
 def compare(brokers: List[str], topics: Collection[str], runs: int) -> List[Any]:
     blocks: Dict[str, List[float]] = {"classic": [], "consumer": []}
-    # A full collection takes longer than either protocol, and falls into a run by chance.
+    # A full garbage collection takes longer than either protocol, and would hit runs at random.
     gc.disable()
     try:
         for group_protocol in list(blocks) * runs:
@@ -43,6 +43,6 @@ def compare(brokers: List[str], topics: Collection[str], runs: int) -> List[Any]
 
 
 def measure(port: int, smoke: bool) -> List[Any]:
-    topics = {"large-%d" % number: 2 if smoke else PARTITIONS_A_TOPIC for number in range(10)}
+    topics = {"large-%d" % number: 2 if smoke else PARTITIONS_PER_TOPIC for number in range(10)}
     with spawn(topics) as brokers:
         return compare(brokers, topics, 1 if smoke else 5)

@@ -108,13 +108,13 @@ async def coordinator_failure(servers: KafkaServers, directory: str) -> List[Row
                 events += member.news()
 
     try:
-        flowing = flow.run()
+        producing = flow.run()
         await asyncio.wait_for(catch_up(), 60)
         killed = time.time()
         servers.kill(victim)
         await asyncio.wait_for(catch_up(), 60)
         flow.running = False
-        await flowing
+        await producing
     finally:
         for member in logs:
             member.close()

@@ -57,7 +57,7 @@ class RestartedGroup:
     def _start_member(self) -> None:
         self._members.append(MemberProcess(self._directory, "m%d" % len(self._members), self._settings, self._program))
 
-    async def _settle(self, count: int) -> None:
+    async def _wait_until_stable(self, count: int) -> None:
         names = [member.name for member in self._members[-count:]]
         since = time.time()
         while not self._standing.is_settled(names, PARTITIONS, since, self._flow.ends, range(PARTITIONS)):
@@ -69,7 +69,7 @@ class RestartedGroup:
     async def start(self, count: int) -> None:
         for _ in range(count):
             self._start_member()
-        await self._settle(count)
+        await self._wait_until_stable(count)
 
     async def restart(self) -> None:
         old = list(self._members)
@@ -77,7 +77,7 @@ class RestartedGroup:
             member.terminate()
             self._start_member()
             await asyncio.sleep(RESTART_SECONDS)
-        await self._settle(len(old))
+        await self._wait_until_stable(len(old))
 
     def stalls(self, began: float) -> Tuple[List[float], List[float]]:
         """Return the stalls of moved partitions and of retained ones since `began`, in seconds."""
@@ -103,14 +103,14 @@ class RestartedGroup:
 async def restart_groups(brokers: List[str], topic: str, clients: List[str], members: int) -> Dict[str, Any]:
     flow = Flow(brokers, topic)
     flow.partitions = PARTITIONS
-    flowing = flow.run()
+    producing = flow.run()
     with ExitStack() as stack:
         groups = [stack.enter_context(closing(RestartedGroup(each, brokers, topic, flow))) for each in clients]
         await asyncio.gather(*[group.start(members) for group in groups])
         began = time.time()
         await asyncio.gather(*[group.restart() for group in groups])
     flow.running = False
-    await flowing
+    await producing
     return {client: group.stalls(began) for client, group in zip(clients, groups)}
 
 

@@ -36,7 +36,7 @@ VALUE = {
 
 
 class FormatCase(NamedTuple):
-    form: Any
+    schema_format: Any
     value: Any
     write: Callable[[Any], bytes]
     read: Callable[[bytes], Any]
@@ -130,16 +130,18 @@ async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count:
     from confluent_kafka.serialization import SerializationContext
 
     topics = await create_topics(brokers, 2)
-    producers = [kiel.Producer(brokers, each) for each in (case.form, case.write)]
-    consumers = [kiel.SingleConsumer(brokers, deserializer=each, on_error="raise") for each in (case.form, case.read)]
+    producers = [kiel.Producer(brokers, each) for each in (case.schema_format, case.write)]
+    consumers = [
+        kiel.SingleConsumer(brokers, deserializer=each, on_error="raise") for each in (case.schema_format, case.read)
+    ]
     await asyncio.gather(*[each.connect() for each in producers + consumers])
     writing = await best(rounds, count, *[partial(produce, *each, case.value) for each in zip(producers, topics)])
     reading = await best(rounds, count, *[partial(consume, *each) for each in zip(consumers, topics)])
     await asyncio.gather(*[each.close() for each in producers + consumers])
-    data = case.form.encode(case.value, topics[0], False)
+    data = case.schema_format.encode(case.value, topics[0], False)
     context = SerializationContext(topics[0], "value")
-    assert case.form(data) == case.confluent(data, context) == case.value
-    decode = case.form.decoder(topics[0], False)
+    assert case.schema_format(data) == case.confluent(data, context) == case.value
+    decode = case.schema_format.decoder(topics[0], False)
     decoders = partial(call, decode, data, None), partial(call, case.confluent, data, context)
     ours, theirs = await best(rounds, count // 10, *decoders)
     rows = [{"label": f"{name}: decoding speedup", "value": theirs / ours, "unit": "times", "at_least": 3}]
@@ -147,13 +149,13 @@ async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count:
         limit = round(1.1 * bare + 0.7, 2)
         rows.append({"label": f"{name}: {client}, bare codec", "value": bare, "unit": "µs"})
         rows.append({"label": f"{name}: {client}, format", "value": with_format, "unit": "µs", "at_most": limit})
-    lag = await loop_lag_ms(brokers, topics[0], case.form, rounds * count)
+    lag = await loop_lag_ms(brokers, topics[0], case.schema_format, rounds * count)
     return rows + [{"label": f"{name}: event-loop lag, p99", "value": lag, "unit": "ms", "at_most": 5}]
 
 
-async def loop_lag_ms(brokers: str, topic: str, form: Any, count: int) -> float:
+async def loop_lag_ms(brokers: str, topic: str, schema_format: Any, count: int) -> float:
     ticker = Ticker()
-    async with kiel.SingleConsumer(brokers, deserializer=form) as consumer:
+    async with kiel.SingleConsumer(brokers, deserializer=schema_format) as consumer:
         await consume(consumer, topic, count)
     ticker.stop()
     return sorted(ticker.delays)[len(ticker.delays) * 99 // 100]
