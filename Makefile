@@ -3,12 +3,12 @@
 PYTHON ?= python3
 VENV := .venv
 TOOLS := .tools
-# Without setuptools' warning that an editable install takes the sources that lie here: that is what it is for.
+# PYTHONWARNINGS hides setuptools' warning that an editable install uses the source tree, which is intended.
 INSTALL := PYTHONWARNINGS=ignore $(VENV)/bin/python -m pip install --quiet --no-compile
-# A change of these means to install anew.
+# A change to any of these files triggers a reinstall.
 SOURCES := setup.py pyproject.toml kiel/protocol/compiled.pyx $(wildcard $(addprefix kiel/protocol/records/*.,pyx pxi h))
 export KIEL_CACHE ?= $(CURDIR)/.cache
-# Tests start hundreds of processes, and each would compile all sources anew.
+# Tests start hundreds of processes, and without cached bytecode each would recompile every module.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo dashboard workers test test-all test-slow test-pythons soak lint docs bench dist clean
@@ -42,7 +42,7 @@ test-pythons: $(TOOLS)/stamp
 	$(TOOLS)/bin/tox run-parallel --parallel 3 --notest $(TOX_OPTIONS)
 	$(TOOLS)/bin/tox run-parallel --parallel 2 --skip-pkg-install $(TOX_OPTIONS)
 
-# The full fault trials. Run those of the subject that you changed: make soak TESTS=tests/kafka/test_group_trial.py
+# The full fault trials. Run the ones for the area that you changed: make soak TESTS=tests/kafka/test_group_trial.py
 soak: $(VENV)/test.stamp
 	$(VENV)/bin/pytest -m "soak or hypothesis" --hypothesis-profile=soak $(TESTS)
 
@@ -58,7 +58,7 @@ docs: $(VENV)/docs.stamp
 bench: $(VENV)/bench.stamp $(VENV)/demo.stamp
 	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY))
 
-# What a package index takes: an sdist, a wheel for each of PYTHONS, and one without compiled records for all others.
+# Builds the release files: an sdist, a compiled wheel for each of PYTHONS, and a pure-Python wheel for other platforms.
 PYTHONS ?= $(PYTHON)
 dist: $(VENV)/dist.stamp
 	rm -rf build dist
@@ -71,7 +71,7 @@ dist: $(VENV)/dist.stamp
 clean:
 	rm -rf $(VENV) $(TOOLS) .tox .cache build dist docs/_build *.egg-info .pytest_cache .hypothesis .mypy_cache .ruff_cache
 
-# Each stamp is younger than what it was installed from.
+# Each stamp file records an installation, which make repeats when a prerequisite is newer.
 $(VENV)/stamp:
 	$(PYTHON) -m venv --clear $(VENV)
 	$(INSTALL) --upgrade pip
