@@ -1,4 +1,4 @@
-"""What the manual's programs run in."""
+"""The application context in which the manual's code blocks run."""
 
 import ast
 import asyncio
@@ -10,12 +10,12 @@ from tornado import gen
 import kiel
 
 
-class Enough(Exception):
-    """The way out of loops without an end."""
+class StopConsuming(Exception):
+    """Raised by a handler to exit an infinite loop."""
 
 
 class Application(object):
-    """What blocks call their own: it serves until it has handled at least three records."""
+    """Supplies the names that code blocks use. It is truthy until it has handled at least three records."""
 
     def __init__(self, brokers, zookeeper="localhost:2181"):
         self.brokers = brokers
@@ -29,7 +29,7 @@ class Application(object):
         self.handled.append(getattr(record, "value", record)["number"])
 
     async def play(self, code, **names):
-        """Run a block as in a coroutine of this application; gives the names that it leaves."""
+        """Run a code block, which may use top-level await, and return the names that it defines."""
         names = dict(
             names,
             asyncio=asyncio,
@@ -43,14 +43,14 @@ class Application(object):
         )
         names.setdefault("handle", self.handle)
         code = code.replace("localhost:9092", self.brokers[0]).replace("localhost:2181", self.zookeeper)
-        awaited = eval(compile(code, "<block>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
-        if awaited is not None:
-            await asyncio.wait_for(awaited, 60)
+        coroutine = eval(compile(code, "<block>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
+        if coroutine is not None:
+            await asyncio.wait_for(coroutine, 60)
         return names
 
     @contextlib.asynccontextmanager
-    async def sending(self, topic):
-        """Send numbers all the time: some consumers begin with what is sent from now on."""
+    async def producing(self, topic):
+        """Produce numbered records continuously, because some consumers start at the end of the topic."""
 
         async def send():
             async with kiel.Producer(self.brokers) as producer:

@@ -1,4 +1,4 @@
-"""The code that the README and the manual show, as it stands there."""
+"""Extracts the Python code blocks from the README and the manual."""
 
 import os
 import re
@@ -24,12 +24,12 @@ def namespace(name):
 
 
 def python(name):
-    """The blocks of Python on that page, each as it can be pasted."""
+    """Return the Python blocks of a page, dedented."""
     found = re.findall(MARKDOWN if name.endswith(".md") else RST, page(name), re.DOTALL if name.endswith(".md") else 0)
     return [textwrap.dedent(block).strip("\n") + "\n" for block in found]
 
 
-# What each block of some pages has, and no other one there
+# For each of these pages, one string per code block that identifies it.
 TRANSACTIONS = '"shop-1"', '"sums", ["numbers"]', "async def convert", "gen.coroutine", "async def add_up"
 WEB = "PAGE", "class MyFlights", "class Orders", "HealthHandler, health", "def routing_keys", "def log_out"
 METRICS = "MetricsHandler", "set_meter_provider"

@@ -16,7 +16,7 @@ from tests.support import virtual_time
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
-EVERYWHERE = HANDLER, BEFORE_COMMIT, AFTER_COMMIT
+ALL_FAILURE_POINTS = HANDLER, BEFORE_COMMIT, AFTER_COMMIT
 
 
 @pytest.fixture(params=list(PROTOCOLS))
@@ -44,7 +44,7 @@ def order(amount):
 
 
 async def until_stopped(member, coroutine):
-    """Run a recipe that has no end, and cancel it at shutdown."""
+    """Run a recipe that loops forever, and cancel it at shutdown."""
     tasks = [asyncio.ensure_future(coroutine), asyncio.ensure_future(member.stopping.wait())]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -79,7 +79,7 @@ class SqliteStore:
         self._database.execute(self.UPDATE, {"topic": tp[0], "partition": tp[1], "amount": amount, "offset": offset})
 
 
-def test_totals_in_a_database_are_exact(trial):
+def test_external_offset_store_counts_each_record_exactly_once(trial):
     async def program(member):
         names = await member.play(recipe("docs/offsets.rst", "class Totals"))
         await until_stopped(member, names["Totals"](names["BROKERS"], SqliteStore(database, member)).run())
@@ -97,7 +97,7 @@ def test_totals_in_a_database_are_exact(trial):
     [("docs/groups.rst", "while serving"), ("docs/offsets.rst", "commit_offsets()")],
     ids=["auto commit", "manual commits"],
 )
-def test_consume_loop_loses_nothing(trial, page, text):
+def test_consume_loop_loses_no_records_on_crash_or_rebalance(trial, page, text):
     handled = set()
 
     async def program(member):
@@ -110,7 +110,7 @@ def test_consume_loop_loses_nothing(trial, page, text):
     trial("billing", "orders", program, lambda _: sum(handled))
 
 
-def test_give_back_loses_nothing(trial):
+def test_give_back_loses_no_records_on_crash_or_rebalance(trial):
     handled = set()
     calls = itertools.count(1)
 
@@ -129,7 +129,7 @@ def test_give_back_loses_nothing(trial):
 
 
 @pytest.mark.parametrize("text", ["def store_next", "def poll"])
-def test_cancelled_child_tasks_lose_nothing(trial, text):
+def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial, text):
     handled = set()
     calls = itertools.count(1)
 
@@ -159,7 +159,7 @@ def test_cancelled_child_tasks_lose_nothing(trial, text):
     trial("billing", "orders", program, lambda _: sum(handled), points=[HANDLER])
 
 
-def test_process_loses_nothing(trial):
+def test_process_loses_no_records_on_crash_or_rebalance(trial):
     handled = set()
 
     async def program(member):
@@ -172,7 +172,7 @@ def test_process_loses_nothing(trial):
     trial("billing", "orders", program, lambda _: sum(handled), value=order)
 
 
-def test_batch_handler_loses_nothing(trial):
+def test_batch_handler_loses_no_records_on_crash_or_rebalance(trial):
     handled = set()
 
     async def program(member):
@@ -202,17 +202,17 @@ def sum_as_work(member):
     return add
 
 
-def test_consume_transform_produce_is_exact(trial):
+def test_consume_transform_produce_is_exactly_once(trial):
     async def program(member):
         producer = kiel.Producer(member.trial.cluster.brokers, transactional_id=member.name)
         await producer.connect()
         code = recipe("docs/transactions.rst", '"sums", ["numbers"]')
         await member.play(code, producer=producer, sum=sum_as_work(member))
 
-    trial("sums", "numbers", program, sum_of("sums"), EVERYWHERE, may_raise=kiel.FencedError)
+    trial("sums", "numbers", program, sum_of("sums"), ALL_FAILURE_POINTS, may_raise=kiel.FencedError)
 
 
-def test_transactional_process_is_exact(trial, logbook):
+def test_transactional_process_is_exactly_once(trial, logbook):
     async def program(member):
         async def exchange(amount):
             await member.wait_for_io()
@@ -222,12 +222,12 @@ def test_transactional_process_is_exact(trial, logbook):
         code = recipe("docs/transactions.rst", "async def convert").replace("converter-1", member.name)
         await until_stopped(member, member.play(code, consumer=consumer, exchange=exchange))
 
-    trial("converters", "dollars", program, sum_of("euros"), EVERYWHERE, may_raise=kiel.FencedError)
+    trial("converters", "dollars", program, sum_of("euros"), ALL_FAILURE_POINTS, may_raise=kiel.FencedError)
     # A cooperative member keeps committing during a rebalance, so a commit can cross a change of generation.
     logbook.allow("the group generation is stale")
 
 
-def test_one_producer_per_partition_is_exact(trial):
+def test_one_producer_per_partition_is_exactly_once(trial):
     async def program(member):
         # As before Kafka 2.5, the broker does not learn the member's generation, so only the transactional id fences.
         member.trial.cluster.set_api_versions("txn_offset_commit", 0, 2)
@@ -245,4 +245,4 @@ def test_one_producer_per_partition_is_exact(trial):
         while member:
             await names["add_up"](consumer, await consumer.consume_records("numbers"))
 
-    trial("sums", "numbers", program, sum_of("sums"), EVERYWHERE, may_raise=kiel.KielError)
+    trial("sums", "numbers", program, sum_of("sums"), ALL_FAILURE_POINTS, may_raise=kiel.KielError)

@@ -1,4 +1,4 @@
-"""kiel installed in fresh environments outside the checkout, in each way that there is: the README's program runs."""
+"""Installs each kind of distribution in a fresh virtual environment and runs the README's first program."""
 
 import os
 import re
@@ -13,24 +13,28 @@ from tests.docs import blocks
 from tests.support import needs
 
 CURRENT = "%d.%d" % sys.version_info[:2]
-OTHERS = [pytest.param(each, marks=pytest.mark.soak) for each in ("3.8", "3.11", "3.13", "3.14") if each != CURRENT]
-WHICH = "from kiel.protocol.records import chosen; print(chosen.implementation)"
+OTHER_VERSIONS = [
+    pytest.param(each, marks=pytest.mark.soak) for each in ("3.8", "3.11", "3.13", "3.14") if each != CURRENT
+]
+PRINT_IMPLEMENTATION = "from kiel.protocol.records import chosen; print(chosen.implementation)"
 URL = "https://example.com/kiel"
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.timeout(900)]
 
 
 def call(*command, **environment):
-    """Run a command where no source of kiel's is in reach, and give what it prints."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KIEL_", "MAKE"))}
-    kept["CFLAGS"] = "-O0"  # compiles in a fraction of the time
-    kept["PIP_COMPILE"] = "false"
-    # (The pip that Python 3.8 has leaves its certificates there.)
-    with tempfile.TemporaryDirectory() as kept["TMPDIR"]:
+    """Run a command that cannot import kiel from the checkout, and return its output."""
+    base_environment = {
+        name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KIEL_", "MAKE"))
+    }
+    base_environment["CFLAGS"] = "-O0"  # compiles in a fraction of the time
+    base_environment["PIP_COMPILE"] = "false"
+    # Python 3.8's pip leaves certificate files in TMPDIR.
+    with tempfile.TemporaryDirectory() as base_environment["TMPDIR"]:
         try:
             return subprocess.check_output(
                 [str(each) for each in command],
-                env=dict(kept, **environment),
+                env=dict(base_environment, **environment),
                 stderr=subprocess.STDOUT,
                 text=True,
                 cwd="/",
@@ -40,7 +44,7 @@ def call(*command, **environment):
 
 
 def interpreter(version):
-    """The path of that Python, or None. (One of pyenv's may be on PATH and not be there.)"""
+    """Return the path of that Python version, or None. A pyenv shim can be on PATH without a working interpreter."""
     if version == CURRENT:
         return sys.executable
     name = shutil.which("python" + version)
@@ -48,34 +52,34 @@ def interpreter(version):
     return done.stdout.strip() if done and done.returncode == 0 else None
 
 
-@pytest.fixture(scope="module", params=[CURRENT] + OTHERS)
+@pytest.fixture(scope="module", params=[CURRENT] + OTHER_VERSIONS)
 def version(request):
     return request.param
 
 
 @pytest.fixture(scope="module")
 def clone(version, tmp_path_factory):
-    """A fresh clone, in which ``make dist`` has made its packages for that Python version."""
+    """A fresh clone in which ``make dist`` has built the distributions for that Python version."""
     if not os.path.exists(os.path.join(blocks.ROOT, ".git")):
-        needs.missing("this isn't a clone")
+        needs.missing("the source tree is not a git clone")
     path = tmp_path_factory.mktemp("clone") / "kiel"
     call("git", "clone", "--quiet", blocks.ROOT, path)
-    python = interpreter(version) or needs.missing("there is no Python " + version)
+    python = interpreter(version) or needs.missing("cannot find Python " + version)
     call("make", "-C", path, "dist", "PYTHON=" + sys.executable, "PYTHONS=" + python, "KIEL_URL=" + URL)
     return path
 
 
-def test_what_a_package_index_shows(clone):
+def test_sdist_metadata_has_only_absolute_links(clone):
     (sdist,) = (clone / "dist").glob("*.tar.gz")
-    shown = call("tar", "xzOf", sdist, "--wildcards", "*/PKG-INFO", "--exclude", "*.egg-info")
-    assert "Changes, %s/CHANGELOG.md" % URL in shown
-    links = re.findall(r"\]\(([^)]+)\)", shown)
+    metadata = call("tar", "xzOf", sdist, "--wildcards", "*/PKG-INFO", "--exclude", "*.egg-info")
+    assert "Changes, %s/CHANGELOG.md" % URL in metadata
+    links = re.findall(r"\]\(([^)]+)\)", metadata)
     assert URL + "/docs/performance.rst" in links and [link for link in links if not link.startswith("https://")] == []
 
 
 # make dist has already compiled the clone once.
 @pytest.mark.parametrize("from_git", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["wheel", "git"])
-def test_each_way_to_install_it(clone, version, from_git, tmp_path):
+def test_sdist_and_wheels_install_and_run_the_readme_program(clone, version, from_git, tmp_path):
     call(interpreter(version), "-m", "venv", tmp_path / "env")
     python = tmp_path / "env/bin/python"
     program = tmp_path / "program.py"
@@ -85,10 +89,10 @@ def test_each_way_to_install_it(clone, version, from_git, tmp_path):
     (pure,) = packages.glob("*-py2.py3-none-any.whl")
     (wheel,) = packages.glob("*-cp%s-manylinux*.whl" % version.replace(".", ""))
 
-    def install(what, expected, *options, **environment):
-        call(python, "-m", "pip", "install", "--quiet", *options, what, **environment)
+    def install(distribution, expected, *options, **environment):
+        call(python, "-m", "pip", "install", "--quiet", *options, distribution, **environment)
         assert sorted(call(python, program).splitlines()) == ["{'number': %d}" % number for number in range(3)]
-        assert call(python, "-c", WHICH).strip() == expected
+        assert call(python, "-c", PRINT_IMPLEMENTATION).strip() == expected
 
     # The dependencies must install without a compiler, too.
     install(sdist, "pure", CC="false")

@@ -1,4 +1,4 @@
-"""The programs of docs/metrics.rst, and the dashboard that it names."""
+"""Checks the examples and the metric list of docs/metrics.rst, and the Grafana dashboard."""
 
 import asyncio
 import json
@@ -24,26 +24,26 @@ def code(text):
 
 
 @pytest.mark.embedded
-def test_the_program_answers_prometheus(kiel_cluster):
+def test_prometheus_example_serves_consumer_metrics(kiel_cluster):
     kiel_cluster.create_topic("orders")
     site = WebApplication(code(blocks.METRICS[0]), kiel_cluster.brokers[0])
 
-    async def has_answered():
+    async def serves_metrics():
         try:
-            answer = await httpclient.AsyncHTTPClient().fetch(site.url + "/metrics")
+            response = await httpclient.AsyncHTTPClient().fetch(site.url + "/metrics")
         except ConnectionRefusedError:
             return False
-        return b'kiel_consumer_member{messaging_client_id="billing"' in answer.body
+        return b'kiel_consumer_member{messaging_client_id="billing"' in response.body
 
     try:
-        asyncio.run(site.until(has_answered))
+        asyncio.run(site.until(serves_metrics))
         assert site.stop() == 0
     finally:
         site.close()
 
 
 @pytest.mark.embedded
-def test_the_program_tells_opentelemetry(kiel_cluster):
+def test_opentelemetry_example_exports_consumer_metrics(kiel_cluster):
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)
     program = code(blocks.METRICS[1])
@@ -59,35 +59,35 @@ def test_the_program_tells_opentelemetry(kiel_cluster):
         worker.close()
 
 
-async def send_until(brokers, has_come):
+async def send_until(brokers, condition):
     async with kiel.Producer(brokers) as producer:
         for _ in range(300):
-            if has_come():
+            if condition():
                 return
             await producer.produce("orders", 1)
             await asyncio.sleep(0.1)
-    raise AssertionError("nobody has handled an order")
+    raise AssertionError("the worker did not handle an order")
 
 
 def names_for_prometheus():
-    endings = {metric_definitions.COUNTER: ["_total"], metric_definitions.GAUGE: [""]}
+    suffixes = {metric_definitions.COUNTER: ["_total"], metric_definitions.GAUGE: [""]}
     for each in metric_definitions.INSTRUMENTS:
-        for ending in endings.get(each.kind, ["_bucket", "_count", "_sum"]):
-            yield prometheus.name_of(each) + ending
+        for suffix in suffixes.get(each.kind, ["_bucket", "_count", "_sum"]):
+            yield prometheus.name_of(each) + suffix
 
 
-def test_the_dashboard_asks_for_what_there_is():
+def test_grafana_dashboard_queries_only_existing_metrics():
     with open(os.path.join(DOCS, "grafana.json"), encoding="utf-8") as source:
         panels = json.load(source)["panels"]
-    asked = {
+    queried = {
         name
         for panel in panels
         for target in panel.get("targets", ())
         for name in re.findall(r"\b(?:kiel|messaging)_\w+(?=\{|\[)", target["expr"])
     }
-    assert len(asked) > 10 and asked <= set(names_for_prometheus())
+    assert len(queried) > 10 and queried <= set(names_for_prometheus())
 
 
-def test_the_page_names_each_metric():
+def test_metrics_page_documents_every_metric():
     page = blocks.page("docs/metrics.rst")
     assert [each.name for each in metric_definitions.INSTRUMENTS if "``%s``" % each.name not in page] == []

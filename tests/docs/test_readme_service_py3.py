@@ -1,4 +1,4 @@
-"""The README's Tornado service, run as a process of its own."""
+"""Runs the README's Tornado service in a separate process."""
 
 import asyncio
 import signal
@@ -17,7 +17,7 @@ def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
 
     async def is_ready():
         try:
-            return await application.ask("/health/ready") is not None
+            return await application.fetch_json("/health/ready") is not None
         except httpclient.HTTPClientError as error:
             assert error.code == 503
             return False
@@ -25,14 +25,14 @@ def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
     async def has_billed():
         return "billed" in application.log()
 
-    async def scene():
+    async def scenario():
         await application.until(is_ready)
-        assert await application.ask("/health/alive") is not None
-        assert await application.ask("/orders", "item=book") == {"item": "book"}
+        assert await application.fetch_json("/health/alive") is not None
+        assert await application.fetch_json("/orders", "item=book") == {"item": "book"}
         await application.until(has_billed)
 
     try:
-        asyncio.run(scene())
+        asyncio.run(scenario())
         assert application.stop(signal.SIGTERM) == 0
         lines = [line for line in application.log().splitlines() if not line.startswith("503 GET /health/ready")]
         assert lines == ["billed: {'item': 'book'}"]

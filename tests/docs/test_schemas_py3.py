@@ -3,7 +3,7 @@
 from tests.docs import blocks
 
 
-def test_examples(kiel_cluster, kiel_registry, capsys):
+def test_schema_examples_round_trip_their_records(kiel_cluster, kiel_registry, capsys):
     code = "\n".join(blocks.python("docs/schemas.rst"))
     names = {}
     code = code.replace("localhost:9092", kiel_cluster.bootstrap).replace("http://localhost:8081", kiel_registry.url)

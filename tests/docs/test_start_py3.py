@@ -1,4 +1,4 @@
-"""What a stranger reads first: the first programs, as they are pasted, and the figures of the README."""
+"""Checks the first programs of the README and the quickstart, and the published benchmark figures."""
 
 import asyncio
 import os
@@ -28,18 +28,18 @@ async def partitions_with_orders(brokers):
 
 
 @pytest.mark.embedded
-def test_the_first_program_of_the_readme(tmpdir):
+def test_first_readme_program_prints_all_orders(tmpdir):
     assert run(tmpdir.join("program.py"), blocks.python("README.md")[0]) == ORDERS
 
 
 @pytest.mark.embedded
-def test_the_first_program_of_the_manual(tmpdir):
+def test_quickstart_program_prints_orders_from_several_partitions(tmpdir):
     code = blocks.python("docs/quickstart.rst")[0]
     with embedded_cluster() as cluster:
         cluster.create_topic("orders", partitions=3)
-        said = run(tmpdir.join("program.py"), code.replace("localhost:9092", cluster.brokers[0]))
+        lines = run(tmpdir.join("program.py"), code.replace("localhost:9092", cluster.brokers[0]))
         assert len(asyncio.run(partitions_with_orders(cluster.brokers))) > 1
-    assert said == ORDERS
+    assert lines == ORDERS
 
 
 def test_published_figures_match_the_saved_results(tmpdir):

@@ -22,7 +22,7 @@ def test_faults(kafka):
 
 
 @pytest.mark.embedded
-def test_examples_pass(tmp_path, monkeypatch):
+def test_example_tests_of_the_testing_page_pass(tmp_path, monkeypatch):
     *tests, faults = blocks.python("docs/testing.rst")
     faults = textwrap.indent(faults.replace("...", "asyncio.run(consume(cluster))"), "    ")
     (tmp_path / "test_application.py").write_text("\n\n".join(["import pytest", *tests, FAULT_TEST + faults]))

@@ -1,4 +1,4 @@
-"""A trace goes from an HTTP request through Kafka to a handler in another process, by the programs of the manual."""
+"""Runs the examples of docs/tracing.rst, which propagate trace context through Kafka."""
 
 import asyncio
 import json
@@ -11,7 +11,7 @@ from tornado import httpclient
 
 import kiel
 from tests.docs import blocks
-from tests.docs.application import Application, Enough
+from tests.docs.application import Application, StopConsuming
 from tests.docs.web_application import WebApplication
 from tests.support import process
 
@@ -24,7 +24,7 @@ def code(text):
 
 
 def exported(log):
-    """{name: [span]} of what a ConsoleSpanExporter has printed."""
+    """Parse the output of a ConsoleSpanExporter into {name: [span]}."""
     spans = {}
     decoder = json.JSONDecoder()
     start = log.find("{\n")
@@ -32,7 +32,7 @@ def exported(log):
         try:
             span, end = decoder.raw_decode(log, start)
         except ValueError:
-            # (It is being written.)
+            # The last span is only partly written.
             break
         spans.setdefault(span["name"], []).append(span)
         start = log.find("{\n", end)
@@ -43,14 +43,14 @@ def ids(span):
     return span["context"]["trace_id"], span["context"]["span_id"]
 
 
-def test_a_trace_goes_from_a_request_to_a_handler_in_another_process(kiel_cluster):
+def test_trace_propagates_from_http_request_to_handler_in_another_process(kiel_cluster):
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)
     shop = WebApplication(code("class Orders"), kiel_cluster.brokers[0])
     worker = process.Server("worker-")
     callers = set()
 
-    async def scene():
+    async def scenario():
         async def has_billed():
             trace_id = secrets.token_hex(16)
             span_id = secrets.token_hex(8)
@@ -61,18 +61,18 @@ def test_a_trace_goes_from_a_request_to_a_handler_in_another_process(kiel_cluste
                 )
                 callers.add(("0x" + trace_id, "0x" + span_id))
             except ConnectionRefusedError:
-                # (It isn't there yet.)
+                # The server is not listening yet.
                 pass
             return "charge" in exported(worker.log())
 
-        # (The group begins with what is sent once its member is there.)
+        # The group starts at the end of the topic, so keep ordering until its member has joined.
         await shop.until(has_billed)
 
     try:
         program = code("async def bill").replace("localhost:9092", kiel_cluster.brokers[0])
         worker.start([sys.executable, "-u", "-W", "always", "-c", program])
-        asyncio.run(scene())
-        # Both end in order, and have exported all by then.
+        asyncio.run(scenario())
+        # Both shut down gracefully, which exports their remaining spans.
         assert worker.stop(signal.SIGTERM) == 0 and shop.stop(signal.SIGTERM) == 0
         sent = exported(shop.log())
         handled = exported(worker.log())
@@ -94,16 +94,16 @@ def test_a_trace_goes_from_a_request_to_a_handler_in_another_process(kiel_cluste
     assert (trace_id, parent) in callers
 
 
-def test_who_reads_records_continues_their_traces(kiel_cluster, spans):
+def test_extract_example_continues_the_producer_trace(kiel_cluster, spans):
     kiel_cluster.create_topic("orders", 1)
     packed = []
 
     async def pack(order):
         packed.append(order)
         if len(packed) == 2:
-            raise Enough()
+            raise StopConsuming()
 
-    async def scene():
+    async def scenario():
         application = Application(kiel_cluster.brokers)
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             await producer.produce("orders", 1)
@@ -111,9 +111,9 @@ def test_who_reads_records_continues_their_traces(kiel_cluster, spans):
                 await producer.produce("orders", 2)
         async with kiel.SingleConsumer(kiel_cluster.brokers) as consumer:
             await consumer.determine_offsets("orders", consumer.BEGINNING)
-            with pytest.raises(Enough):
+            with pytest.raises(StopConsuming):
                 await application.play(code("tracing.extract"), consumer=consumer, tracer=spans.tracer, pack=pack)
 
-    asyncio.run(scene())
-    without, within = spans.named("pack")
-    assert without.parent is None and within.parent.span_id == spans.one("send orders").context.span_id
+    asyncio.run(scenario())
+    untraced, traced = spans.named("pack")
+    assert untraced.parent is None and traced.parent.span_id == spans.one("send orders").context.span_id

@@ -1,4 +1,4 @@
-"""The programs of docs/transactions.rst, against Apache Kafka: the embedded cluster has but a part of transactions."""
+"""Runs the examples of docs/transactions.rst against real Kafka."""
 
 import asyncio
 import collections
@@ -13,7 +13,7 @@ from tests.support.admin_calls import eventually
 pytestmark = pytest.mark.kafka
 
 
-class Stoppable(Application):
+class StoppableApplication(Application):
     is_serving = True
 
     def __bool__(self):
@@ -25,7 +25,7 @@ def code(text):
     return found
 
 
-async def committed(brokers, topic):
+async def committed_values(brokers, topic):
     """Return the topic's committed values. Read to the log end, because markers arrive after a commit returns."""
     async with kiel.Admin(brokers) as admin:
         ((_, end),) = (await admin.list_offsets(topic))[topic].values()
@@ -36,8 +36,8 @@ async def committed(brokers, topic):
         return found
 
 
-async def done(consumer, topic):
-    """How many records the group has committed."""
+async def committed_count(consumer, topic):
+    """Return the number of records that the group has committed."""
     return sum(offset or 0 for offset in (await consumer.committed(topic)).values())
 
 
@@ -46,47 +46,47 @@ async def fill(brokers, topic, numbers):
         await producer.produce_many(topic, numbers)
 
 
-def test_two_records_in_one_transaction(kafka):
-    async def scene():
+def test_transaction_example_commits_records_to_two_topics(kafka):
+    async def scenario():
         await Application(kafka.bootstrap).play(code('"shop-1"'))
-        assert await committed(kafka.bootstrap, "sales") == [{"number": 7}]
-        assert await committed(kafka.bootstrap, "stock") == [{"item": "tea", "change": -1}]
+        assert await committed_values(kafka.bootstrap, "sales") == [{"number": 7}]
+        assert await committed_values(kafka.bootstrap, "stock") == [{"item": "tea", "change": -1}]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
 @pytest.fixture
 def sums(kafka):
-    """The topic of that name, with nothing in it."""
+    """Create an empty "sums" topic for one test."""
     kafka.create_topic("sums")
     yield
     kafka.delete_topic("sums")
 
 
-def test_sums(kafka, sums):
+def test_consume_transform_produce_example_commits_sums_and_offsets(kafka, sums):
     kafka.create_topic("numbers", 2)
-    application = Stoppable(kafka.bootstrap)
+    application = StoppableApplication(kafka.bootstrap)
 
     async def stop_when_summed():
-        await eventually(lambda: committed(kafka.bootstrap, "sums"), lambda found: sum(found) >= 45)
+        await eventually(lambda: committed_values(kafka.bootstrap, "sums"), lambda found: sum(found) >= 45)
         application.is_serving = False
 
-    async def scene():
+    async def scenario():
         await fill(kafka.bootstrap, "numbers", range(10))
         async with kiel.Producer(kafka.bootstrap, transactional_id="sums") as producer:
-            playing = application.play(code('"sums", ["numbers"]'), producer=producer)
-            names, _ = await asyncio.gather(playing, stop_when_summed())
-            assert await done(names["consumer"], "numbers") == 10
+            running = application.play(code('"sums", ["numbers"]'), producer=producer)
+            names, _ = await asyncio.gather(running, stop_when_summed())
+            assert await committed_count(names["consumer"], "numbers") == 10
             await names["consumer"].close()
-        assert sum(await committed(kafka.bootstrap, "sums")) == 45
+        assert sum(await committed_values(kafka.bootstrap, "sums")) == 45
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_a_handler_that_gives_messages(kafka):
+def test_transactional_process_example_produces_returned_messages(kafka):
     kafka.create_topic("dollars")
 
-    async def scene():
+    async def scenario():
         await fill(kafka.bootstrap, "dollars", range(5))
         options = dict(auto_offset_reset="earliest")
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "converting", ["dollars"], **options)
@@ -97,29 +97,29 @@ def test_a_handler_that_gives_messages(kafka):
             return dollars * 2
 
         await Application(kafka.bootstrap).play(code("async def convert"), consumer=consumer, exchange=exchange)
-        assert await committed(kafka.bootstrap, "euros") == [0, 2, 4, 6, 8]
+        assert await committed_values(kafka.bootstrap, "euros") == [0, 2, 4, 6, 8]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
 
 
-def test_a_coroutine_of_tornado(kafka, logbook):
-    async def scene():
+def test_gen_coroutine_example_continues_after_a_failed_transaction(kafka, logbook):
+    async def scenario():
         async with kiel.Producer(kafka.bootstrap, transactional_id="yields") as producer:
             names = await Application(kafka.bootstrap).play(code("gen.coroutine"), producer=producer)
             await names["sell"]("coffee")
             with pytest.raises(kiel.ProduceError):
                 await names["sell"]({"sugar"})
             await names["sell"]("milk")
-        assert (await committed(kafka.bootstrap, "sales"))[-2:] == [{"item": "coffee"}, {"item": "milk"}]
+        assert (await committed_values(kafka.bootstrap, "sales"))[-2:] == [{"item": "coffee"}, {"item": "milk"}]
 
-    asyncio.run(scene())
+    asyncio.run(scenario())
     logbook.expect("as JSON")
 
 
-def test_a_producer_for_each_partition(kafka, sums):
+def test_producer_per_partition_example_commits_sums_and_offsets(kafka, sums):
     kafka.create_topic("parted", 3)
 
-    async def scene():
+    async def scenario():
         await fill(kafka.bootstrap, "parted", range(30))
         names = await Application(kafka.bootstrap).play(code("async def add_up"), collections=collections)
         consumer = kiel.ManagedConsumer(
@@ -137,8 +137,8 @@ def test_a_producer_for_each_partition(kafka, sums):
                 records = await consumer.consume_records("parted")
                 await names["add_up"](consumer, records)
                 seen += len(records)
-            assert await done(consumer, "parted") == 30
+            assert await committed_count(consumer, "parted") == 30
         assert names["producers"] == {}
-        assert sum(await committed(kafka.bootstrap, "sums")) == 435
+        assert sum(await committed_values(kafka.bootstrap, "sums")) == 435
 
-    asyncio.run(scene())
+    asyncio.run(scenario())

@@ -1,4 +1,4 @@
-"""The programs of docs/web.rst."""
+"""Runs the examples of docs/web.rst."""
 
 import asyncio
 import json
@@ -26,7 +26,7 @@ def code(text):
     return found
 
 
-def test_a_page_with_a_topic(kiel_cluster):
+def test_topic_stream_example_sends_records_as_server_sent_events(kiel_cluster):
     kiel_cluster.create_topic("flights")
     site = WebApplication(code("PAGE"), kiel_cluster.brokers[0])
 
@@ -36,18 +36,18 @@ def test_a_page_with_a_topic(kiel_cluster):
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             await producer.produce("flights", {"carrier": "UA"})
 
-        async def is_there():
+        async def is_serving():
             try:
                 return b"textContent" in (await client.fetch(site.url)).body
             except OSError:
                 return False
 
-        def came(chunk):
+        def on_chunk(chunk):
             if b'data: {"carrier": "UA"}' in chunk:
                 seen.set()
 
-        await site.until(is_there)
-        reading = client.fetch(site.url + "/flights", streaming_callback=came, request_timeout=120)
+        await site.until(is_serving)
+        reading = client.fetch(site.url + "/flights", streaming_callback=on_chunk, request_timeout=120)
         await asyncio.wait_for(seen.wait(), 60)
         # The stream ends with the application.
         code = await asyncio.get_running_loop().run_in_executor(None, site.stop)
@@ -60,9 +60,9 @@ def test_a_page_with_a_topic(kiel_cluster):
 
 
 @pytest.mark.slow
-def test_the_page_goes_on_after_an_answer_of_a_proxy():
-    """While an application starts anew a proxy answers in its place."""
-    asked = []
+def test_page_resumes_from_last_event_id_after_proxy_502():
+    """A proxy responds with 502 while the application restarts."""
+    last_event_ids = []
 
     class Page(web.RequestHandler):
         def get(self):
@@ -70,32 +70,32 @@ def test_the_page_goes_on_after_an_answer_of_a_proxy():
 
     class Flights(web.RequestHandler):
         def get(self):
-            asked.append(self.request.headers.get("Last-Event-ID") or self.get_query_argument("last"))
-            if len(asked) == 2:
+            last_event_ids.append(self.request.headers.get("Last-Event-ID") or self.get_query_argument("last"))
+            if len(last_event_ids) == 2:
                 self.set_status(502)
                 return
             self.set_header("Content-Type", "text/event-stream")
-            self.write("retry: 10\n\nid: %d.5\ndata: flight %d\n\n" % (len(asked), len(asked)))
+            self.write("retry: 10\n\nid: %d.5\ndata: flight %d\n\n" % (len(last_event_ids), len(last_event_ids)))
 
     async def visit(window):
         listener, port = bind_unused_port()
         server = HTTPServer(web.Application([("/", Page), ("/flights", Flights)], log_function=lambda handler: None))
         server.add_socket(listener)
         await asyncio.get_running_loop().run_in_executor(None, window.get, "http://127.0.0.1:%d/" % port)
-        await until(lambda: len(asked) > 3)
+        await until(lambda: len(last_event_ids) > 3)
         server.stop()
 
     with browser() as window:
         asyncio.run(visit(window))
-    assert asked[:4] == ["", "1.5", "1.5", "3.5"]
+    assert last_event_ids[:4] == ["", "1.5", "1.5", "3.5"]
 
 
-def test_per_user_feed_and_logout(kiel_cluster):
+def test_per_user_feed_routes_by_key_and_ends_on_logout(kiel_cluster):
     kiel_cluster.create_topic("notifications")
 
-    async def scene():
-        given = dict(TopicStream=TopicStream, TopicStreamHandler=TopicStreamHandler, brokers=kiel_cluster.brokers)
-        names = await Application(kiel_cluster.brokers).play(code("def routing_keys") + code("def log_out"), **given)
+    async def scenario():
+        context = dict(TopicStream=TopicStream, TopicStreamHandler=TopicStreamHandler, brokers=kiel_cluster.brokers)
+        names = await Application(kiel_cluster.brokers).play(code("def routing_keys") + code("def log_out"), **context)
         async with names["stream"] as stream, kiel.Producer(kiel_cluster.brokers) as producer:
             site = Site(stream, names["SessionFeed"], get_signed_cookie=lambda self, _: self.get_cookie("u").encode())
             ann = EventSource(site, Cookie="u=ann")
@@ -109,13 +109,13 @@ def test_per_user_feed_and_logout(kiel_cluster):
             await bob.until(1)
             assert (ann.data, bob.data) == (["1"], ["2"])
 
-    run(scene())
+    run(scenario())
 
 
-def test_handlers_of_the_application_s_own(kiel_cluster):
+def test_handler_examples_produce_orders_and_report_readiness(kiel_cluster):
     kiel_cluster.create_topic("orders")
 
-    async def scene():
+    async def scenario():
         application = Application(kiel_cluster.brokers)
         names = await application.play(code("MyFlights"), web=web, TopicStreamHandler=TopicStreamHandler)
         assert names["MyFlights"].accepts is not TopicStreamHandler.accepts
@@ -132,12 +132,12 @@ def test_handlers_of_the_application_s_own(kiel_cluster):
             fetch = httpclient.AsyncHTTPClient().fetch
             url = "http://127.0.0.1:%d" % port
             assert (await fetch(url + "/orders", method="POST", body='{"item": "book"}')).code == 202
-            came = []
-            while not came:
-                came = await consumer.consume("orders", start=consumer.BEGINNING)
-            assert came == [{"item": "book"}]
+            values = []
+            while not values:
+                values = await consumer.consume("orders", start=consumer.BEGINNING)
+            assert values == [{"item": "book"}]
             assert json.loads((await fetch(url + "/health/ready")).body) == {"status": "ok", "problems": []}
             server.stop()
             await consumer.close()
 
-    asyncio.run(scene())
+    asyncio.run(scenario())

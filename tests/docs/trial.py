@@ -44,12 +44,12 @@ def recipe(page, text):
     return block
 
 
-async def until(condition, what):
+async def until(condition, description):
     for _ in range(1200):
         if condition():
             return
         await asyncio.sleep(0.05)
-    raise AssertionError("timed out waiting until " + what)
+    raise AssertionError("timed out waiting until " + description)
 
 
 class Link(Relay):
@@ -79,7 +79,7 @@ class Link(Relay):
 
 
 class Member:
-    """One process of the application. It is true while it should keep serving."""
+    """Simulates one application process. It is truthy while it should keep serving."""
 
     def __init__(self, trial, name):
         self.trial = trial
@@ -201,19 +201,19 @@ class Trial:
         async with kiel.Admin(self.cluster.brokers) as admin:
             await admin.alter_configs("group", {self.group: {"consumer.session.timeout.ms": SESSION_MS}})
         self._start("a")
-        feeding = asyncio.ensure_future(self._feed())
+        producing = asyncio.ensure_future(self._produce())
         try:
-            await self._disturb(points)
-            feeding.cancel()
+            await self._inject_faults(points)
+            producing.cancel()
             await self.until(is_complete, "every record is handled")
             for name in list(self._running):
                 await self._stop(name)
         finally:
-            feeding.cancel()
+            producing.cancel()
             for member in self._members:
                 member.has_crashed = True
                 member.task.cancel()
-            await asyncio.gather(feeding, *(member.task for member in self._members), return_exceptions=True)
+            await asyncio.gather(producing, *(member.task for member in self._members), return_exceptions=True)
             for member in self._members:
                 member.link.hang_up()
                 await member.link.close()
@@ -223,24 +223,24 @@ class Trial:
                 task.cancel()
             await asyncio.gather(*orphans, return_exceptions=True)
 
-    async def _disturb(self, points):
+    async def _inject_faults(self, points):
         # The first crash comes before any record's offset is committed.
         await self._running["a"].fail(HANDLER, crashes=True)
         self._start("a")
-        await self._settle()
+        await self._wait_until_stable()
         self._start("b")
-        await self._settle()
+        await self._wait_until_stable()
         for point in points:
             await self._running["a"].fail(point, crashes=True)
             self._start("a")
-            await self._settle()
+            await self._wait_until_stable()
 
             await self._isolate(point)
-            await self._settle()
+            await self._wait_until_stable()
         self._start("c")
-        await self._settle()
+        await self._wait_until_stable()
         await self._stop("a")
-        await self._settle()
+        await self._wait_until_stable()
 
     async def _isolate(self, point):
         """Disconnect a member until another has taken over its partitions, then let it finish its stale work."""
@@ -252,7 +252,7 @@ class Trial:
         await self.until(lambda: other.handled >= goal, "the new owner handles records")
         zombie.reconnect()
 
-    async def _feed(self):
+    async def _produce(self):
         def has_positions():
             consumer = self._running["a"].consumer
             return consumer is not None and len(consumer.offsets.get(self.topic, ())) == PARTITIONS
@@ -275,7 +275,7 @@ class Trial:
         member.stopping.set()
         await member.task
 
-    async def until(self, condition, what):
+    async def until(self, condition, description):
         def supervise():
             for name, member in list(self._running.items()):
                 if member.task.done() and not member.has_crashed:
@@ -285,12 +285,12 @@ class Trial:
             return condition()
 
         try:
-            await until(supervise, what)
+            await until(supervise, description)
         except AssertionError as error:
             state = {name: each.consumer and each.consumer.allocation for name, each in self._running.items()}
             raise AssertionError("%s; assignments: %r" % (error, state)) from error
 
-    async def _settle(self):
+    async def _wait_until_stable(self):
         """Wait until the partitions are divided among the running members, and each has handled more records."""
 
         def is_working():

@@ -1,4 +1,4 @@
-"""A program of the manual that is a web application, as a process of its own."""
+"""Runs a web application from the manual in a separate process."""
 
 import asyncio
 import json
@@ -11,7 +11,7 @@ from tests.support.kafka import free_ports
 
 
 class WebApplication(process.Server):
-    """It serves at a port of its own."""
+    """Runs `code` on a free loopback port, connected to `broker`."""
 
     def __init__(self, code, broker):
         super().__init__("web-application-")
@@ -25,17 +25,17 @@ class WebApplication(process.Server):
         return process.without_stall_warnings(super().log())
 
     async def until(self, condition):
-        async def look():
+        async def poll():
             while not await condition():
                 await asyncio.sleep(0.02)
 
-        await asyncio.wait_for(look(), 60)
+        await asyncio.wait_for(poll(), 60)
 
-    async def ask(self, path, body=None):
-        """The answer's JSON; None where nobody listens."""
+    async def fetch_json(self, path, body=None):
+        """Return the decoded JSON response, or None if the connection is refused."""
         client = httpclient.AsyncHTTPClient()
         try:
-            answer = await client.fetch(self.url + path, method="POST" if body else "GET", body=body)
+            response = await client.fetch(self.url + path, method="POST" if body else "GET", body=body)
         except ConnectionRefusedError:
             return None
-        return json.loads(answer.body)
+        return json.loads(response.body)

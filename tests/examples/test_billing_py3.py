@@ -1,4 +1,4 @@
-"""Orders that a service charges, which fails at times, as whoever starts the example sees it."""
+"""Runs examples/billing.py and checks its output."""
 
 import asyncio
 import os
@@ -20,13 +20,13 @@ COMMAND = [sys.executable, "-u", "-W", "always", os.path.join(EXAMPLES, "billing
 
 
 def run(*arguments):
-    """(exit code, lines on stdout, stderr)"""
-    ended = subprocess.run(COMMAND + list(arguments), capture_output=True, text=True, timeout=60, **process.OWN_GROUP)
-    return ended.returncode, ended.stdout.splitlines(), process.without_stall_warnings(ended.stderr)
+    """Run the example and return (exit code, stdout lines, stderr)."""
+    result = subprocess.run(COMMAND + list(arguments), capture_output=True, text=True, timeout=60, **process.OWN_GROUP)
+    return result.returncode, result.stdout.splitlines(), process.without_stall_warnings(result.stderr)
 
 
 @pytest.mark.embedded
-def test_on_a_cluster_inside_the_process():
+def test_demo_charges_or_dead_letters_every_order_on_embedded_cluster():
     code, lines, err = run()
     assert (code, err) == (0, "")
     assert lines[0] == "sent: 300"
@@ -38,9 +38,9 @@ def test_on_a_cluster_inside_the_process():
         "    attempt 3, the service is busy: 150",
         "No order was lost: all 300 are charged or dead-lettered, and committed.",
     ]
-    # In between it says how it goes, and not for each order.
-    between = [re.fullmatch(r"charged: (\d+), running: \d+, retrying: \d+", line) for line in lines[1:-6]]
-    charged = [int(match.group(1)) for match in between]
+    # The lines in between report progress periodically, not once per order.
+    progress = [re.fullmatch(r"charged: (\d+), running: \d+, retrying: \d+", line) for line in lines[1:-6]]
+    charged = [int(match.group(1)) for match in progress]
     assert 0 < len(charged) < 150 and charged == sorted(charged) and charged[-1] > 0
 
 
@@ -54,21 +54,21 @@ def test_on_a_cluster_inside_the_process():
         (["--orders", "5"], "unrecognized arguments: --orders 5"),
     ],
 )
-def test_what_cannot_be_right_is_said(arguments, text):
+def test_invalid_arguments_exit_with_a_message_and_no_traceback(arguments, text):
     code, lines, err = run(*arguments)
     assert code in (1, 2) and lines == []
     assert text in err.splitlines()[-1] and "Traceback" not in err
 
 
-def test_orders_that_are_left_out_are_reported(monkeypatch, capsys):
+def test_report_fails_when_an_order_is_lost_or_uncommitted(monkeypatch, capsys):
     monkeypatch.syspath_prepend(EXAMPLES)
     import billing
 
     payments = types.SimpleNamespace(calls={4: 2, 5: 1}, charged=set(range(2, billing.ORDERS)))
     assert billing.report(payments, {"the service is busy": [0]}, billing.ORDERS) == 1
-    said = capsys.readouterr().out.splitlines()
-    assert said[0] == "retried: 1"
-    assert said[-1] == "Of 300 orders only 299 are charged or dead-lettered, and 300 are committed."
+    output = capsys.readouterr().out.splitlines()
+    assert output[0] == "retried: 1"
+    assert output[-1] == "Of 300 orders only 299 are charged or dead-lettered, and 300 are committed."
     assert billing.report(payments, {"the service is busy": [0, 1]}, billing.ORDERS - 1) == 1
     assert billing.report(payments, {"the service is busy": [0, 1]}, billing.ORDERS) == 0
 
@@ -80,7 +80,7 @@ class Worker(process.Server):
 
     @property
     def charged(self):
-        """How many orders it has had charged, by its last word."""
+        """The number of charged orders in the worker's latest progress line."""
         return int(re.findall(r"^charged: (\d+)", "charged: 0\n" + self.log(), re.MULTILINE)[-1])
 
     async def until(self, condition):
@@ -89,15 +89,15 @@ class Worker(process.Server):
             assert time.monotonic() < end and self.running, self.log()
             await asyncio.sleep(0.02)
 
-    def end(self, number):
-        """Have it end in order; gives what it has written to the log."""
-        assert self.stop(number) == 0, self.log()
+    def shut_down(self, signum):
+        """Shut the worker down gracefully with a signal. Return its log without the progress lines."""
+        assert self.stop(signum) == 0, self.log()
         lines = process.without_stall_warnings(self.log()).splitlines()
         assert re.fullmatch(r"charged: \d+", lines[-1]), self.log()
         return [line for line in lines if not line.startswith("charged: ")]
 
 
-def test_workers_on_a_real_kafka_go_on_where_one_has_ended(kafka):
+def test_second_worker_resumes_from_committed_offsets_on_real_kafka(kafka):
     topic = "to-be-billed"
     brokers = kafka.bootstrap
     kafka.create_topic(topic, partitions=3)
@@ -107,36 +107,36 @@ def test_workers_on_a_real_kafka_go_on_where_one_has_ended(kafka):
         workers.append(Worker(brokers[0], topic))
         return workers[-1]
 
-    async def scene():
+    async def scenario():
         async with kiel.Producer(brokers, serializer=bytes) as producer, kiel.Admin(brokers) as admin:
             values = [b'{"number": %d}' % number for number in range(300)]
-            # What isn't an order, and would clear a terminal
+            # Invalid orders, two of them with an escape sequence that would clear a terminal
             values[5:8] = b'{"number": "\\u001b[2J"}', b"\x1b[2J", b"null"
             await producer.produce_many(topic, values)
             first = start()
             await first.until(lambda: first.charged > 20)
-            said = first.end(signal.SIGTERM)
+            output = first.shut_down(signal.SIGTERM)
             assert 20 < first.charged <= 290
             second = start()
             await second.until(lambda: first.charged + second.charged == 290)
-            # It goes on with what comes.
+            # The worker keeps consuming new records.
             await producer.produce(topic, b'{"number": 300}')
             # Order 150 may still be retrying after all others are charged. Only the commit shows that it is finished.
             await eventually(
                 lambda: admin.committed("billing", topic), lambda found: sum(found.get(topic, {}).values()) == 301
             )
-            said += second.end(signal.SIGINT)
+            output += second.shut_down(signal.SIGINT)
             assert first.charged + second.charged == 291
-            kept = await admin.list_offsets("dlq.billing." + topic)
-        assert sum(end for _, end in kept["dlq.billing." + topic].values()) == 10
-        return said
+            dlq_offsets = await admin.list_offsets("dlq.billing." + topic)
+        assert sum(end for _, end in dlq_offsets["dlq.billing." + topic].values()) == 10
+        return output
 
     try:
-        said = asyncio.run(scene())
+        output = asyncio.run(scenario())
     finally:
         for worker in workers:
             worker.close()
-    given_up = [line for line in said if "dead-letter topic: " in line]
-    assert len(given_up) == 10 and sum("refused: 'the card has expired'" in line for line in given_up) == 6
-    assert sum("refused: 'invalid order number: \\x1b[2J'" in line for line in given_up) == 1
-    assert all(line.startswith("WARNING: group billing: ") and line.isprintable() for line in said)
+    dead_lettered = [line for line in output if "dead-letter topic: " in line]
+    assert len(dead_lettered) == 10 and sum("refused: 'the card has expired'" in line for line in dead_lettered) == 6
+    assert sum("refused: 'invalid order number: \\x1b[2J'" in line for line in dead_lettered) == 1
+    assert all(line.startswith("WARNING: group billing: ") and line.isprintable() for line in output)

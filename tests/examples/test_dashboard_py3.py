@@ -1,4 +1,4 @@
-"""The dashboard, as whoever starts it, or opens it in a browser, sees it."""
+"""Tests the dashboard example from the command line, over HTTP and in a browser."""
 
 import asyncio
 import json
@@ -22,8 +22,8 @@ from tests.support.relay import Relay
 SCRIPT = os.path.join(flights.EXAMPLES, "dashboard", "dashboard.py")
 MARKUP = "</script><img src=x onerror=alert(1)>"
 
-# What a page has to have for those who can't see it, or use no mouse: what it lacks
-LACKING = """
+# A script that lists the page's accessibility problems
+ACCESSIBILITY_PROBLEMS = """
 const named = (node) => (node.ariaLabel || node.textContent).trim();
 return [
   document.documentElement.lang ? [] : ["lang"],
@@ -34,27 +34,27 @@ return [
 ].flat()
 """
 
-# Texts of the table that don't fit
-CUT_OFF = """
+# A script that lists the table cells whose text is truncated
+TRUNCATED_CELLS = """
 const cells = [...document.querySelectorAll("th, td")];
 return cells.filter((cell) => cell.scrollWidth > cell.clientWidth).map((cell) => cell.innerText);
 """
 
 
 class Dashboard(Server):
-    """The program as a process of its own."""
+    """Runs the dashboard in a separate process."""
 
     def __init__(self, *arguments, port=None):
         super().__init__("dashboard-")
         self.port = port or free_ports(1)[0]
         self.start([sys.executable, "-W", "always", SCRIPT, "--port", str(self.port), *arguments])
 
-    async def serves(self):
+    async def wait_until_serving(self):
         await until(lambda: not self.running or "is at http://127.0.0.1:%d " % self.port in self.log())
         assert self.running, self.log()
 
     def failure(self):
-        """What it says as it ends by itself."""
+        """Wait for the process to exit with status 1, and return its output."""
         end = time.monotonic() + 60
         while self.running:
             assert time.monotonic() < end, self.log()
@@ -65,7 +65,7 @@ class Dashboard(Server):
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
-    """Start the program; all are gone when the test is over."""
+    """Return a function that starts a dashboard. All dashboards are stopped after the test."""
     monkeypatch.setenv("PYTHONPATH", flights.environment(str(tmp_path)).get("PYTHONPATH", ""))
     started = []
 
@@ -79,10 +79,10 @@ def start(tmp_path, monkeypatch):
 
 
 async def until(condition, seconds=60):
-    """Wait until `condition()` is true. It is called on a thread, since a browser takes its time to answer."""
+    """Wait until `condition()` is true. It runs in a thread, because browser calls block."""
     end = time.monotonic() + seconds
     while not await in_thread(condition):
-        assert time.monotonic() < end, "it did not come to that in %s s" % seconds
+        assert time.monotonic() < end, "the condition was not met within %s s" % seconds
         await asyncio.sleep(0.05)
 
 
@@ -95,7 +95,7 @@ def number(text):
 
 
 class Page:
-    """What is to be seen in the browser."""
+    """A page object for the dashboard in the browser."""
 
     def __init__(self, window):
         self.window = window
@@ -109,7 +109,7 @@ class Page:
 
     @property
     def airlines(self):
-        """{airline: flights that this page was sent}"""
+        """Return {airline: the number of flights that this page received}."""
         lines = self.text("#airlines").split("\n")
         return {name: number(flown) for name, flown in zip(lines[::2], lines[1::2])}
 
@@ -118,38 +118,38 @@ class Page:
         return self.text("#latest").replace("\t", " ").split("\n")
 
     def press(self, *keys):
-        """Type on the keyboard, to whatever has the focus."""
+        """Send keystrokes to the focused element."""
         from selenium.webdriver import ActionChains
 
         ActionChains(self.window).send_keys(*keys).perform()
 
     def errors(self):
-        """The lines of the console since the last call, but for requests that got no answer, or none that is good."""
+        """Return the console messages since the last call, except those about failed network requests."""
         return [line["message"] for line in self.window.get_log("browser") if line["source"] != "network"]
 
 
 @pytest.mark.slow
 @pytest.mark.kiel_cluster(brokers=3)
-def test_in_a_browser(kiel_cluster, start):
+def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_cluster, start):
     kiel_cluster.create_topic("flights", 3, 3)
     for partition in range(3):
         kiel_cluster.set_leader("flights", partition, partition + 1)
     dashboard = start("--brokers", kiel_cluster.bootstrap, "--rate", "0")
 
     async def visit(page):
-        await dashboard.serves()
+        await dashboard.wait_until_serving()
         relay = Relay(dashboard.port)
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             await in_thread(page.window.get, "http://127.0.0.1:%d/" % relay.port)
             await until(lambda: page.text("#connection") == "Live" and page.text("#health") == "Kafka healthy")
-            await look_at_records(page, producer)
+            await check_rendering(page, producer)
             assert page.window.get_log("browser") == []
-            await lose_a_broker(page, producer, kiel_cluster)
-            relay = await cut_the_connection(page, producer, relay, dashboard.port)
-            await add_by_keyboard(page, kiel_cluster)
-            relay = await miss_many(page, producer, relay, dashboard.port)
+            await check_broker_failover(page, producer, kiel_cluster)
+            relay = await check_reconnection(page, producer, relay, dashboard.port)
+            await check_keyboard_form(page, kiel_cluster)
+            relay = await check_skipped_flights(page, producer, relay, dashboard.port)
             assert await in_thread(page.errors) == []
-            assert await in_thread(page.window.execute_script, LACKING) == []
+            assert await in_thread(page.window.execute_script, ACCESSIBILITY_PROBLEMS) == []
         await relay.close()
 
     with browser() as window:
@@ -159,29 +159,29 @@ def test_in_a_browser(kiel_cluster, start):
 
 
 async def send(producer, carrier, count=20):
-    """So many flights of an airline, to all partitions."""
+    """Produce `count` flights of an airline, spread across all partitions."""
     for number in range(count):
         flight = {"carrier": carrier, "flight": number, "origin": "JFK", "dest": "SFO", "dep_delay": number}
         await producer.produce("flights", flight, partition=number % 3)
 
 
-async def look_at_records(page, producer):
+async def check_rendering(page, producer):
     await send(producer, "UA", 18)
     await until(lambda: page.count == 18)
-    # (There is no order between partitions.)
+    # Records from different partitions can arrive in any order.
     assert "UA 17 United JFK → SFO 17 min late" in page.rows and page.airlines == {"United": 18}
-    # Whatever others have put into the topic is shown as it is, and the page goes on.
+    # Malformed records and markup are shown as text, and the page keeps updating.
     marked_up = {"carrier": MARKUP, "flight": [1], "dep_delay": float("nan")}
-    for strange in marked_up, ["UA"], None, {"carrier": "", "dep_delay": "soon"}:
-        await producer.produce("flights", strange, partition=0)
+    for malformed in marked_up, ["UA"], None, {"carrier": "", "dep_delay": "soon"}:
+        await producer.produce("flights", malformed, partition=0)
     await until(lambda: page.count == 22)
     assert page.airlines == {"United": 18, "unknown": 3, MARKUP: 1}
     assert page.rows[3].startswith(MARKUP + " [1] ") and page.rows[3].endswith("unknown")
     assert not page.window.find_elements("tag name", "img")
 
 
-async def lose_a_broker(page, producer, cluster):
-    """The others lead its partition meanwhile."""
+async def check_broker_failover(page, producer, cluster):
+    """Stop a broker and move its partition's leadership to another one, then restore both."""
     cluster.broker_down(2)
     cluster.set_leader("flights", 1, 3)
     await send(producer, "DL")
@@ -193,8 +193,8 @@ async def lose_a_broker(page, producer, cluster):
     assert page.count == 62
 
 
-async def cut_the_connection(page, producer, relay, port):
-    """First by a server that is away, then by a network that says nothing; gives the new relay."""
+async def check_reconnection(page, producer, relay, port):
+    """Close the connection, then drop its traffic silently. Return the new relay."""
     await relay.close()
     await until(lambda: page.text("#connection") == "Reconnecting")
     await send(producer, "B6")
@@ -205,23 +205,23 @@ async def cut_the_connection(page, producer, relay, port):
     await until(lambda: page.text("#connection") == "Reconnecting")
     relay.mend()
     await until(lambda: page.text("#connection") == "Live" and page.count == 102)
-    # Each came once.
-    told = {"United": 18, "Delta": 20, "American": 20, "JetBlue": 20, "Southwest": 20, "unknown": 3, MARKUP: 1}
-    assert page.airlines == told
+    # Each flight was delivered exactly once.
+    expected = {"United": 18, "Delta": 20, "American": 20, "JetBlue": 20, "Southwest": 20, "unknown": 3, MARKUP: 1}
+    assert page.airlines == expected
     return relay
 
 
-async def add_by_keyboard(page, cluster):
+async def check_keyboard_form(page, cluster):
     from selenium.webdriver import Keys
 
-    # The button that pauses comes first.
+    # The Pause button is first in the tab order.
     await in_thread(page.press, Keys.TAB, Keys.ENTER)
     assert page.text("#pause") == "Resume"
     await in_thread(page.press, Keys.ENTER, Keys.TAB, Keys.TAB, "12x", Keys.ENTER)
     await until(lambda: "not added" in page.text("#outcome"))
     assert page.text("#carrier-error") == "Choose an airline."
     assert "1 to 9999" in page.text("#flight-error")
-    # The first field that is wrong has the focus.
+    # The first invalid field has the focus.
     await in_thread(page.press, "Virgin", Keys.TAB, "1234", Keys.TAB, Keys.TAB, Keys.TAB, "lax", Keys.ENTER)
     await until(lambda: page.text("#outcome").startswith("VX 1234 added."))
     await until(lambda: page.rows[0] == "VX 1234 yours Virgin America JFK → LAX on time")
@@ -247,8 +247,8 @@ async def wait_for_event(port, count):
         stream.close()
 
 
-async def miss_many(page, producer, relay, port):
-    """More come while the page is away than the server keeps, 10,000; gives the new relay."""
+async def check_skipped_flights(page, producer, relay, port):
+    """Overflow the server's 10,000-record buffer while the page is disconnected. Return the new relay."""
     before = page.count
     await relay.close()
     await until(lambda: page.text("#connection") == "Reconnecting")
@@ -269,45 +269,45 @@ def test_restarted_server_counts_idle_partitions(kiel_cluster, start):
             await producer.produce("flights", {}, partition=0, timestamp=int(time.time() - 60) * 1000)
             await producer.produce_many("flights", [{}] * 10000, partition=1)
         dashboard = start("--brokers", kiel_cluster.bootstrap)
-        await dashboard.serves()
+        await dashboard.wait_until_serving()
         await wait_for_event(dashboard.port, 10001)
 
     asyncio.run(visit())
 
 
 @pytest.mark.slow
-def test_a_small_phone_shows_flights_whole(kiel_cluster, start):
+def test_table_is_not_truncated_on_a_320_pixel_screen(kiel_cluster, start):
     kiel_cluster.create_topic("flights")
     dashboard = start("--brokers", kiel_cluster.bootstrap, "--rate", "0")
     small = {"width": 320, "height": 640, "deviceScaleFactor": 1, "mobile": True}
 
     async def visit(page):
-        await dashboard.serves()
+        await dashboard.wait_until_serving()
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             long = {"carrier": "WN", "flight": 4516, "origin": "EWR", "dest": "MDW", "dep_delay": 105}
             await producer.produce("flights", long)
         await in_thread(page.window.execute_cdp_cmd, "Emulation.setDeviceMetricsOverride", small)
         await in_thread(page.window.get, "http://127.0.0.1:%d/" % dashboard.port)
         await until(lambda: page.rows[0] == "WN 4516 EWR → MDW 105 min late")
-        assert await in_thread(page.window.execute_script, CUT_OFF) == []
-        assert await in_thread(page.window.execute_script, LACKING) == []
+        assert await in_thread(page.window.execute_script, TRUNCATED_CELLS) == []
+        assert await in_thread(page.window.execute_script, ACCESSIBILITY_PROBLEMS) == []
 
     with browser() as window:
         asyncio.run(visit(Page(window)))
 
 
-def test_flights_are_sent_and_ctrl_c_ends_it(start):
+def test_dashboard_streams_sample_flights_and_exits_on_sigint(start):
     dashboard = start("--rate", "200")
 
     async def visit():
-        await dashboard.serves()
+        await dashboard.wait_until_serving()
         client = httpclient.AsyncHTTPClient()
         events = []
         url = "http://127.0.0.1:%d/" % dashboard.port
         reading = client.fetch(url + "events", streaming_callback=events.append, request_timeout=0)
         await until(lambda: b"".join(events).count(b'data: {"') > 100)
-        told = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b'data: {"')]
-        assert told[99]["count"] == 100 and {"carrier", "flight", "origin", "dest"} <= set(told[99]["flight"])
+        payloads = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b'data: {"')]
+        assert payloads[99]["count"] == 100 and {"carrier", "flight", "origin", "dest"} <= set(payloads[99]["flight"])
         page = await client.fetch(url)
         assert page.headers["Content-Security-Policy"].startswith("default-src 'self';")
         metrics = (await client.fetch(url + "metrics")).body
@@ -322,7 +322,7 @@ def test_flights_are_sent_and_ctrl_c_ends_it(start):
     assert len(dashboard.log().splitlines()) == 2, dashboard.log()
 
 
-def test_what_keeps_it_from_serving(kiel_cluster, start):
+def test_startup_reports_unreachable_broker_missing_topic_and_busy_port(kiel_cluster, start):
     unreachable = start("--brokers", "127.0.0.1:1").failure()
     assert unreachable.startswith("no broker could be reached") and unreachable.count("\n") == 1
     missing = start("--brokers", kiel_cluster.bootstrap, "--topic", "nowhere").failure()
