@@ -14,7 +14,7 @@ pytestmark = pytest.mark.embedded
 
 @pytest.mark.parametrize("threaded", [True, False])
 @on_loop()
-def test_group_catches_up_despite_trailing_markers(threaded):
+def test_caught_up_ignores_trailing_transaction_markers(threaded):
     threads = set(threading.enumerate())
     with EmbeddedCluster(threaded=threaded) as cluster:
         assert len(set(threading.enumerate()) - threads) == threaded
@@ -47,7 +47,7 @@ def test_helpers_bypass_injected_faults():
         assert cluster.values("events") == list(range(100)) + [None]
 
 
-def test_undecodable_value_is_reported():
+def test_undecodable_value_raises_deserialization_error():
     with EmbeddedCluster() as cluster:
         cluster.produce("events", b"\xff", serializer=bytes)
         assert cluster.values("events", bytes) == [b"\xff"]
@@ -55,7 +55,7 @@ def test_undecodable_value_is_reported():
             cluster.values("events")
 
 
-def test_blocking_wait_reports_what_is_missing():
+def test_wait_until_caught_up_timeout_names_the_missing_topic_or_offset():
     with EmbeddedCluster() as cluster:
         with pytest.raises(kiel.DeadlineError, match="events does not exist"):
             cluster.wait_until_caught_up("readers", "events", 30)
@@ -67,7 +67,7 @@ def test_blocking_wait_reports_what_is_missing():
 
 
 @on_loop()
-def test_close_ends_waits_and_cancelled_waits_log_nothing():
+def test_close_fails_pending_caught_up_and_cancellation_logs_nothing():
     with EmbeddedCluster() as cluster:
         for iterations in range(5 if six.PY3 else 0):
             cancelled = cluster.caught_up("readers", "events")

@@ -28,7 +28,7 @@ def cluster(target):
 
 
 @asynchronous
-async def test_read_waits_for_the_markers_of_its_topic(target, cluster, monkeypatch):
+async def test_values_waits_for_pending_transaction_markers_of_its_topic(target, cluster, monkeypatch):
     monkeypatch.setitem(STATE_NAMES, ONGOING, "PrepareCommit")
     target.produce("unrelated", 0)
     async with kiel.Producer(target.brokers, transactional_id="writer") as producer, producer.transaction():
@@ -40,7 +40,7 @@ async def test_read_waits_for_the_markers_of_its_topic(target, cluster, monkeypa
     assert await reading == [1]
 
 
-def test_read_works_without_list_transactions(target):
+def test_values_works_without_the_list_transactions_api(target):
     target.set_api_versions("list_transactions", None, None)
     target.produce("events", 1)
     with ExternalCluster(target.brokers, pytest.fail) as cluster:
@@ -56,7 +56,7 @@ def test_threads_can_produce_concurrently(target, cluster):
 
 
 @asynchronous
-async def test_close_ends_the_read_of_a_cancelled_wait(target, cluster, monkeypatch):
+async def test_close_stops_the_consumer_of_a_cancelled_caught_up(target, cluster, monkeypatch):
     consumers = []
     build = kiel.SingleConsumer
 

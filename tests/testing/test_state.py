@@ -18,7 +18,7 @@ class ManualTimers(dict):
 
 
 @on_loop()
-def test_initial_delay_collects_members_into_one_generation():
+def test_initial_rebalance_delay_collects_members_into_one_generation():
     timers = ManualTimers()
     joined = []
     group = ClusterState(timers, rebalance_delay_ms=3000).group("readers")

@@ -5,7 +5,7 @@ from tests.testing.scenarios.support_py3 import asynchronous, error_name, eventu
 
 
 @asynchronous
-async def test_invalid_topic_changes(cluster, topic):
+async def test_invalid_topic_requests_return_kafka_error_codes(cluster, topic):
     new = cluster.unique_name("new")
     async with kiel.Admin(cluster.brokers) as admin:
         assert await error_name(admin.create_topics(topic)) == "TOPIC_ALREADY_EXISTS"
@@ -20,7 +20,7 @@ async def test_invalid_topic_changes(cluster, topic):
 
 
 @asynchronous
-async def test_periods_and_underscores_collide(cluster):
+async def test_topic_names_differing_only_in_period_or_underscore_collide(cluster):
     prefix = cluster.unique_name("orders")
     cluster.create_topic(prefix + ".v2")
     async with kiel.Admin(cluster.brokers) as admin:
@@ -30,7 +30,7 @@ async def test_periods_and_underscores_collide(cluster):
 
 
 @asynchronous
-async def test_alter_and_restore_configs(cluster, topic):
+async def test_topic_config_can_be_altered_and_reset_to_default(cluster, topic):
     async with kiel.Admin(cluster.brokers) as admin:
         for value, expected in (5000, ("5000", "topic")), (None, ("1048588", "default")):
             await admin.alter_configs("topic", {topic: {"max.message.bytes": value}})
@@ -40,7 +40,7 @@ async def test_alter_and_restore_configs(cluster, topic):
             )
 
 
-def test_configs_apply_to_records(cluster, topic, logbook):
+def test_topic_configs_are_enforced_on_produce(cluster, topic, logbook):
     table = cluster.unique_name("table")
     cluster.create_topic(table, configs={"cleanup.policy": "compact", "message.timestamp.type": "LogAppendTime"})
     cluster.produce(table, 1, key="a", timestamp=1000, headers={"trace": "1"})
@@ -59,7 +59,7 @@ def test_configs_apply_to_records(cluster, topic, logbook):
 
 
 @asynchronous
-async def test_list_transactions_filters(cluster, topic):
+async def test_list_transactions_filters_by_state_producer_id_and_duration(cluster, topic):
     name = cluster.unique_name("writer")
     async with kiel.Admin(cluster.brokers) as admin, kiel.Producer(cluster.brokers, transactional_id=name) as producer:
         async with producer.transaction():
@@ -72,7 +72,7 @@ async def test_list_transactions_filters(cluster, topic):
 
 
 @asynchronous
-async def test_delete_records_inside_a_batch(cluster, topic):
+async def test_delete_records_moves_log_start_offset_into_a_batch(cluster, topic):
     cluster.produce_many(topic, range(5))
     async with kiel.Admin(cluster.brokers) as admin:
         for offset in 3, 1:
@@ -98,7 +98,7 @@ async def test_recreated_topic_has_a_new_id_and_no_offsets(cluster, topic, group
 
 
 @asynchronous
-async def test_group_lifecycle_and_lag(cluster, topic, group):
+async def test_admin_reports_group_lag_and_deletes_the_group_only_when_empty(cluster, topic, group):
     cluster.produce_many(topic, range(3))
     async with kiel.Admin(cluster.brokers) as admin:
         await admin.reset_offsets(group, topic, to=admin.BEGINNING)

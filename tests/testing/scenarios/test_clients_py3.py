@@ -30,7 +30,7 @@ async def receive(client, count):
 
 @each_client
 @asynchronous
-async def test_round_trip_timestamp_lookup_and_restart(cluster, topic, group, driver):
+async def test_clients_round_trip_records_look_up_timestamps_and_resume(cluster, topic, group, driver):
     records = [(b"a" * 500, b"key", 1000, [("trace", b"1")]), (None, b"key", 3000, []), (b"c", None, 2000, [])]
     async with driver(cluster, topic) as client:
         await client.start_producer()
@@ -110,7 +110,7 @@ async def test_members_split_and_take_over_partitions(cluster, topic, group, dri
 
 @each_client
 @asynchronous
-async def test_topic_lifecycle_and_size_limit(cluster, driver, logbook):
+async def test_clients_create_grow_and_delete_a_topic_with_a_size_limit(cluster, driver, logbook):
     topic = cluster.unique_name("small")
     async with driver(cluster, topic) as client, kiel.Admin(cluster.brokers) as admin:
         await client.create_topic(1, {"max.message.bytes": "1000"})

@@ -29,7 +29,7 @@ HEARTBEAT = "consumer_group_heartbeat"
 WATCHED = HEARTBEAT, "metadata", "offset_fetch", "offset_commit", "txn_offset_commit", "join_group"
 
 
-class GroupScene(contextlib.AsyncExitStack):
+class GroupScenario(contextlib.AsyncExitStack):
     """One group. ``observed()`` adds a member behind ``proxy``, and ``member()`` one that connects directly."""
 
     def __init__(self, cluster, topic, group):
@@ -104,10 +104,10 @@ class BlockingCallback(asyncio.Event):
 
 
 @pytest.fixture
-def scene(cluster, topic, group):
+def scenario(cluster, topic, group):
     cluster.produce(topic, 0, partition=0)
     cluster.produce(topic, 1, partition=1)
-    return GroupScene(cluster, topic, group)
+    return GroupScenario(cluster, topic, group)
 
 
 def count(app):
@@ -127,24 +127,24 @@ def size(topics):
 
 
 @asynchronous
-async def test_lost_assignment_is_recovered_by_a_full_heartbeat(scene):
-    async with scene:
-        other = await scene.member()
+async def test_lost_assignment_is_recovered_by_a_full_heartbeat(scenario):
+    async with scenario:
+        other = await scenario.member()
         await assigned([other], 2)
-        scene.lose_once(lambda response: response.assignment and size(response.assignment.topic_partitions))
-        app = await scene.observed()
+        scenario.lose_once(lambda response: response.assignment and size(response.assignment.topic_partitions))
+        app = await scenario.observed()
         await assigned([other, app], 1, 1)
-        assert not scene.proxy.hooks
+        assert not scenario.proxy.hooks
         epoch = app.consumer.health()["generation"]
-        scene.lose_once(lambda response: response.member_epoch > epoch)
+        scenario.lose_once(lambda response: response.member_epoch > epoch)
         await other.stop()
         await assigned([app], 2)
-        await until(lambda: scene.heartbeats[-1].topic_partitions is None)
-        assert not scene.proxy.hooks and not app.told
+        await until(lambda: scenario.heartbeats[-1].topic_partitions is None)
+        assert not scenario.proxy.hooks and not app.told
 
 
 @asynchronous
-async def test_unresolved_topic_id_revokes_nothing(scene, cluster, topic, logbook):
+async def test_unresolved_topic_id_revokes_nothing(scenario, cluster, topic, logbook):
     late = cluster.unique_name("late")
     revoked = []
 
@@ -153,17 +153,17 @@ async def test_unresolved_topic_id_revokes_nothing(scene, cluster, topic, logboo
         response.topics = [each for each in response.topics if each.name != late]
         return response
 
-    async with scene:
-        scene.proxy.hooks["metadata"] = hide
-        app = await scene.observed(topics=[topic, late], pre_rebalance_callback=lambda _, tps: revoked.append(tps))
+    async with scenario:
+        scenario.proxy.hooks["metadata"] = hide
+        app = await scenario.observed(topics=[topic, late], pre_rebalance_callback=lambda _, tps: revoked.append(tps))
         await received(app, 0, 1)
         cluster.create_topic(late, 1)
         cluster.produce(late, 2)
-        await until(lambda: any(size(each.topic_partitions or ()) == 3 for each in scene.heartbeats))
+        await until(lambda: any(size(each.topic_partitions or ()) == 3 for each in scenario.heartbeats))
         cluster.produce(topic, 3)
         await received(app, 3)
         assert count(app) == 2
-        scene.proxy.hooks.clear()
+        scenario.proxy.hooks.clear()
         await received(app, 2)
         assert revoked == [] and len(app.values) == 4
     logbook.allow("an assigned topic is missing")
@@ -171,42 +171,44 @@ async def test_unresolved_topic_id_revokes_nothing(scene, cluster, topic, logboo
 
 
 @asynchronous
-async def test_assignment_that_arrives_during_a_callback_is_applied(scene):
+async def test_assignment_that_arrives_during_a_callback_is_applied(scenario):
     proceed = asyncio.Event()
 
     async def on_assigned(consumer, old, new):
         if new:
             await proceed.wait()
 
-    async with scene:
-        other = await scene.member()
+    async with scenario:
+        other = await scenario.member()
         await assigned([other], 2)
-        app = await scene.observed(post_rebalance_callback=on_assigned)
+        app = await scenario.observed(post_rebalance_callback=on_assigned)
         await assigned([other, app], 1, 1)
         await other.stop()
-        await until(lambda: any(size(each.topic_partitions or ()) == 2 for each in scene.heartbeats))
+        await until(lambda: any(size(each.topic_partitions or ()) == 2 for each in scenario.heartbeats))
         proceed.set()
         await assigned([app], 2)
-        await eventually(scene.describe, lambda group: group.state == "Stable")
+        await eventually(scenario.describe, lambda group: group.state == "Stable")
 
 
 @asynchronous
-async def test_revocation_is_reported_without_waiting_for_the_interval(scene):
+async def test_revocation_is_reported_without_waiting_for_the_interval(scenario):
     async def stop_regular_heartbeats(request, forward):
         response = await forward()
         revokes = response.assignment and size(response.assignment.topic_partitions) == 1
         response.heartbeat_interval_ms = 600000 if revokes else 100
         return response
 
-    async with scene:
-        scene.proxy.hooks[HEARTBEAT] = stop_regular_heartbeats
-        app = await scene.observed(heartbeat_interval_ms=600000, rebalance_check_ms=600000, session_timeout_ms=900000)
+    async with scenario:
+        scenario.proxy.hooks[HEARTBEAT] = stop_regular_heartbeats
+        app = await scenario.observed(
+            heartbeat_interval_ms=600000, rebalance_check_ms=600000, session_timeout_ms=900000
+        )
         await assigned([app], 2)
-        await assigned([app, await scene.member()], 1, 1)
+        await assigned([app, await scenario.member()], 1, 1)
 
 
 @asynchronous
-async def test_member_fenced_during_revocation_drops_partitions_before_rejoining(scene, logbook):
+async def test_member_fenced_during_revocation_drops_partitions_before_rejoining(scenario, logbook):
     callback = BlockingCallback()
     owned_at_join = []
 
@@ -214,15 +216,15 @@ async def test_member_fenced_during_revocation_drops_partitions_before_rejoining
         if request.member_epoch:
             return request.response(error_code=codes.FENCED_MEMBER_EPOCH)
         owned_at_join.append((count(app), request.topic_partitions))
-        scene.proxy.hooks.clear()
+        scenario.proxy.hooks.clear()
         return await forward()
 
-    async with scene:
-        app = await scene.observed(pre_rebalance_callback=callback)
+    async with scenario:
+        app = await scenario.observed(pre_rebalance_callback=callback)
         await assigned([app], 2)
-        other = await scene.member()
+        other = await scenario.member()
         await until(lambda: callback.calls)
-        scene.proxy.hooks[HEARTBEAT] = fence
+        scenario.proxy.hooks[HEARTBEAT] = fence
         await until(lambda: owned_at_join)
         callback.set()
         await assigned([app, other], 1, 1)
@@ -231,55 +233,55 @@ async def test_member_fenced_during_revocation_drops_partitions_before_rejoining
 
 
 @asynchronous
-async def test_evicted_member_rejoins_with_the_same_id(scene, cluster, topic, logbook):
-    async with scene:
-        app = await scene.observed()
+async def test_evicted_member_rejoins_with_the_same_id(scenario, cluster, topic, logbook):
+    async with scenario:
+        app = await scenario.observed()
         await assigned([app], 2)
         epoch = app.consumer.health()["generation"]
-        scene.evict(app)
+        scenario.evict(app)
         await until(lambda: app.consumer.health()["generation"] > epoch)
         cluster.produce(topic, 2)
         await received(app, 0, 1, 2)
-        (member_id,) = {each.member_id for each in scene.heartbeats}
+        (member_id,) = {each.member_id for each in scenario.heartbeats}
         assert re.fullmatch(r"[\w-]{22}", member_id)
     logbook.expect("UNKNOWN_MEMBER_ID")
 
 
 @pytest.mark.parametrize("api", ["offset_commit", "txn_offset_commit"])
 @asynchronous
-async def test_commit_that_crosses_an_epoch_change_is_retried(scene, cluster, topic, group, api):
+async def test_commit_that_crosses_an_epoch_change_is_retried(scenario, cluster, topic, group, api):
     unowned = cluster.unique_name("retries")
-    refusals = []
+    error_codes = []
     cluster.create_topic(unowned, 1)
 
     async def raise_epoch(request, forward):
-        scene.proxy.hooks.clear()
-        await scene.member(topics=[unowned])
+        scenario.proxy.hooks.clear()
+        await scenario.member(topics=[unowned])
         await until(lambda: consumer.health()["generation"] > request.generation_id_or_member_epoch)
         # Since Kafka 4.3 an old epoch is stale only for partitions that the member did not hold then.
         request.generation_id_or_member_epoch = 0
         with Wire(cluster.brokers[0]) as wire:
             response = wire.ask(request, request.decoded_version)
-        refusals.append(response.topics[0].partitions[0].error_code)
+        error_codes.append(response.topics[0].partitions[0].error_code)
         return response
 
-    async with scene:
-        consumer = await scene.consumer(address_map=scene.proxy.address_map, autocommit=False)
+    async with scenario:
+        consumer = await scenario.consumer(address_map=scenario.proxy.address_map, autocommit=False)
         (record,) = await eventually(lambda: consumer.consume_records(topic, max_records=1), bool)
-        scene.proxy.hooks[api] = raise_epoch
+        scenario.proxy.hooks[api] = raise_epoch
         if api == "offset_commit":
             consumer.acknowledge()
             await consumer.commit_offsets(topic)
         else:
-            producer = kiel.Producer(cluster.brokers, transactional_id=group, address_map=scene.proxy.address_map)
+            producer = kiel.Producer(cluster.brokers, transactional_id=group, address_map=scenario.proxy.address_map)
             async with producer, producer.transaction(consumer):
                 await producer.produce(unowned, "output")
-        assert refusals == [codes.STALE_MEMBER_EPOCH if api == "offset_commit" else codes.ILLEGAL_GENERATION]
+        assert error_codes == [codes.STALE_MEMBER_EPOCH if api == "offset_commit" else codes.ILLEGAL_GENERATION]
         assert (await consumer.committed(topic, [record.partition])) == {record.partition: 1}
 
 
 @asynchronous
-async def test_failed_offset_lookup_does_not_reset_offsets(scene, topic, group):
+async def test_failed_offset_lookup_does_not_reset_offsets(scenario, topic, group):
     failures = [codes.STALE_MEMBER_EPOCH, codes.COORDINATOR_LOAD_IN_PROGRESS, codes.NOT_COORDINATOR]
 
     async def fail(request, forward):
@@ -289,33 +291,33 @@ async def test_failed_offset_lookup_does_not_reset_offsets(scene, topic, group):
             response.groups[0].topics = []
         return response
 
-    async with scene:
-        first = await scene.member()
+    async with scenario:
+        first = await scenario.member()
         await received(first, 0, 1)
         await first.stop()
-        scene.cluster.produce(topic, 2)
-        scene.proxy.hooks["offset_fetch"] = fail
-        app = await scene.observed(auto_offset_reset="latest")
+        scenario.cluster.produce(topic, 2)
+        scenario.proxy.hooks["offset_fetch"] = fail
+        app = await scenario.observed(auto_offset_reset="latest")
         await received(app, 2)
         assert app.values == [2] and not failures and not app.told
 
 
 @asynchronous
-async def test_static_member_restarts_without_moving_partitions(scene, logbook):
-    async with scene:
-        other = await scene.member()
-        app = await scene.observed(group_instance_id="pod-1")
+async def test_static_member_restarts_without_moving_partitions(scenario, logbook):
+    async with scenario:
+        other = await scenario.member()
+        app = await scenario.observed(group_instance_id="pod-1")
         await assigned([other, app], 1, 1)
         allocation = app.consumer.allocation
         await app.stop()
         rebalances = other.consumer.metrics()["group"]["rebalances"]
-        assert scene.heartbeats[-1].member_epoch == -2
+        assert scenario.heartbeats[-1].member_epoch == -2
         # After a lost response, the member itself holds the instance id.
-        scene.lose_once(lambda response: response.member_epoch > 0)
-        app = await scene.observed(group_instance_id="pod-1")
+        scenario.lose_once(lambda response: response.member_epoch > 0)
+        app = await scenario.observed(group_instance_id="pod-1")
         await assigned([other, app], 1, 1)
         logbook.allow("group_instance_id is in use")
-        successor = await scene.member(group_instance_id="pod-1")
+        successor = await scenario.member(group_instance_id="pod-1")
         await until(lambda: "is in use" in str(logbook.lines()))
         await app.stop()
         await assigned([other, successor], 1, 1)
@@ -325,30 +327,30 @@ async def test_static_member_restarts_without_moving_partitions(scene, logbook):
 
 
 @asynchronous
-async def test_member_without_partitions_repeats_its_leave(scene):
-    async with scene:
-        app = await scene.observed(topics=re.compile("matches-nothing"))
+async def test_member_without_partitions_retries_leave_after_not_coordinator(scenario):
+    async with scenario:
+        app = await scenario.observed(topics=re.compile("matches-nothing"))
         await assigned([app], 0)
-        scene.fail_once(codes.NOT_COORDINATOR, lambda request: request.member_epoch == -1)
+        scenario.fail_once(codes.NOT_COORDINATOR, lambda request: request.member_epoch == -1)
         await app.stop(timeout_ms=60000)
-        assert [each.member_epoch for each in scene.heartbeats[-2:]] == [-1, -1]
-        assert not (await scene.describe()).members
+        assert [each.member_epoch for each in scenario.heartbeats[-2:]] == [-1, -1]
+        assert not (await scenario.describe()).members
 
 
 @asynchronous
-async def test_permanent_heartbeat_errors_are_raised(scene):
-    async with scene:
-        refused = await scene.member(server_assignor="missing", group_protocol="auto")
-        app = await scene.observed()
+async def test_permanent_heartbeat_errors_are_raised(scenario):
+    async with scenario:
+        refused = await scenario.member(server_assignor="missing", group_protocol="auto")
+        app = await scenario.observed()
         await assigned([app], 2)
-        scene.fail_once(codes.GROUP_AUTHORIZATION_FAILED)
+        scenario.fail_once(codes.GROUP_AUTHORIZATION_FAILED)
         await until(lambda: app.told and refused.told)
         assert isinstance(app.told[0], kiel.AuthorizationError)
         assert re.search("UNSUPPORTED_ASSIGNOR.*uniform.*set server_assignor", str(refused.told[0]))
 
 
 @asynchronous
-async def test_pattern_member_rejoins_without_a_denied_topic(scene, cluster, topic):
+async def test_pattern_member_rejoins_without_a_denied_topic(scenario, cluster, topic):
     denied = topic + "-denied"
     cluster.create_topic(denied)
 
@@ -359,15 +361,15 @@ async def test_pattern_member_rejoins_without_a_denied_topic(scene, cluster, top
 
     async def deny(request, forward):
         if request.member_epoch > 0 and not app.told or denied in (request.subscribed_topic_names or ()):
-            scene.proxy.hooks["metadata"] = hide
+            scenario.proxy.hooks["metadata"] = hide
             return request.response(error_code=codes.TOPIC_AUTHORIZATION_FAILED)
         return await forward()
 
-    async with scene:
-        app = await scene.observed(topics=re.compile(topic))
+    async with scenario:
+        app = await scenario.observed(topics=re.compile(topic))
         await assigned([app], 3)
         await received(app, 0, 1)
-        scene.proxy.hooks[HEARTBEAT] = deny
+        scenario.proxy.hooks[HEARTBEAT] = deny
         await assigned([app], 2)
         assert isinstance(app.told[0], kiel.AuthorizationError) and denied in str(app.told[0])
 
@@ -382,27 +384,27 @@ class AssignorWithUserData(kiel.RangeProtocol):
 
 
 @asynchronous
-async def test_refused_conversion_raises_or_falls_back_without_the_member_id(scene):
-    async with scene:
-        classic = await scene.member(group_protocol="auto", membership_protocol=AssignorWithUserData)
+async def test_failed_group_conversion_raises_or_falls_back_to_classic(scenario):
+    async with scenario:
+        classic = await scenario.member(group_protocol="auto", membership_protocol=AssignorWithUserData)
         await assigned([classic], 2)
-        strict = await scene.member()
+        strict = await scenario.member()
         await until(lambda: strict.told)
         await strict.stop()
         assert re.search('GROUP_ID_NOT_FOUND.*group_protocol="classic"', str(strict.told[0]))
-        app = await scene.observed(group_protocol="auto")
+        app = await scenario.observed(group_protocol="auto")
         await assigned([classic, app], 1, 1)
         assert app.consumer.health()["group_protocol"] == "classic" and not app.told
-        assert scene.heartbeats and scene.proxy.seen["join_group"][0].member_id == ""
+        assert scenario.heartbeats and scenario.proxy.seen["join_group"][0].member_id == ""
 
 
 @asynchronous
-async def test_empty_group_keeps_offsets_across_protocols(scene, cluster, topic):
-    async with scene:
+async def test_empty_group_keeps_offsets_across_protocols(scenario, cluster, topic):
+    async with scenario:
         values = []
         for value, protocol in enumerate(["classic", "consumer", "classic"], 2):
             cluster.produce(topic, value)
-            app = await scene.member(group_protocol=protocol)
+            app = await scenario.member(group_protocol=protocol)
             await until(lambda: len(values + app.values) > value)
             await app.stop()
             values += app.values
@@ -410,11 +412,11 @@ async def test_empty_group_keeps_offsets_across_protocols(scene, cluster, topic)
 
 
 @asynchronous
-async def test_range_assignor_keeps_copartitioned_topics_together(scene, cluster, topic):
+async def test_range_assignor_keeps_copartitioned_topics_together(scenario, cluster, topic):
     twin = cluster.unique_name("twin")
     cluster.create_topic(twin, 2)
-    async with scene:
-        apps = [await scene.member(topics=[topic, twin], server_assignor="range") for _ in range(2)]
+    async with scenario:
+        apps = [await scenario.member(topics=[topic, twin], server_assignor="range") for _ in range(2)]
         await assigned(apps, 2, 2)
         assert all(app.consumer.allocation[topic] == app.consumer.allocation[twin] for app in apps)
-        assert (await scene.describe()).protocol == "range"
+        assert (await scenario.describe()).protocol == "range"

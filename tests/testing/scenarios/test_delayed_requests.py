@@ -173,11 +173,11 @@ def test_producer_is_fenced_only_when_its_successor_has_an_epoch(wire, group):
 def test_unknown_transactional_id_has_no_producer_id(wire, group):
     # The next producer id is the one that the coordinator would give to this transactional id.
     known = initialize(wire, group)
-    stranger = dict(transactional_id=group + "-unknown", producer_id=known["producer_id"] + 1, producer_epoch=0)
-    assert begin(wire, group, stranger) == commit(wire, stranger) == "INVALID_PRODUCER_ID_MAPPING"
+    unknown_producer = dict(transactional_id=group + "-unknown", producer_id=known["producer_id"] + 1, producer_epoch=0)
+    assert begin(wire, group, unknown_producer) == commit(wire, unknown_producer) == "INVALID_PRODUCER_ID_MAPPING"
 
 
 def test_unknown_transactional_id_accepts_an_epoch_from_another_cluster_once(wire, group):
-    stranger = dict(transactional_id=group, producer_id=2**40, producer_epoch=3)
-    assert bump_epoch(wire, stranger)["producer_epoch"] == 0
-    assert bump_epoch(wire, stranger) == "PRODUCER_FENCED"
+    unknown_producer = dict(transactional_id=group, producer_id=2**40, producer_epoch=3)
+    assert bump_epoch(wire, unknown_producer)["producer_epoch"] == 0
+    assert bump_epoch(wire, unknown_producer) == "PRODUCER_FENCED"

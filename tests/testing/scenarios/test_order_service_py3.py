@@ -25,7 +25,7 @@ class OrderService:
             await eventually(lambda: admin.list_offsets(topics))
 
     async def place(self, orders):
-        """Place all of the orders or none."""
+        """Produce the orders atomically."""
         async with kiel.Producer(self.brokers, transactional_id=self.orders) as producer:
             async with producer.transaction() as transaction:
                 for order in orders:
@@ -65,7 +65,7 @@ async def assert_invoiced(cluster, service, ids):
 
 
 @asynchronous
-async def test_aborted_declined_and_invalid_orders(cluster, logbook):
+async def test_service_skips_aborted_retries_declined_and_dead_letters_invalid_orders(cluster, logbook):
     service = OrderService(cluster)
     await service.install()
     service.declined.add(2)
@@ -82,7 +82,7 @@ async def test_aborted_declined_and_invalid_orders(cluster, logbook):
 
 
 @asynchronous
-async def test_restart_works_off_the_lag_exactly_once(cluster):
+async def test_restarted_worker_processes_the_backlog_exactly_once(cluster):
     service = OrderService(cluster)
     await service.install()
     cluster.produce_many(service.orders, orders(range(10)), key=operator.itemgetter("id"))
@@ -97,7 +97,7 @@ async def test_restart_works_off_the_lag_exactly_once(cluster):
 
 
 @asynchronous
-async def test_two_workers_share_the_orders(cluster):
+async def test_two_workers_split_partitions_and_invoice_each_order_once(cluster):
     service = OrderService(cluster)
     await service.install()
     async with service.worker("a") as first, service.worker("b") as second:

@@ -15,7 +15,7 @@ from tests.testing.scenarios.raw_requests import describe, error_of, initialize,
 from tests.testing.wire import batch_of, values_of
 
 
-def test_idempotent_sequences(wire, topic):
+def test_broker_deduplicates_and_validates_producer_sequence_numbers(wire, topic):
     def produce(epoch, sequence, producer_id=7):
         result = wire.produce(topic, sequenced(producer_id, epoch, sequence))
         return error_of(result) if result.error_code else result.base_offset
@@ -29,7 +29,7 @@ def test_idempotent_sequences(wire, topic):
     assert [produce(0, sequence, producer_id=8) for sequence in (2**31 - 1, 0)] == [7, 8]
 
 
-def test_invalid_batches(wire, topic):
+def test_invalid_batches_are_rejected_and_not_appended(wire, topic):
     assert error_of(wire.produce(topic, flipped(batch_of(b"abc"), -2))) == "CORRUPT_MESSAGE"
     assert error_of(wire.produce(topic, batch_of(b"a") * 2)) == "INVALID_RECORD"
     assert error_of(wire.produce(topic, batch_of(b"a" * 2**20))) == "MESSAGE_TOO_LARGE"
@@ -37,7 +37,7 @@ def test_invalid_batches(wire, topic):
     assert wire.offset(topic, -1) == 0
 
 
-def test_fetch_size_limits(wire, topic):
+def test_fetch_respects_max_bytes_but_returns_at_least_one_batch(wire, topic):
     for value in b"a", b"b", b"c":
         wire.produce(topic, batch_of(value))
     assert values_of(wire.fetch(topic, 0, max_bytes=1)) == [b"a"]
@@ -54,7 +54,7 @@ def test_long_poll_waits_for_min_bytes(cluster, wire, topic):
     assert values_of(wire.receive().responses[0].partitions[0]) == [b"a", b"b" * 500]
 
 
-def test_fetch_by_unknown_topic_id(wire):
+def test_fetch_by_unknown_topic_id_returns_unknown_topic_id(wire):
     wanted = fetch.FetchTopic(topic_id=b"x" * 16, partitions=[fetch.FetchPartition()])
     assert error_of(wire.ask(fetch.FetchRequest(topics=[wanted]), 16).responses[0].partitions[0]) == "UNKNOWN_TOPIC_ID"
 
@@ -78,7 +78,7 @@ def heartbeat(wire, group, joined, **fields):
     return error_of(wire.ask(HeartbeatRequest(**identity(group, joined, **fields)), 4))
 
 
-def test_membership_errors(wire, group):
+def test_join_and_heartbeat_validate_member_id_protocol_and_generation(wire, group):
     first = join(wire, group)
     assert error_of(first) == "MEMBER_ID_REQUIRED"
     joined = join(wire, group, member_id=first.member_id)
@@ -128,7 +128,7 @@ def end(wire, producer, committed):
     return repeat(lambda: wire.ask(EndTxnRequest(committed=committed, **producer), 5))
 
 
-def test_pending_offsets_and_end_txn_retries(wire, group, topic):
+def test_offsets_are_unstable_until_commit_and_end_txn_is_idempotent(wire, group, topic):
     producer = initialize(wire, group)
     assert error_of(end(wire, producer, True)) == "INVALID_TXN_STATE"
     assert commit_offset(wire, group, topic, producer) == "NONE"
@@ -147,7 +147,7 @@ def test_pending_offsets_and_end_txn_retries(wire, group, topic):
 @pytest.mark.parametrize(
     "cluster", ["embedded", pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.soak])], indirect=True
 )
-def test_transaction_timeout_aborts(wire, group, topic):
+def test_transaction_is_aborted_after_its_timeout(wire, group, topic):
     producer = initialize(wire, group, timeout_ms=100)
     commit_offset(wire, group, topic, producer)
     repeat(lambda: stable_offset(wire, group, topic), lambda offset: offset == -1)
