@@ -1,4 +1,4 @@
-"""An awaitable callback result is awaited or refused."""
+"""An awaitable returned by a callback is either awaited or rejected."""
 
 from concurrent.futures import Future as ExecutorFuture
 
@@ -12,7 +12,7 @@ from tests.support.loop import on_loop
 
 @pytest.mark.parametrize("kind", [Future, ExecutorFuture])
 @on_loop()
-def test_future_is_awaited_or_refused(kind):
+def test_future_result_is_awaitable_but_rejected_from_sync_callbacks(kind):
     result = kind()
     with pytest.raises(ConfigurationError, match="partitioner"):
         callbacks.refuse_awaitable("partitioner", result)
@@ -23,10 +23,10 @@ def test_future_is_awaited_or_refused(kind):
 
 
 @pytest.mark.parametrize("value", [None, [1], {"a": 1}, Future])
-def test_plain_value_is_returned(value):
+def test_non_awaitable_callback_result_is_returned_unchanged(value):
     assert callbacks.refuse_generator("f", callbacks.refuse_awaitable("f", value)) is value
 
 
-def test_generator_is_refused():
+def test_generator_callback_result_raises_configuration_error():
     with pytest.raises(ConfigurationError, match="handler.*gen.coroutine"):
         callbacks.refuse_generator("handler", (each for each in [1]))

@@ -1,4 +1,4 @@
-"""The clock of all durations, that of the machine's sleep as well, where the system has one; and its alarms."""
+"""The monotonic clock, which includes system suspend where the platform supports it, and its alarms."""
 
 import time
 
@@ -10,15 +10,15 @@ from kiel import clock
 from tests.support.loop import on_loop
 
 
-@pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="this system, or Python, has no such clock")
+@pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="requires time.CLOCK_BOOTTIME")
 @pytest.mark.real_time
-def test_it_goes_on_while_the_machine_sleeps():
+def test_clock_uses_boottime_to_include_system_suspend():
     before = time.clock_gettime(time.CLOCK_BOOTTIME)
     assert before <= clock.now() <= time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 @pytest.mark.real_time
-def test_it_goes_on_when_the_time_is_set_back(monkeypatch):
+def test_clock_advances_when_the_wall_clock_is_set_back(monkeypatch):
     if hasattr(time, "monotonic"):
         monkeypatch.setattr(time, "time", lambda: 0)
     before = clock.now()
@@ -27,29 +27,29 @@ def test_it_goes_on_when_the_time_is_set_back(monkeypatch):
 
 
 @on_loop()
-def test_an_alarm_goes_off_once_at_the_time_that_was_set_last():
-    rung = []
-    alarm = clock.Alarm(IOLoop.current(), lambda: rung.append(clock.now()))
+def test_alarm_fires_once_at_the_last_deadline_set_unless_cancelled():
+    fired = []
+    alarm = clock.Alarm(IOLoop.current(), lambda: fired.append(clock.now()))
     began = clock.now()
     for seconds in (0.05, 0.2, 0.1):
         alarm.set(began + seconds)
     yield gen.sleep(0.3)
-    assert len(rung) == 1 and 0.1 <= rung[0] - began < 0.2
+    assert len(fired) == 1 and 0.1 <= fired[0] - began < 0.2
     alarm.set(clock.now() + 0.02)
     alarm.set(None)
     yield gen.sleep(0.05)
     alarm.set(clock.now() + 0.02)
     alarm.stop()
     yield gen.sleep(0.05)
-    assert len(rung) == 1
+    assert len(fired) == 1
 
 
 @on_loop()
-def test_an_alarm_that_is_set_by_a_time_goes_off_at_the_earliest():
-    rung = []
-    alarm = clock.Alarm(IOLoop.current(), lambda: rung.append(clock.now()))
+def test_alarm_set_by_fires_at_the_earliest_deadline():
+    fired = []
+    alarm = clock.Alarm(IOLoop.current(), lambda: fired.append(clock.now()))
     began = clock.now()
     for seconds in (0.2, 0.05, 0.1):
         alarm.set_by(began + seconds)
     yield gen.sleep(0.3)
-    assert len(rung) == 1 and 0.05 <= rung[0] - began < 0.1
+    assert len(fired) == 1 and 0.05 <= fired[0] - began < 0.1

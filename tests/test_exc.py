@@ -1,4 +1,4 @@
-"""Errors go from one process to another, and can be copied: each kind, with all that it says."""
+"""Every kiel exception can be pickled and copied with its message and attributes."""
 
 import copy
 import pickle
@@ -9,7 +9,7 @@ import six
 from kiel import Record, exc
 
 RECORD = Record("t", 0, 1, 2, "create", b"k", b"v", [])
-MADE_UP = {
+SAMPLE_ARGUMENTS = {
     "record": RECORD,
     "code": 3,
     "retriable": True,
@@ -25,34 +25,34 @@ MADE_UP = {
 
 
 class Stubborn(Exception):
-    """It can't be made from its args, as many of applications can't."""
+    """Like many application exceptions, this one cannot be reconstructed from its ``args``."""
 
     def __init__(self, one, other):
         super(Stubborn, self).__init__("%s, %s" % (one, other))
 
 
-def made(name):
-    kind = getattr(exc, name)
-    code = getattr(kind.__init__, "__code__", None)
+def make_error(name):
+    error_class = getattr(exc, name)
+    code = getattr(error_class.__init__, "__code__", None)
     if code is None:
-        return kind("x")
-    needed = code.co_varnames[1 : code.co_argcount - len(kind.__init__.__defaults__ or ())]
-    return kind(*[MADE_UP.get(each, "x") for each in needed])
+        return error_class("x")
+    required = code.co_varnames[1 : code.co_argcount - len(error_class.__init__.__defaults__ or ())]
+    return error_class(*[SAMPLE_ARGUMENTS.get(each, "x") for each in required])
 
 
 @pytest.mark.parametrize("name", exc.__all__)
-@pytest.mark.parametrize("way", [lambda error: pickle.loads(pickle.dumps(error, 2)), copy.copy, copy.deepcopy])
-def test_an_error_arrives_as_it_was(name, way):
-    error = made(name)
-    arrived = way(error)
-    assert type(arrived) is type(error) and str(arrived) == str(error)
-    assert {key: repr(value) for key, value in vars(arrived).items()} == {
+@pytest.mark.parametrize("clone", [lambda error: pickle.loads(pickle.dumps(error, 2)), copy.copy, copy.deepcopy])
+def test_exception_survives_pickle_and_copy_unchanged(name, clone):
+    error = make_error(name)
+    restored = clone(error)
+    assert type(restored) is type(error) and str(restored) == str(error)
+    assert {key: repr(value) for key, value in vars(restored).items()} == {
         key: repr(value) for key, value in vars(error).items()
     }
 
 
-def test_a_cause_that_cannot_be_pickled_arrives_as_its_text():
+def test_unpicklable_cause_is_pickled_as_its_message():
     error = exc.ProduceError("t", 0, Stubborn("a", "b"))
-    arrived = pickle.loads(pickle.dumps(error))
-    assert str(arrived) == str(error) and str(arrived.cause) == "Stubborn: a, b"
+    restored = pickle.loads(pickle.dumps(error))
+    assert str(restored) == str(error) and str(restored.cause) == "Stubborn: a, b"
     assert copy.copy(error).cause is error.cause

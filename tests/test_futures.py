@@ -1,4 +1,4 @@
-"""What several parties wait for, and work that lets the loop go on."""
+"""futures.in_slices() runs long work without blocking the event loop."""
 
 import time
 
@@ -17,28 +17,28 @@ def steps(number, seconds):
 
 
 @on_loop()
-def test_the_loop_goes_on_between_slices():
-    turns = []
+def test_in_slices_yields_to_the_event_loop_between_slices():
+    iterations = []
     loop = ioloop.IOLoop.current()
 
-    def turn():
-        turns.append(True)
-        loop.add_callback(turn)
+    def count_iteration():
+        iterations.append(True)
+        loop.add_callback(count_iteration)
 
-    loop.add_callback(turn)
+    loop.add_callback(count_iteration)
     assert (yield futures.in_slices(steps(20, 0.001))) == "done"
-    assert len(turns) >= 5
+    assert len(iterations) >= 5
 
 
 @on_loop()
-def test_what_is_short_ends_in_the_same_turn(monkeypatch):
+def test_in_slices_completes_short_work_synchronously(monkeypatch):
     monkeypatch.setattr("kiel.clock.now", lambda: 0)
     assert futures.in_slices(iter([None, 5])).result() == 5
     yield gen.moment
 
 
 @on_loop()
-def test_the_error_of_a_step_is_raised():
+def test_in_slices_propagates_the_exception_of_a_step():
     def failing():
         yield None
         raise ValueError("mine")

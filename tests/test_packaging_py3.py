@@ -17,14 +17,14 @@ def output_of(program):
     return subprocess.check_output([sys.executable, "-c", program], cwd=PACKAGE.parent, text=True).split()
 
 
-def test_optional_parts_load_on_first_use():
+def test_optional_modules_are_imported_on_first_use():
     optional = "{'kazoo', 'snappy', 'lz4', 'zstandard', 'tornado.web', 'kiel.clients.admin', 'kiel.processing'}"
     program = "import sys, kiel; print(*%s & set(sys.modules)); " % optional
     program += "print(kiel.zookeeper.__name__, kiel.clients.GroupedConsumer is kiel.GroupedConsumer)"
     assert output_of(program) == ["kiel.zookeeper", "True"]
 
 
-def test_modules_are_loaded_by_statements_that_bundlers_follow():
+def test_package_has_no_dynamic_imports_that_bundlers_would_miss():
     # The command line imports the user's modules by name, and the test cluster is not bundled.
     sources = [path for path in PACKAGE.rglob("*.py") if path.relative_to(PACKAGE).parts[0] not in ("cli", "testing")]
     assert [path for path in sources if re.search(rb"import_module|__import__", path.read_bytes())] == []

@@ -72,7 +72,7 @@ def test_run_until_stopped_flushes_and_restores_the_default_handlers(start, kiel
 
 
 @stop_signals
-def test_commands_stop_gracefully(start, number):
+def test_cli_produce_and_consume_stop_gracefully_on_signal(start, number):
     producing = start(COMMAND, "produce", "orders")
     consuming = start(COMMAND, "consume", "orders", "--from", "beginning")
     producing.stdin.write(b"first\n")
@@ -83,7 +83,7 @@ def test_commands_stop_gracefully(start, number):
     assert producing.stdout.read().startswith(b"1 record sent")
 
 
-def test_consume_without_output_needs_no_poll(start, kiel_cluster):
+def test_cli_consume_with_no_output_works_without_select_poll(start, kiel_cluster):
     commands.fill(kiel_cluster, "orders", [{"message": b"first"}])
     process = start(COMMAND, "consume", "orders", "--from", "beginning", "--until", "end", "--filter", "other")
     assert process.communicate(timeout=60) == (b"", b"") and process.returncode == 0

@@ -1,4 +1,4 @@
-"""What a client shows its users, to whom tab completion lists it, is a setting or named in docs/api.rst."""
+"""Every public attribute of a client is either a setting or documented in docs/api.rst."""
 
 import re
 
@@ -21,7 +21,7 @@ if six.PY3:
 
 
 def documented():
-    """The names that the page gives as members of classes, or as attributes."""
+    """Return the class members and attributes that docs/api.rst lists."""
     text = blocks.page("docs/api.rst")
     listed = re.findall(r":members:((?: *[\w, ]+\n)+)", text) + re.findall(r"\.\. attribute::((?: *\w+\n)+)", text)
     return {name for names in listed for name in re.findall(r"\w+", names)}
@@ -32,9 +32,9 @@ def public(client):
 
 
 @pytest.mark.parametrize("client", CLIENTS, ids=lambda client: type(client).__name__)
-def test_a_client_shows_nothing_that_is_not_documented(client):
+def test_every_public_client_attribute_is_documented(client):
     assert public(client) - settings.names(type(client)) - documented() == set()
 
 
-def test_the_page_is_read_right():
+def test_api_page_parser_finds_known_members():
     assert {"consume", "produce", "allocation", "closing"} <= documented()

@@ -1,4 +1,4 @@
-"""The context of a trace in a record's headers, and that who doesn't use OpenTelemetry has nothing of it."""
+"""Extracting trace context from record headers, and OpenTelemetry as an optional dependency."""
 
 import subprocess
 import sys
@@ -24,7 +24,7 @@ def span_in(context):
     return trace.get_current_span(context).get_span_context()
 
 
-def test_a_record_has_the_context_of_its_producer():
+def test_extract_returns_the_producer_span_context_and_baggage():
     headers = [("other", b"\xff"), PARENT, ("tracestate", b"a=b"), ("baggage", b"user=7"), ("empty", None)]
     context = tracing.extract(record(*headers))
     found = span_in(context)
@@ -33,40 +33,40 @@ def test_a_record_has_the_context_of_its_producer():
     assert baggage.get_all(context) == {"user": "7"}
 
 
-def test_what_is_current_is_not_the_records():
+def test_extract_ignores_the_current_span():
     span = trace.NonRecordingSpan(span_in(tracing.extract(record(PARENT))))
     with trace.use_span(span):
         assert not span_in(tracing.extract(record())).is_valid
 
 
 names = strategies.sampled_from(["traceparent", "tracestate", "baggage", "b3", ""])
-damaged = strategies.binary(max_size=80) | strategies.none()
-damaged |= strategies.text("0123456789abcdef-=,; é", max_size=80).map(str.encode)
+malformed = strategies.binary(max_size=80) | strategies.none()
+malformed |= strategies.text("0123456789abcdef-=,; é", max_size=80).map(str.encode)
 
 
-@hypothesis.given(strategies.lists(strategies.tuples(names, damaged)))
-def test_headers_that_cannot_be_read_give_an_empty_context(headers):
-    """Whatever they hold: no error, and no span unless one is there."""
+@hypothesis.given(strategies.lists(strategies.tuples(names, malformed)))
+def test_extract_tolerates_malformed_headers(headers):
+    """Arbitrary header values raise no error, and there is no span without a traceparent header."""
     context = tracing.extract(record(*headers))
     assert isinstance(context, Context)
     if "traceparent" not in dict(headers):
         assert not span_in(context).is_valid
 
 
-def test_a_record_may_have_no_headers_at_all():
+def test_extract_returns_empty_context_when_headers_are_none():
     assert tracing.extract(types.SimpleNamespace(headers=None)) == {}
 
 
-def test_a_propagator_that_fails_gives_an_empty_context(monkeypatch):
-    class Fragile:
+def test_extract_returns_empty_context_when_the_propagator_raises(monkeypatch):
+    class FailingPropagator:
         def extract(self, carrier, context, getter):
             return int(carrier["traceparent"])
 
-    monkeypatch.setattr(propagate, "_HTTP_TEXT_FORMAT", Fragile())
+    monkeypatch.setattr(propagate, "_HTTP_TEXT_FORMAT", FailingPropagator())
     assert tracing.extract(record(PARENT)) == {}
 
 
-WITHOUT = """
+PROGRAM_WITHOUT_TRACING = """
 import asyncio, sys
 import kiel
 from kiel.testing import EmbeddedCluster
@@ -87,11 +87,11 @@ print([name for name in sys.modules if name.startswith("opentelemetry")])
 
 
 @pytest.mark.embedded
-def test_who_does_not_use_opentelemetry_does_not_import_it():
-    assert process.run([sys.executable, "-c", WITHOUT]) == b"[]\n"
+def test_clients_do_not_import_opentelemetry_unless_it_is_used():
+    assert process.run([sys.executable, "-c", PROGRAM_WITHOUT_TRACING]) == b"[]\n"
 
 
-def test_without_the_package_extract_says_what_to_install():
+def test_extract_without_opentelemetry_raises_missing_dependency_error():
     program = "import sys; sys.modules['opentelemetry'] = None\nfrom kiel import tracing\ntracing.extract(None)"
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-    assert "MissingDependencyError: the package opentelemetry-api is required (pip install" in ended.stderr
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert "MissingDependencyError: the package opentelemetry-api is required (pip install" in result.stderr

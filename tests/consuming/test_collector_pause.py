@@ -13,7 +13,7 @@ from tests.support.loop import on_loop
 @pytest.mark.parametrize("is_enabled", [True, False])
 @pytest.mark.parametrize("count", [5, 300])
 @on_loop()
-def test_collector_is_restored_after_each_slice(is_enabled, count):
+def test_gc_state_is_restored_after_each_slice(is_enabled, count):
     now = [0.0]
     between = []
 
@@ -33,7 +33,7 @@ def test_collector_is_restored_after_each_slice(is_enabled, count):
 
 @pytest.mark.skipif(not hasattr(os, "register_at_fork"), reason="Python 2.7 has no fork hooks")
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_child_forked_during_a_pause_collects():
+def test_child_forked_during_a_gc_pause_has_gc_enabled():
     assert collector_pause.begin()
     try:
         child = os.fork()

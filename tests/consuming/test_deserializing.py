@@ -1,4 +1,4 @@
-"""Which deserializer errors count as an outage."""
+"""Classification of deserializer errors as transient."""
 
 import errno
 import subprocess
@@ -12,7 +12,7 @@ from tests.clients.test_consumer_deserializers import single, take
 from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop
 
-OUTAGES = [
+TRANSIENT_ERRORS = [
     httpclient.HTTPClientError(599),
     simple_httpclient.HTTPTimeoutError("while connecting"),
     simple_httpclient.HTTPStreamClosedError("closed"),
@@ -20,9 +20,9 @@ OUTAGES = [
 ] + [OSError(code, "down") for code in (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN)]
 
 
-@pytest.mark.parametrize("error", OUTAGES, ids=repr)
+@pytest.mark.parametrize("error", TRANSIENT_ERRORS, ids=repr)
 @on_loop()
-def test_outage_skips_no_record(logbook, error):
+def test_transient_deserializer_error_skips_no_record(logbook, error):
     failures = [error]
 
     def deserializer(value):
@@ -41,7 +41,7 @@ def test_outage_skips_no_record(logbook, error):
 @pytest.mark.parametrize(
     "error", [httpclient.HTTPClientError(404), web.HTTPError(599), OSError(errno.ENOENT, "schema"), IOError("bad gzip")]
 )
-def test_other_errors_are_not_transient(error):
+def test_http_404_and_file_errors_are_not_transient(error):
     assert not is_transient(error)
 
 

@@ -1,4 +1,4 @@
-"""How far behind a consumer is: the number as it is now, or None."""
+"""Consumer lag stays current for partitions that are not being fetched."""
 
 import pytest
 from tornado import gen
@@ -14,15 +14,15 @@ from tests.support.waiting import until
 BEGINNING = SingleConsumer.BEGINNING
 
 
-def put(cluster, count, partition=0):
+def append(cluster, count, partition=0):
     cluster.append("t", partition, batch([b"1"] * count))
 
 
 @gen.coroutine
-def at_work(cluster, **options):
-    """A consumer that has read the three records of partition 0."""
+def caught_up_consumer(cluster, **options):
+    """Return a consumer that has read the three records of partition 0."""
     cluster.topics = {"t": {0: 1, 1: 1}}
-    put(cluster, 3)
+    append(cluster, 3)
     consumer = yield consumer_of(cluster, deserializer=int, **options)
     values = []
     while len(values) < 3:
@@ -31,48 +31,48 @@ def at_work(cluster, **options):
     raise gen.Return(consumer)
 
 
-def is_true(cluster, consumer):
-    """Whether what is told is so, or nothing is told."""
-    told = consumer.lag("t")
+def lag_is_accurate(cluster, consumer):
+    """Return whether each partition's reported lag is correct or None."""
+    reported = consumer.lag("t")
     return all(
         lag is None or lag == cluster.log("t", number).end - consumer.position("t", number)
-        for number, lag in told.items()
+        for number, lag in reported.items()
     )
 
 
 @on_loop()
-def test_of_a_paused_partition():
+def test_lag_of_a_paused_partition_stays_current():
     with ScriptedCluster(brokers=1) as cluster:
-        consumer = yield at_work(cluster)
+        consumer = yield caught_up_consumer(cluster)
         consumer.pause("t", [0])
         for count in (5, 7):
-            put(cluster, count)
+            append(cluster, count)
             yield until(lambda: consumer.lag("t")[0] == cluster.log("t").end - 3, 4)
         assert consumer.lag("t")[1] == 0
         consumer.resume("t")
         values = []
         while len(values) < 12:
             values += yield consumer.consume("t")
-        yield until(lambda: consumer.lag("t") == {0: 0, 1: 0} and is_true(cluster, consumer))
+        yield until(lambda: consumer.lag("t") == {0: 0, 1: 0} and lag_is_accurate(cluster, consumer))
         yield consumer.close()
 
 
 @on_loop()
-def test_while_the_application_is_slow():
-    """What it holds already is as much as it may, so it fetches no more."""
+def test_lag_stays_current_while_the_prefetch_buffer_is_full():
+    """The prefetch buffer is full, so the consumer sends no more fetches."""
     with ScriptedCluster(brokers=1) as cluster:
-        consumer = yield at_work(cluster, max_bytes=1000, prefetch_bytes=1000)
+        consumer = yield caught_up_consumer(cluster, max_bytes=1000, prefetch_bytes=1000)
         for _ in range(20):
-            put(cluster, 100)
+            append(cluster, 100)
         yield until(lambda: consumer.lag("t")[0] == 2000, 4)
-        put(cluster, 500)
+        append(cluster, 500)
         yield until(lambda: consumer.lag("t")[0] == 2500, 4)
         yield consumer.close()
 
 
 @pytest.mark.parametrize("make", [consumer_of, member_of])
 @on_loop()
-def test_nothing_is_asked_when_nobody_asks(monkeypatch, make):
+def test_end_offsets_are_polled_only_after_a_recent_lag_call(monkeypatch, make):
     monkeypatch.setattr(end_offsets, "INTERVAL_SECONDS", 0.05)
     monkeypatch.setattr(end_offsets, "KEEP_SECONDS", 0.3)
     with ScriptedCluster(brokers=1) as cluster:

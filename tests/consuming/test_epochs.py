@@ -1,4 +1,4 @@
-"""Which epoch goes with an offset that is committed: a model of what was handed out, and a few cases by name."""
+"""The leader epoch that is committed with an offset: specific cases and a property test."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 from kiel.consuming.epochs import MAX_RUNS, UNKNOWN, Epochs
 
 
-def passed(*steps):
-    """(Epochs, position) after going from 0 on, by (number of records, their epoch)."""
+def consumed(*steps):
+    """Consume from offset 0 in steps of (record count, leader epoch), and return (Epochs, position)."""
     epochs = Epochs()
     position = 0
     epochs.move(None, 0, UNKNOWN)
@@ -18,12 +18,12 @@ def passed(*steps):
     return epochs, position
 
 
-def test_an_offset_has_the_epoch_of_the_record_before_it():
-    epochs, position = passed((5, 0), (5, 3))
+def test_offset_has_the_leader_epoch_of_the_preceding_record():
+    epochs, position = consumed((5, 0), (5, 3))
     assert [epochs.before(offset, position) for offset in (0, 1, 5, 6, 10, 11)] == [-1, 0, 0, 3, 3, -1]
 
 
-def test_where_reading_began_has_the_epoch_that_was_told():
+def test_start_offset_has_the_epoch_passed_to_the_seek():
     epochs = Epochs()
     epochs.move(None, 7, 2)
     assert (epochs.last, epochs.before(7, 7), epochs.before(6, 7), epochs.before(8, 7)) == (2, 2, -1, -1)
@@ -31,16 +31,16 @@ def test_where_reading_began_has_the_epoch_that_was_told():
     assert [epochs.before(offset, 9) for offset in (7, 8, 9)] == [2, 4, 4]
 
 
-def test_who_seeks_back_to_what_was_handed_out_keeps_its_epoch():
-    epochs, position = passed((5, 0), (5, 3))
+def test_seek_back_to_a_consumed_offset_keeps_its_epoch():
+    epochs, position = consumed((5, 0), (5, 3))
     epochs.move(position, 4)
     assert epochs.last == 0 and epochs.before(10, 4) == 3
     epochs.move(4, 99)
     assert epochs.last == UNKNOWN and epochs.before(99, 99) == UNKNOWN and epochs.before(10, 99) == 3
 
 
-def test_lost_records_keep_their_epoch_for_who_commits_and_not_for_who_seeks():
-    epochs, position = passed((5, 0))
+def test_truncated_offsets_keep_their_epoch_for_commits_but_not_seeks():
+    epochs, position = consumed((5, 0))
     epochs.truncate(position, 3)
     epochs.move(position, 3, 0)
     assert [epochs.before(offset, 3) for offset in (3, 4, 5)] == [0, 0, 0]
@@ -50,8 +50,8 @@ def test_lost_records_keep_their_epoch_for_who_commits_and_not_for_who_seeks():
     assert epochs.last == UNKNOWN and epochs.before(5, 5) == UNKNOWN
 
 
-def test_reading_the_same_again_and_again_pushes_nothing_out():
-    epochs, position = passed((5, 0), (50, 1))
+def test_rereading_one_record_does_not_evict_epoch_history():
+    epochs, position = consumed((5, 0), (50, 1))
     for _ in range(10 * MAX_RUNS):
         epochs.move(position, 54)
         position = 55
@@ -59,16 +59,16 @@ def test_reading_the_same_again_and_again_pushes_nothing_out():
 
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(1, 9)), max_size=MAX_RUNS))
-def test_whatever_is_read_and_read_again_has_its_own_epoch(steps):
-    """The log has another epoch every three records."""
+def test_epoch_is_correct_or_unknown_after_random_reads_and_seeks(steps):
+    """The leader epoch changes every three records."""
     epochs = Epochs()
     position = 0
-    most = 0
+    max_position = 0
     read_last = ()
     runs = 0
     epochs.move(None, 0, UNKNOWN)
-    for is_back, count in steps:
-        if is_back:
+    for seeks_back, count in steps:
+        if seeks_back:
             to = max(0, position - count)
             epochs.move(position, to)
             position = to
@@ -80,10 +80,10 @@ def test_whatever_is_read_and_read_again_has_its_own_epoch(steps):
                 epochs.advance(position, position // 3)
                 runs += 1
             position += 1
-        most = max(most, position)
-    for offset in range(1, most + 1):
+        max_position = max(max_position, position)
+    for offset in range(1, max_position + 1):
         found = epochs.before(offset, position)
-        # What is forgotten is unknown, never wrong; what was read last is known.
+        # An evicted epoch is unknown, never wrong. The most recently read records always have their epoch.
         assert found in ((offset - 1) // 3, UNKNOWN)
         assert found != UNKNOWN or offset not in read_last
-        assert found != UNKNOWN or offset <= most - 3 or runs > MAX_RUNS
+        assert found != UNKNOWN or offset <= max_position - 3 or runs > MAX_RUNS

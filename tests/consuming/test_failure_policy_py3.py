@@ -57,7 +57,9 @@ async def process(consumer, handle):
 )
 @pytest.mark.parametrize("error, kind", FAILURES, ids=[type(error).__name__ for error, _ in FAILURES])
 @async_test
-async def test_only_a_bad_record_is_skipped(kiel_cluster, logbook, create, consume, error, kind):
+async def test_deserializer_error_skips_the_record_only_if_its_data_is_invalid(
+    kiel_cluster, logbook, create, consume, error, kind
+):
     attempts = []
     handled = []
     raised = []

@@ -1,4 +1,4 @@
-"""Where a partition begins that came up later, by what its broker answers to look-ups of offsets."""
+"""The start offset of a partition that was added later, derived from ListOffsets responses."""
 
 import pytest
 from tornado import gen
@@ -11,30 +11,34 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST
 from tests.support.loop import on_loop
 
 SINCE = 5000
-NOTHING = OffsetAndTimestamp(-1, -1)
-HUNG_UP = BrokerConnectionError("b:9092", "read", "hung up")
-NO_TIMES = errors.exception(errors.named("UNSUPPORTED_FOR_MESSAGE_FORMAT").code)
+NOT_FOUND = OffsetAndTimestamp(-1, -1)
+DISCONNECTED = BrokerConnectionError("b:9092", "read", "hung up")
+UNSUPPORTED_FORMAT = errors.exception(errors.named("UNSUPPORTED_FOR_MESSAGE_FORMAT").code)
 
 
-def log_of(*times, **options):
-    """What a broker says of a log with records of these times, which `grows` by so many after each look-up."""
+def log_of(*timestamps, **options):
+    """Fake ListOffsets for a log with these timestamps. The log gains `grows` records after each lookup."""
 
-    def answer(timestamp, before):
-        grown = list(times) + [1] * options.get("grows", 0) * before
+    def respond(timestamp, earlier_lookups):
+        grown = list(timestamps) + [1] * options.get("grows", 0) * earlier_lookups
         if timestamp == LATEST:
             return OffsetAndTimestamp(len(grown), -1)
         found = [offset for offset, time in enumerate(grown) if time >= timestamp]
-        return OffsetAndTimestamp(found[0], grown[found[0]]) if found else NOTHING
+        return OffsetAndTimestamp(found[0], grown[found[0]]) if found else NOT_FOUND
 
-    return answer
-
-
-def without_times(error):
-    return lambda timestamp, before: OffsetAndTimestamp(7, -1) if timestamp == LATEST else error
+    return respond
 
 
-def failing_at(which):
-    return lambda timestamp, before: HUNG_UP if timestamp == which else log_of(1, 2)(timestamp, before)
+def without_timestamps(error):
+    return lambda timestamp, earlier_lookups: OffsetAndTimestamp(7, -1) if timestamp == LATEST else error
+
+
+def failing_at(failing_timestamp):
+    return (
+        lambda timestamp, earlier_lookups: DISCONNECTED
+        if timestamp == failing_timestamp
+        else log_of(1, 2)(timestamp, earlier_lookups)
+    )
 
 
 @pytest.mark.parametrize(
@@ -43,37 +47,37 @@ def failing_at(which):
         (log_of(), EARLIEST),
         (log_of(1, 2, 3), 3),
         (log_of(1, 2, 6000, 7000), 2),
-        # All that came after the first new one, whatever times their producer has set
+        # Every record after the first new one is read, whatever its timestamp.
         (log_of(1, 6000, 3, 7000), 1),
         (log_of(5000, 6000), 0),
-        # What comes during the look-up isn't passed over, though its times are old.
+        # Records appended during the lookup are not skipped, even with old timestamps.
         (log_of(1, 2, grows=2), 2),
-        (without_times(UnsupportedVersionError("version 0")), EARLIEST),
-        (without_times(NO_TIMES), EARLIEST),
-        # Records that have no times at all
-        (without_times(NOTHING), EARLIEST),
-        (failing_at(LATEST), HUNG_UP),
-        (failing_at(SINCE), HUNG_UP),
-        (failing_at(0), HUNG_UP),
+        (without_timestamps(UnsupportedVersionError("version 0")), EARLIEST),
+        (without_timestamps(UNSUPPORTED_FORMAT), EARLIEST),
+        # The records have no timestamps.
+        (without_timestamps(NOT_FOUND), EARLIEST),
+        (failing_at(LATEST), DISCONNECTED),
+        (failing_at(SINCE), DISCONNECTED),
+        (failing_at(0), DISCONNECTED),
     ],
 )
 @on_loop()
-def test_where_it_begins(log, offset):
-    asked = []
+def test_new_partition_starts_at_first_record_since_the_given_timestamp(log, offset):
+    request_sizes = []
 
     @gen.coroutine
-    def ask(wanted):
-        before = len(asked)
-        asked.append(len(wanted))
-        return {tp: (log if tp[1] == 0 else log_of(6000))(time, before) for tp, time in wanted.items()}
+    def list_offsets(wanted):
+        earlier_lookups = len(request_sizes)
+        request_sizes.append(len(wanted))
+        return {tp: (log if tp[1] == 0 else log_of(6000))(time, earlier_lookups) for tp, time in wanted.items()}
 
-    found = yield new_partition_offsets.look_up(ask, [("t", 0), ("t", 1)], SINCE)
+    found = yield new_partition_offsets.look_up(list_offsets, [("t", 0), ("t", 1)], SINCE)
     assert found == {("t", 0): offset, ("t", 1): 0}
-    # A request each for all of them, at most three
-    assert asked[0] == 2 and len(asked) <= 3
+    # Each request covers all partitions, and there are at most three requests.
+    assert request_sizes[0] == 2 and len(request_sizes) <= 3
 
 
 @on_loop()
-def test_nothing_is_asked_for_no_partitions():
+def test_lookup_without_partitions_sends_no_request():
     found = yield new_partition_offsets.look_up(None, [], SINCE)
     assert found == {}

@@ -1,4 +1,4 @@
-"""Whose turn it is to hand something out."""
+"""Round-robin delivery from the partitions that have buffered records."""
 
 import pytest
 
@@ -11,44 +11,44 @@ from tests.support.scripted import ScriptedBroker
 from tests.support.waiting import until
 
 
-class Asked(frozenset):
-    """Counts how often it was asked whether it has something."""
+class CountingSet(frozenset):
+    """A frozenset that counts membership tests."""
 
     count = 0
 
     def __contains__(self, item):
         self.count += 1
-        return super(Asked, self).__contains__(item)
+        return super(CountingSet, self).__contains__(item)
 
 
-def test_each_has_its_turn_and_one_turn_does_not_go_through_all():
+def test_ready_partitions_rotate_without_scanning_all_on_each_turn():
     ready = ReadyPartitions()
     gate = Gate()
-    asked = Asked([("t", 3)])
-    gate.withheld = asked
+    withheld = CountingSet([("t", 3)])
+    gate.withheld = withheld
     for partition in range(100):
         reader = PartitionReader("t", partition, gate=gate)
         reader.watcher = ready.look_at
         reader.buffered = 1
     first = [next(iter(ready.turn("t"))).partition for _ in range(99)]
     assert first == [partition for partition in range(100) if partition != 3]
-    assert asked.count == 100
+    assert withheld.count == 100
     assert len(list(ready.turn("t"))) == 99
 
 
-@pytest.mark.parametrize("most", [1, 2, 3])
+@pytest.mark.parametrize("max_records", [1, 2, 3])
 @on_loop()
-def test_partitions_take_turns_whatever_a_call_takes(most):
+def test_partitions_are_consumed_round_robin_for_any_max_records(max_records):
     with ScriptedBroker() as broker:
         broker.topics = {"t": dict.fromkeys(range(3), 1)}
         for partition in range(3):
             broker.cluster.append("t", partition, batch([b"%d" % partition] * 6))
         consumer = yield consumer_of(broker, deserializer=int)
         yield consumer.determine_offsets("t", consumer.BEGINNING)
-        # The second fetch comes when what the first has brought is there.
+        # The second fetch is sent only after the first one's records are buffered.
         yield until(lambda: len(broker.seen("fetch")) > 1)
         found = []
         for _ in range(3):
-            found += yield consumer.consume("t", max_records=most)
-        assert sorted(found) == sorted([0, 1, 2] * most)
+            found += yield consumer.consume("t", max_records=max_records)
+        assert sorted(found) == sorted([0, 1, 2] * max_records)
         yield consumer.close()

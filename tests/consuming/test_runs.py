@@ -24,49 +24,49 @@ def encoded(content):
     return varints.encode(-1) if content is None else varints.encode(len(content)) + content
 
 
-def random_record(chance, delta, keys):
+def random_record(rng, delta, keys):
     contents = [None, b"", b"value", b"x" * 200]
     headers = [
-        encoded(chance.choice([b"", b"trace", b"\xc3\xa4", b"n" * 70])) + encoded(chance.choice(contents))
-        for _ in range(chance.choice([0, 0, 1, 3]))
+        encoded(rng.choice([b"", b"trace", b"\xc3\xa4", b"n" * 70])) + encoded(rng.choice(contents))
+        for _ in range(rng.choice([0, 0, 1, 3]))
     ]
-    key = encoded(chance.choice(keys or contents))
-    value = encoded(chance.choice(contents))
-    return craft.record(chance.randint(-5, 99999), delta, key, value, varints.encode(len(headers)) + b"".join(headers))
+    key = encoded(rng.choice(keys or contents))
+    value = encoded(rng.choice(contents))
+    return craft.record(rng.randint(-5, 99999), delta, key, value, varints.encode(len(headers)) + b"".join(headers))
 
 
-def random_batch(chance, offset, epoch):
+def random_batch(rng, offset, epoch):
     """Return a batch of any kind and the offset after it."""
-    if chance.random() < 0.05:
+    if rng.random() < 0.05:
         return craft.message(b"old format", offset), offset + 1
-    attributes = chance.choice([0, 0, APPEND_TIME, TRANSACTIONAL, TRANSACTIONAL, TRANSACTIONAL | CONTROL])
+    attributes = rng.choice([0, 0, APPEND_TIME, TRANSACTIONAL, TRANSACTIONAL, TRANSACTIONAL | CONTROL])
     keys = [struct.pack(">hh", 0, kind) for kind in (ABORT, ABORT, COMMIT, 9)] + [b""] if attributes & CONTROL else None
-    deltas = sorted(chance.sample(range(5), chance.choice([0, 1, 1, 1, 3])))
-    last = max(deltas or [0]) + chance.choice([0, 0, 2])
-    codec = chance.choice([0, 0] + craft.codecs())
+    deltas = sorted(rng.sample(range(5), rng.choice([0, 1, 1, 1, 3])))
+    last = max(deltas or [0]) + rng.choice([0, 0, 2])
+    codec = rng.choice([0, 0] + craft.codecs())
     data = craft.batch(
-        compression.compress(codec, b"".join(random_record(chance, delta, keys) for delta in deltas)),
+        compression.compress(codec, b"".join(random_record(rng, delta, keys) for delta in deltas)),
         base_offset=offset,
         last_offset_delta=last,
         count=len(deltas),
         attributes=attributes | codec,
         leader_epoch=epoch,
-        producer_id=chance.randint(1, 2),
-        base_timestamp=chance.choice([offset, 2**63 - 1]),
+        producer_id=rng.randint(1, 2),
+        base_timestamp=rng.choice([offset, 2**63 - 1]),
     )
     return data, offset + last + 1
 
 
-def random_log(chance):
+def random_log(rng):
     batches = []
     offset = 0
     epoch = 0
-    for _ in range(chance.randint(1, 20)):
-        epoch += chance.random() < 0.2
-        data, offset = random_batch(chance, max(0, offset + chance.choice([0, 0, 0, 7, -1])), epoch)
-        if chance.random() < 0.05:
-            data = flipped(data, chance.randrange(len(data)))
-            data = chance.choice([data, rechecked(data)])
+    for _ in range(rng.randint(1, 20)):
+        epoch += rng.random() < 0.2
+        data, offset = random_batch(rng, max(0, offset + rng.choice([0, 0, 0, 7, -1])), epoch)
+        if rng.random() < 0.05:
+            data = flipped(data, rng.randrange(len(data)))
+            data = rng.choice([data, rechecked(data)])
         batches.append(data)
     return b"".join(batches), offset
 
@@ -88,11 +88,11 @@ def observe(data, start, aborted, limit):
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32))
-def test_runs_match_the_python_decoder(seed):
-    chance = random.Random(seed)
-    data, end = random_log(chance)
-    aborted = [(chance.randint(1, 2), chance.randint(0, end)) for _ in range(chance.randint(0, 4))]
-    fetch = data, chance.choice([0, chance.randint(0, end)]), aborted, chance.choice([500, 10**6, 10**6])
+def test_compiled_batch_runs_match_the_python_decoder(seed):
+    rng = random.Random(seed)
+    data, end = random_log(rng)
+    aborted = [(rng.randint(1, 2), rng.randint(0, end)) for _ in range(rng.randint(0, 4))]
+    fetch = data, rng.choice([0, rng.randint(0, end)]), aborted, rng.choice([500, 10**6, 10**6])
     compiled = observe(*fetch)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(chosen, "decode_run", None)
@@ -108,7 +108,7 @@ def test_small_batches_share_one_set_of_columns(codec):
     assert reader.peek().columns.offsets == list(range(50))
 
 
-def test_run_continues_across_transactions():
+def test_batch_run_spans_transactions_and_skips_aborted_records():
     reader = reader_at(0, "committed")
     log = [in_transaction(at, 7, b"value") + marker(at + 1, 7, ABORT if at == 2 else COMMIT) for at in (0, 2, 4)]
     fed(reader, b"".join(log), [(7, 2)])
@@ -117,7 +117,7 @@ def test_run_continues_across_transactions():
 
 @pytest.mark.parametrize("codec", craft.codecs())
 @pytest.mark.parametrize("size", [100000, 300000])
-def test_run_is_bounded_after_decompression(codec, size):
+def test_batch_run_memory_is_bounded_after_decompression(codec, size):
     reader = reader_at(0)
     fed(reader, b"".join(batch(offset, b"x" * size, codec=codec) for offset in range(10)))
     assert taken(reader, 1) and reader.open_bytes < 512 * 1024
@@ -132,8 +132,8 @@ def compressed_log(codec, value):
 
 
 def random_bytes(size):
-    chance = random.Random(size)
-    return bytes(bytearray(chance.getrandbits(8) for _ in range(size)))
+    rng = random.Random(size)
+    return bytes(bytearray(rng.getrandbits(8) for _ in range(size)))
 
 
 @pytest.mark.parametrize("codec", COMPRESSED)
@@ -157,7 +157,7 @@ def test_batches_too_large_for_a_run_are_decompressed_once(codec, monkeypatch):
 
 
 @pytest.mark.parametrize("codec", COMPRESSED)
-def test_batch_that_exceeds_the_expected_ratio_is_read_whole(codec):
+def test_batch_that_exceeds_expected_compression_ratio_is_fully_read(codec):
     values = [random_bytes(20000), random_bytes(20000), b"x" * 600000, random_bytes(20000), b"last"]
     reader = reader_at(0)
     fed(reader, b"".join(batch(offset, value, codec=codec) for offset, value in enumerate(values)))

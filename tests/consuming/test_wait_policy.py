@@ -1,4 +1,4 @@
-"""How long a call waits: `max_wait_time`, and the first one besides until it is known where to read."""
+"""A consume call waits for `max_wait_time`. The first call also waits until the fetch positions are known."""
 
 from kiel.consuming import wait_policy
 from kiel.consuming.wait_policy import FETCHES, MAX_READERS_PER_CHECK, POSITIONS, Awaited, WaitPolicy
@@ -10,7 +10,7 @@ class Clock(object):
         monkeypatch.setattr(wait_policy.clock, "now", lambda: self.time)
 
 
-def test_a_later_call_has_its_time_and_no_more(monkeypatch):
+def test_later_call_times_out_after_max_wait_time(monkeypatch):
     clock = Clock(monkeypatch)
     call = WaitPolicy(200)
     assert abs(call.remaining() - 0.2) < 1e-6
@@ -18,7 +18,7 @@ def test_a_later_call_has_its_time_and_no_more(monkeypatch):
     assert call.remaining() == 0
 
 
-def test_the_first_call_has_it_from_when_positions_are_known(monkeypatch):
+def test_first_call_timeout_starts_when_positions_are_known(monkeypatch):
     clock = Clock(monkeypatch)
     awaited = [POSITIONS]
     call = WaitPolicy(2000, lambda: awaited[0])
@@ -30,7 +30,7 @@ def test_the_first_call_has_it_from_when_positions_are_known(monkeypatch):
     assert call.remaining() == 0
 
 
-def test_what_was_looked_up_at_once_takes_nothing_off_it(monkeypatch):
+def test_offset_lookup_restarts_the_timeout_only_before_the_first_fetch(monkeypatch):
     clock = Clock(monkeypatch)
     awaited = [FETCHES]
     call = WaitPolicy(2000, lambda: awaited[0])
@@ -43,7 +43,7 @@ def test_what_was_looked_up_at_once_takes_nothing_off_it(monkeypatch):
     assert abs(call.remaining() - 0.5) < 1e-6
 
 
-def test_it_is_not_endless(monkeypatch):
+def test_wait_for_unknown_positions_is_bounded(monkeypatch):
     clock = Clock(monkeypatch)
     call = WaitPolicy(50, lambda: POSITIONS)
     waited = 0
@@ -53,7 +53,7 @@ def test_it_is_not_endless(monkeypatch):
     assert 5 <= waited < 6.5
 
 
-def test_a_short_call_waits_for_its_first_fetch(monkeypatch):
+def test_short_timeout_is_extended_for_the_first_fetch(monkeypatch):
     clock = Clock(monkeypatch)
     awaited = [FETCHES]
     call = WaitPolicy(50, lambda: awaited[0])
@@ -61,46 +61,46 @@ def test_a_short_call_waits_for_its_first_fetch(monkeypatch):
     assert call.remaining() > 0
     clock.time += 0.2
     assert call.remaining() == 0
-    # One that is long anyway has no more for that.
+    # A call whose timeout is already long gets no extension.
     call = WaitPolicy(1000, lambda: awaited[0])
     clock.time += 1.1
     assert call.remaining() == 0
 
 
 class Reader(object):
-    """Counts how often it is looked at."""
+    """A fake partition reader that counts reads of ``awaits``."""
 
     def __init__(self):
         self.state = POSITIONS
-        self.looks = 0
+        self.checks = 0
 
     @property
     def awaits(self):
-        self.looks += 1
+        self.checks += 1
         return self.state
 
 
-def test_all_readers_are_gone_through_once_and_a_few_at_a_time():
+def test_readiness_check_scans_readers_incrementally():
     readers = [Reader() for _ in range(5 * MAX_READERS_PER_CHECK)]
     awaited = Awaited(lambda: readers)
-    for state, then in [(FETCHES, POSITIONS), (None, FETCHES)]:
+    for state, expected in [(FETCHES, POSITIONS), (None, FETCHES)]:
         for reader in readers:
-            assert awaited() == then
+            assert awaited() == expected
             reader.state = state
     assert awaited() is None
-    assert sum(reader.looks for reader in readers) <= 4 * len(readers)
+    assert sum(reader.checks for reader in readers) <= 4 * len(readers)
     awaited = Awaited(lambda: readers)
-    before = sum(reader.looks for reader in readers)
+    before = sum(reader.checks for reader in readers)
     assert awaited() == POSITIONS
-    assert sum(reader.looks for reader in readers) - before == MAX_READERS_PER_CHECK
+    assert sum(reader.checks for reader in readers) - before == MAX_READERS_PER_CHECK
 
 
-def test_readers_count_from_when_the_share_is_known():
+def test_readers_are_checked_only_after_the_assignment_is_known():
     reader = Reader()
-    share = [False]
-    awaited = Awaited(lambda: [reader] if share[0] else [], lambda: share[0])
+    has_assignment = [False]
+    awaited = Awaited(lambda: [reader] if has_assignment[0] else [], lambda: has_assignment[0])
     assert awaited() == POSITIONS
-    share[0] = True
+    has_assignment[0] = True
     reader.state = FETCHES
     assert awaited() == FETCHES
     reader.state = None

@@ -1,4 +1,4 @@
-"""ConsumerCounts: sums only grow, whoever reads a partition."""
+"""ConsumerCounts totals are monotonic, even when a partition gets a new reader."""
 
 import collections
 
@@ -8,25 +8,25 @@ Reader = collections.namedtuple("Reader", "topic partition taken_records fetched
 
 
 def snapshot(counts, *readers):
-    held = {}
+    assigned = {}
     for reader in readers:
-        held.setdefault(reader.topic, {})[reader.partition] = reader
-    return counts.snapshot(held, lambda reader: 7)
+        assigned.setdefault(reader.topic, {})[reader.partition] = reader
+    return counts.snapshot(assigned, lambda reader: 7)
 
 
-def test_a_partition_that_went_and_came_back_goes_on():
+def test_counters_continue_after_partition_is_revoked_and_reassigned():
     counts = ConsumerCounts()
     first = Reader("orders", 0, 10, 1000, 2)
     assert snapshot(counts, first) == {"orders": {0: {"records": 10, "bytes": 1000, "fetches": 2, "lag": 7}}}
     counts.keep(first)
     assert snapshot(counts) == {"orders": {0: {"records": 10, "bytes": 1000, "fetches": 2}}}
-    again = Reader("orders", 0, 1, 100, 1)
-    assert snapshot(counts, again)["orders"][0]["records"] == 11
-    counts.keep(again)
+    reassigned = Reader("orders", 0, 1, 100, 1)
+    assert snapshot(counts, reassigned)["orders"][0]["records"] == 11
+    counts.keep(reassigned)
     assert snapshot(counts)["orders"][0] == {"records": 11, "bytes": 1100, "fetches": 3}
 
 
-def test_a_topic_that_is_gone_is_forgotten():
+def test_forget_removes_the_counters_of_a_topic():
     counts = ConsumerCounts()
     counts.keep(Reader("orders", 0, 10, 1000, 2))
     counts.forget("orders")

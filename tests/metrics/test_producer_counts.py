@@ -1,10 +1,10 @@
-"""ProducerCounts: a topic that gets a record now and then goes on counting, and no end of topics is kept."""
+"""ProducerCounts keeps the counters of idle topics, up to a limit."""
 
 from kiel.metrics import producer_counts
 from kiel.metrics.producer_counts import ProducerCounts
 
 
-def test_a_topic_that_rested_goes_on():
+def test_counters_continue_after_a_topic_was_idle():
     counts = ProducerCounts()
     counts.acknowledged("orders", 0, 3)
     counts.rest({"orders"})
@@ -12,7 +12,7 @@ def test_a_topic_that_rested_goes_on():
     assert counts.snapshot()["orders"][0]["records"] == 4
 
 
-def test_of_many_that_rest_the_first_are_forgotten(monkeypatch):
+def test_oldest_idle_topic_is_evicted_beyond_the_limit(monkeypatch):
     monkeypatch.setattr(producer_counts, "MOST_IDLE", 2)
     counts = ProducerCounts()
     for topic in "abcd":

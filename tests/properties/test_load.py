@@ -62,7 +62,7 @@ def load(tmpdir, monkeypatch):
         "quoted names",
     ],
 )
-def test_credentials_are_read_exactly(load, text, username, password):
+def test_sasl_credentials_are_parsed_from_jaas_and_librdkafka_syntax(load, text, username, password):
     found = load("\ufeff# comment\n" + PLAIN + text)
     assert found["ssl_options"] is True
     assert next(found["sasl"].exchange("host")).decode("utf-8").split("\0") == ["", username, password]
@@ -117,7 +117,7 @@ def test_share_consumer_has_no_prefetch_limit(load):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
-def test_files_as_windows_saves_them(load, tmpdir, encoding):
+def test_utf16_bom_and_crlf_files_are_loaded(load, tmpdir, encoding):
     Authority(str(tmpdir), "ca").issue("client")
     for path in tmpdir.join("ca.pem"), tmpdir.join("client.pem"):
         path.write_binary(("Alias name: \xe4\n" + path.read()).replace("\n", "\r\n").encode(encoding))
@@ -126,7 +126,7 @@ def test_files_as_windows_saves_them(load, tmpdir, encoding):
     assert found["client_id"] == "\xe4" and len(tls.context("ssl_options", found["ssl_options"]).get_ca_certs()) == 1
 
 
-def test_huge_files_are_refused_unread(load, tmpdir):
+def test_oversized_files_are_rejected_without_being_read(load, tmpdir):
     with tmpdir.join("huge.pem").open("wb") as huge:
         huge.truncate(2**36)
     with pytest.raises(kiel.ConfigurationError, match="larger than 1 MiB"):
@@ -136,14 +136,14 @@ def test_huge_files_are_refused_unread(load, tmpdir):
             kiel.Producer(**load(TLS + name + "=~/huge.pem"))
 
 
-def test_pipelining_and_group_protocol_properties(load):
+def test_max_in_flight_and_group_protocol_properties_are_applied(load):
     text = "max.in.flight.requests.per.connection=1\ngroup.protocol=CONSUMER\ngroup.remote.assignor=range\n"
     assert kiel.Producer(**load(text, kiel.Producer, brokers="a:1")).max_in_flight_requests == 1
     consumer = kiel.ManagedConsumer(group="g", topics=["t"], **load(BROKERS + text, kiel.ManagedConsumer))
     assert (consumer.group_protocol, consumer.server_assignor) == ("consumer", "range")
 
 
-def test_pem_stores_and_inline_certificates(load, tmpdir):
+def test_pem_stores_and_inline_certificates_become_ssl_options(load, tmpdir):
     Authority(str(tmpdir), "ca").issue("client", password=PASSWORD.encode("ascii"))
     ca, client = (tmpdir.join(name).read().strip().replace("\n", " \\\n  ") for name in ("ca.pem", "client.pem"))
     for text in (
@@ -165,11 +165,11 @@ def test_pem_stores_and_inline_certificates(load, tmpdir):
         ("enable.ssl.certificate.verification=false", {"cert_reqs": ssl.CERT_NONE}),
     ],
 )
-def test_verification_is_disabled_only_on_request(load, text, options):
+def test_tls_verification_is_disabled_only_explicitly(load, text, options):
     assert load(TLS + text) == {"brokers": "a:1", "ssl_options": options}
 
 
-def test_kerberos_options(load):
+def test_kerberos_service_principal_and_keytab_are_loaded(load):
     pytest.importorskip("gssapi")
     entry = 'sasl.jaas.config=Krb5LoginModule required useKeyTab=true keyTab="/a.keytab" principal="ann@A";'
     found = load(BROKERS + "security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=broker\n" + entry)["sasl"]
@@ -201,7 +201,7 @@ def test_kerberos_options(load):
     ],
     ids=lambda value: "",
 )
-def test_error_names_the_problem_but_no_value(load, text, hint):
+def test_invalid_property_error_gives_a_hint_without_leaking_secrets(load, text, hint):
     with pytest.raises(kiel.ConfigurationError, match="client.properties.*" + hint) as raised:
         load(text)
     assert found_in(str(raised.value)) == []
@@ -213,7 +213,7 @@ def test_client_must_be_a_client_class(load, client):
         load(BROKERS, client)
 
 
-def test_missing_file(tmpdir):
+def test_missing_file_raises_configuration_error(tmpdir):
     with pytest.raises(kiel.ConfigurationError, match="missing.properties.*No such file"):
         properties.load(str(tmpdir.join("missing.properties")))
 

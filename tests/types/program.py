@@ -1,4 +1,4 @@
-"""A program that is checked and never run: with mypy's strict mode each ignored line has to be an error."""
+"""Type-checked in strict mode and never run. Each ignored line must be an error."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -22,7 +22,7 @@ async def read() -> None:
     kiel.SingleConsumer("localhost", isolation_level="committed")  # type: ignore[arg-type]
 
 
-async def share() -> None:
+async def consumer_groups() -> None:
     member = kiel.ManagedConsumer(["localhost:9092"], "group", ["events"], group_instance_id="one", rack="a")
     assert_type(await member.consume("events"), list[Any])
     assert_type(await member.committed("events"), dict[int, int | None])

@@ -1,4 +1,4 @@
-"""kiel/__init__.pyi, from which editors and type checkers know kiel: it has to say what is so."""
+"""kiel/__init__.pyi, which editors and type checkers read, must match the implementation."""
 
 import os
 import subprocess
@@ -11,11 +11,11 @@ from tests.docs import blocks
 HERE = os.path.dirname(os.path.abspath(__file__))
 CONFIG = os.path.join(HERE, "mypy.ini")
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.version_info < (3, 10), reason="mypy takes Python 3.10")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.version_info < (3, 10), reason="mypy requires Python 3.10")]
 
 
 def run(module, arguments, cache):
-    """Give the exit code of a module of mypy's, and what it has printed."""
+    """Run a mypy module and return its exit code and output."""
     environment = dict(os.environ, MYPYPATH=blocks.ROOT, MYPY_CACHE_DIR=str(cache))
     done = subprocess.run(
         [sys.executable, "-m", module] + arguments, cwd=str(cache), env=environment, capture_output=True, text=True
@@ -23,13 +23,13 @@ def run(module, arguments, cache):
     return done.returncode, done.stdout + done.stderr
 
 
-def test_a_checker_knows_the_types_of_records_and_finds_mistakes(tmp_path):
+def test_mypy_infers_record_types_and_rejects_invalid_calls(tmp_path):
     programs = [os.path.join(HERE, name) for name in ("program.py", "headers_and_records.py")]
-    code, said = run("mypy", ["--config-file", CONFIG] + programs, tmp_path)
-    assert code == 0, said
+    code, output = run("mypy", ["--config-file", CONFIG] + programs, tmp_path)
+    assert code == 0, output
 
 
-def test_the_stub_has_the_names_arguments_and_defaults_of_the_package(tmp_path):
+def test_stub_matches_runtime_names_signatures_and_defaults(tmp_path):
     allowed = ["--allowlist", os.path.join(HERE, "stubtest.txt")]
-    code, said = run("mypy.stubtest", ["kiel", "--concise", "--mypy-config-file", CONFIG] + allowed, tmp_path)
-    assert code == 0, said
+    code, output = run("mypy.stubtest", ["kiel", "--concise", "--mypy-config-file", CONFIG] + allowed, tmp_path)
+    assert code == 0, output

@@ -5,5 +5,5 @@ import pytest
 
 @pytest.fixture
 def group():
-    """A name that no other test's group has."""
+    """Return a unique group name."""
     return "group-%s" % uuid.uuid4().hex

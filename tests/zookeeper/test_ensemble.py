@@ -1,4 +1,4 @@
-"""PartitionAllocator with an ensemble of three ZooKeepers, of which some stand still."""
+"""PartitionAllocator with a three-server ZooKeeper ensemble whose leader is paused."""
 
 import pytest
 
@@ -9,21 +9,21 @@ from tests.support.waiting import until
 from tests.support.zookeeper import TICK_MS
 from tests.zookeeper.test_allocator import SOON, joined, stop, taken_by
 
-# So long a follower believes in a leader that it hears nothing of.
-BELIEVES_SECONDS = 120
+# How long a follower keeps following an unresponsive leader (ZooKeeper's syncLimit).
+SYNC_LIMIT_SECONDS = 120
 
 pytestmark = [pytest.mark.kafka, pytest.mark.slow]
 
 
 def ensemble():
     addresses = dict(zip(NUMBERS, zip(*[iter(free_ports(2 * len(NUMBERS)))] * 2)))
-    ticks = int(BELIEVES_SECONDS * 1000 / TICK_MS)
+    ticks = int(SYNC_LIMIT_SECONDS * 1000 / TICK_MS)
     return [Peer(number, addresses, init_limit=100, sync_limit=ticks) for number in NUMBERS]
 
 
 @on_loop(timeout=90)
-def test_a_server_that_has_lost_its_leader_vouches_for_no_session(logbook, group):
-    """It answers whoever reads, while others may have a leader already that ends sessions."""
+def test_session_is_in_doubt_while_the_zookeeper_leader_is_paused(logbook, group):
+    """The follower still serves reads, while the other servers may already have a new leader that expires sessions."""
     peers = ensemble()
     first, second, third = peers
     with first, second, third:
@@ -34,7 +34,7 @@ def test_a_server_that_has_lost_its_leader_vouches_for_no_session(logbook, group
         assert (yield taken_by(member, ("t", 0))) == {("t", 0)}
         leader.pause()
         yield until(lambda: member.state == "silent")
-        # (It is there still, and believes in its leader.)
+        # The follower is still running and has not noticed that the leader is paused.
         assert follower.mode == "follower"
         leader.resume()
         yield until(lambda: member.state == "connected" and member.numbers == [0, 1, 2, 3], SOON)

@@ -1,4 +1,4 @@
-// Kafka's own message sets behind a text format, for test_message_set_java.py: a command a line in, an answer a line out.
+// Exposes Kafka's message set codec to test_message_set_java.py. Each input line is a command and gets one output line.
 //
 //   write MAGIC CODEC APPEND_TIME BASE_OFFSET OFFSET,TIMESTAMP,KEY,VALUE ...   ->   the bytes
 //   read BYTES                                            ->   OFFSET,TIMESTAMP,KEY,VALUE ...
@@ -46,17 +46,17 @@ public class MessageSets {
     }
 
     private static String read(String data) {
-        StringBuilder answer = new StringBuilder();
+        StringBuilder output = new StringBuilder();
         for (RecordBatch batch : MemoryRecords.readableRecords(ByteBuffer.wrap(bytes(data))).batches()) {
             batch.ensureValid();
             for (Record record : batch) {
                 record.ensureValid();
-                answer.append(answer.length() == 0 ? "" : " ").append(record.offset()).append(",")
+                output.append(output.length() == 0 ? "" : " ").append(record.offset()).append(",")
                     .append(record.timestamp()).append(",").append(text(record.key())).append(",")
                     .append(text(record.value()));
             }
         }
-        return answer.toString();
+        return output.toString();
     }
 
     private static byte[] bytes(String text) {

@@ -42,7 +42,7 @@ def test_content_size_counts_bytes(is_read):
 
 
 @pytest.mark.parametrize("is_read", [False, True])
-def test_copy_has_its_own_headers(is_read):
+def test_record_copy_has_independent_headers(is_read):
     raw = raw_record()
     assert not is_read or raw.headers == HEADERS
     copy = records.with_content(raw, 1, 2)
@@ -70,7 +70,7 @@ def test_consecutive_records_keep_their_own_headers():
     assert found[-2].headers == sent[-2]
 
 
-def test_convert_skips_tombstones_and_stops_at_an_obstacle():
+def test_convert_skips_tombstones_and_stops_at_flagged_value_or_error():
     assert convert(json.loads, ["1", None, "{}"]) == ([1, None, {}], None)
     assert convert(json.loads, ["1", "[2]", "3"], lambda value: isinstance(value, list)) == ([1], [2])
     values, error = convert(int, ["1", "x", "3"])

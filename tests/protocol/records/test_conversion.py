@@ -1,4 +1,4 @@
-"""Invariant: the compiled and the Python implementation convert, size and encode any headers alike, or fail alike."""
+"""The compiled and pure-Python implementations convert, size and encode headers with the same results and errors."""
 
 import collections
 
@@ -47,7 +47,7 @@ def encode(encoder, key, value, headers):
 
 @settings(deadline=None, max_examples=300)
 @given(VALUES, VALUES, HEADERS)
-def test_implementations_agree(key, value, headers):
+def test_compiled_and_pure_python_header_encoding_agree(key, value, headers):
     converted = outcome(conversion.to_headers, headers)
     assert outcome(records.to_headers, headers) == converted
     for each in [headers] + ([converted] if type(converted) is list else []):
