@@ -9,6 +9,7 @@ from tornado import gen
 
 import kiel
 from kiel import tracing
+from kiel.log_once import LogOnce
 from kiel.processing.dead_letters import for_replay
 from tests.support.handling import SOON, dead_letters, member, sent, until
 from tests.support.spans import links_of
@@ -331,7 +332,7 @@ def test_handlers_still_run_when_the_tracer_provider_fails(brokers, spans, logbo
         await sent(brokers, 3)
         handled = []
         monkeypatch.setattr(trace, "_TRACER_PROVIDER", BrokenProvider())
-        monkeypatch.setattr(tracing, "_has_failed", False)
+        monkeypatch.setattr(tracing, "_log_once", LogOnce(tracing.log))
         consumer = member(brokers)
         processing = consumer.process(handled.append, on_failure="skip")
         await until(lambda: len(handled) == 3)

@@ -8,6 +8,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 
 import kiel
 from kiel import tracing
+from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.records import record_size
 from tests.support.scripted import KAFKA_0_10, Error, ScriptedCluster
@@ -231,7 +232,7 @@ def test_records_are_sent_when_tracer_provider_raises(brokers, spans, logbook, m
         async with kiel.Producer(brokers) as producer:
             with spans.tracer.start_as_current_span("request"):
                 monkeypatch.setattr(trace, "_TRACER_PROVIDER", Broken())
-                monkeypatch.setattr(tracing, "_has_failed", False)
+                monkeypatch.setattr(tracing, "_log_once", LogOnce(tracing.log))
                 for number in range(3):
                     assert (await producer.produce("orders", number)).offset == number
 
