@@ -29,7 +29,7 @@ import org.apache.avro.io.DecoderFactory;
 import org.apache.avro.io.EncoderFactory;
 
 /**
- * Apache Avro as kiel's peer. Each input line is {"writer", "reader", "values", "payloads"}.
+ * Encodes and decodes with Apache Avro, for comparison with kiel. Each input line is {"writer", "reader", "values", "payloads"}.
  *
  * The output line has Java's encoding of each value ("payloads"), what it reads from that with the writer's schema
  * ("own") and the reader's ("resolved"), and what it reads from kiel's payloads ("foreign").

@@ -1,14 +1,14 @@
-// Java's transactional producers and consumers behind a text format, for foreign_transactions.py: a command a line in, and what
-// it gives on a line that begins with "=". Its argument is the servers' addresses. All records are in partition 0.
+// Runs Java's transactional producers and consumers for foreign_transactions.py. It reads one command per line, and prints
+// each result on a line that begins with "=". Its argument is the bootstrap servers. All records are in partition 0.
 //
-//   begin ID                          a transaction of the producer with that transactional id
-//   write ID TOPIC VALUE              the record is acknowledged when this is answered
+//   begin ID                          begins a transaction on the producer with that transactional id
+//   write ID TOPIC VALUE              produces a record and waits for its acknowledgement
 //   commit ID, abort ID
-//   read TOPIC                        the values up to the last stable offset, with isolation.level=read_committed
-//   committed GROUP TOPIC             offset and metadata
-//   work GROUP TOPIC COUNT METADATA   as a member of the group, the next values: a transaction commits their offsets
+//   read TOPIC                        returns the values up to the last stable offset, with isolation.level=read_committed
+//   committed GROUP TOPIC             returns the committed offset and its metadata
+//   work GROUP TOPIC COUNT METADATA   joins the group, returns the next values, and commits their offsets in a transaction
 //
-// It ends with its input.
+// It exits at the end of its input.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;

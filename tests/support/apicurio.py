@@ -1,4 +1,4 @@
-"""A real Apicurio Registry from Maven Central, in memory (Python 3)."""
+"""Runs a real Apicurio Registry from Maven Central, with in-memory storage (Python 3)."""
 
 import contextlib
 import glob

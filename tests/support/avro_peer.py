@@ -1,4 +1,4 @@
-"""Apache Avro's Java library from Maven Central, behind AvroPeer.java (Python 3)."""
+"""Runs Apache Avro's Java library from Maven Central through AvroPeer.java (Python 3)."""
 
 import json
 import os
@@ -10,12 +10,12 @@ SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "AvroPeer.java
 
 
 def ask(requests):
-    """Return the peer's answer to each request."""
+    """Return the peer's response to each request."""
     name = "avro-" + VERSION
     artifacts = [("org.apache.avro", "avro", VERSION)]
     if maven.java() is None or not (maven.which("mvn") or os.path.isdir(cache.path(name))):
         needs.missing("Apache Avro requires java and mvn (Maven) on PATH")
     jars = cache.entry(name, lambda directory: maven.copy_jars(directory, artifacts))
-    line = [maven.java(), *java.SHORT, "-cp", os.path.join(jars, "*"), SOURCE]
-    output = process.run(line, "".join(json.dumps(each) + "\n" for each in requests).encode(), timeout=300)
+    command = [maven.java(), *java.SHORT, "-cp", os.path.join(jars, "*"), SOURCE]
+    output = process.run(command, "".join(json.dumps(each) + "\n" for each in requests).encode(), timeout=300)
     return [json.loads(each) for each in output.splitlines()]

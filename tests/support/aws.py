@@ -1,4 +1,4 @@
-"""Made-up static credentials for AWS's signer, so that it looks nothing up."""
+"""Fake static credentials, so that the AWS signer does not search for real ones."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""Chromium without a window, for tests of pages."""
+"""Headless Chromium for tests of web pages."""
 
 import contextlib
 import os
@@ -23,7 +23,7 @@ ARGUMENTS = [
 
 @contextlib.contextmanager
 def browser(*arguments):
-    """A selenium WebDriver of the machine's own Chromium, with an empty profile; all of it is gone afterwards."""
+    """Yield a Selenium WebDriver for the installed Chromium, with an empty profile that is deleted afterwards."""
     if sys.version_info < (3, 10):
         pytest.skip("selenium needs Python 3.10")
     try:
@@ -33,7 +33,7 @@ def browser(*arguments):
     chromium = shutil.which("chromium")
     driver = shutil.which("chromedriver")
     if not (chromium and driver):
-        needs.missing("there is no browser: install chromium and chromium-driver")
+        needs.missing("no browser found: install chromium and chromium-driver")
     options = webdriver.ChromeOptions()
     options.binary_location = chromium
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
@@ -43,7 +43,7 @@ def browser(*arguments):
     for argument in ARGUMENTS + ["--user-data-dir=" + profile] + list(arguments):
         options.add_argument(argument)
     try:
-        # (A driver that is named is started as it is: nothing is looked for or downloaded.)
+        # With an explicit driver path, Selenium does not search for a driver or download one.
         window = webdriver.Chrome(options=options, service=webdriver.ChromeService(executable_path=driver))
         try:
             yield window

@@ -1,4 +1,7 @@
-"""Consumers for tests: connected, and quick to react. `cluster` is an EmbeddedCluster, KafkaServers, or scripted."""
+"""Creates connected consumers with short timeouts.
+
+`cluster` is an EmbeddedCluster, a KafkaServers or a ScriptedCluster.
+"""
 
 from tornado import gen
 
@@ -8,7 +11,7 @@ from tests.support.old_kafka import OldKafka
 from tests.support.scripted import ScriptedCluster
 from tests.support.zookeeper import LONG_SESSION_MS
 
-# Small enough for tests, and long enough for a machine that is busy.
+# These timeouts are short enough for tests, and long enough for a busy machine.
 QUICK = dict(
     max_wait_time=200,
     request_timeout_ms=5000,
@@ -26,7 +29,7 @@ REAL = dict(QUICK, request_timeout_ms=30000, connect_timeout_ms=30000, api_timeo
 # A real broker must not remove a member because the machine stalled, or because the test blocked its event loop.
 REAL_SESSION_MS = 30000
 
-# Scripted brokers answer at once, or not at all.
+# Scripted brokers respond immediately or not at all.
 SCRIPTED = dict(
     max_wait_time=100,
     request_timeout_ms=2000,
@@ -43,7 +46,7 @@ GROUP = "g"
 # Defaults for every ManagedConsumer; the fixture both_group_protocols sets them.
 GROUP_OPTIONS = {}
 
-# Waits before a request to join is tried again, in ms
+# The backoff before a JoinGroup request is retried, in milliseconds.
 PAUSE = 200
 
 
@@ -59,36 +62,36 @@ def connected(consumer):
 
 
 def consumer_of(cluster, **options):
-    """A SingleConsumer."""
+    """Return a Future of a connected SingleConsumer."""
     return connected(SingleConsumer(addresses_of(cluster), **dict(_timeouts(cluster), **options)))
 
 
 def member_of(cluster, group=GROUP, topics=("t",), **options):
-    """A ManagedConsumer."""
-    times = dict(heartbeat_interval_ms=200, session_timeout_ms=6000, rebalance_backoff_ms=PAUSE, **GROUP_OPTIONS)
+    """Return a Future of a connected ManagedConsumer."""
+    defaults = dict(heartbeat_interval_ms=200, session_timeout_ms=6000, rebalance_backoff_ms=PAUSE, **GROUP_OPTIONS)
     if isinstance(cluster, ScriptedCluster):
-        times.update(SCRIPTED, session_timeout_ms=3000)
+        defaults.update(SCRIPTED, session_timeout_ms=3000)
     else:
-        times.update(_timeouts(cluster), max_wait_time=300)
+        defaults.update(_timeouts(cluster), max_wait_time=300)
     if _is_real(cluster):
-        times.update(session_timeout_ms=REAL_SESSION_MS)
-    return connected(ManagedConsumer(addresses_of(cluster), group, topics, **_from_earliest(times, options)))
+        defaults.update(session_timeout_ms=REAL_SESSION_MS)
+    return connected(ManagedConsumer(addresses_of(cluster), group, topics, **_from_earliest(defaults, options)))
 
 
 def grouped_consumer_of(cluster, zookeeper, group, topics=("t",), **options):
-    """A GroupedConsumer that isn't connected yet."""
+    """Return a GroupedConsumer that is not connected yet."""
     # ZooKeeper runs in real time, so these timeouts must outlast a stalled machine.
-    times = dict(SCRIPTED, connect_timeout_ms=10000, api_timeout_ms=20000)
+    defaults = dict(SCRIPTED, connect_timeout_ms=10000, api_timeout_ms=20000)
     if not isinstance(cluster, ScriptedCluster):
-        times = dict(max_wait_time=300)
-    times.update(zk_session_timeout_ms=LONG_SESSION_MS)
+        defaults = dict(max_wait_time=300)
+    defaults.update(zk_session_timeout_ms=LONG_SESSION_MS)
     return GroupedConsumer(
-        addresses_of(cluster), group, zookeeper.address, topics=topics, **_from_earliest(times, options)
+        addresses_of(cluster), group, zookeeper.address, topics=topics, **_from_earliest(defaults, options)
     )
 
 
 def grouped_member_of(*arguments, **options):
-    """A GroupedConsumer."""
+    """Return a Future of a connected GroupedConsumer."""
     return connected(grouped_consumer_of(*arguments, **options))
 
 
@@ -100,5 +103,5 @@ def _timeouts(cluster):
     return REAL if _is_real(cluster) else QUICK
 
 
-def _from_earliest(times, options):
-    return dict(times, **dict({"auto_offset_reset": "earliest"}, **options))
+def _from_earliest(defaults, options):
+    return dict(defaults, **dict({"auto_offset_reset": "earliest"}, **options))

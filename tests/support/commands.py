@@ -1,4 +1,4 @@
-"""The commands of ``python -m kiel``, as a shell runs them: a process of their own, with pipes."""
+"""Runs ``python -m kiel`` commands, either in a subprocess with pipes or in the test's process."""
 
 import asyncio
 import io
@@ -13,60 +13,60 @@ from kiel import Producer, cli
 from tests.support.clients import addresses_of
 from tests.support.embedded import ROOT
 
-# What it would take from the machine's own settings
-OWN = ("KIEL_BROKERS", "KIEL_CONFIG", "KIEL_PASSWORD")
+# These variables would pass the developer's own settings to a command.
+_KIEL_VARIABLES = ("KIEL_BROKERS", "KIEL_CONFIG", "KIEL_PASSWORD")
 
 
 def hears_of_ctrl_c():
-    """For a process that begins: what a shell starts in the background ignores SIGINT, and so do its children."""
+    """Restore the default SIGINT handler in a child. A shell's background jobs and their children ignore SIGINT."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def line_of(cluster, command, *arguments):
-    """The command line, with the cluster's brokers."""
+    """Return the command line, with the cluster's brokers in ``--brokers``."""
     brokers = addresses_of(cluster)
-    named = brokers if isinstance(brokers, str) else ",".join(brokers)
-    return [sys.executable, "-m", "kiel", command, "--brokers", named] + [str(each) for each in arguments]
+    broker_list = brokers if isinstance(brokers, str) else ",".join(brokers)
+    return [sys.executable, "-m", "kiel", command, "--brokers", broker_list] + [str(each) for each in arguments]
 
 
-def environment(home, **more):
-    """The process's own, with a home directory (and so a config file) of its own."""
-    own = {name: value for name, value in os.environ.items() if name not in OWN}
-    return dict(own, HOME=str(home), PYTHONPATH=ROOT, **more)
+def environment(home, **variables):
+    """Return this process's environment with a separate home directory, and therefore a separate config file."""
+    inherited = {name: value for name, value in os.environ.items() if name not in _KIEL_VARIABLES}
+    return dict(inherited, HOME=str(home), PYTHONPATH=ROOT, **variables)
 
 
-def run(home, line, **more):
-    """Run it to its end: (exit status, stdout, stderr as text)."""
-    ended = subprocess.run(
-        line,
+def run(home, argv, **variables):
+    """Run the command until it exits, and return (exit status, stdout as bytes, stderr as a string)."""
+    completed = subprocess.run(
+        argv,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         stdin=subprocess.DEVNULL,
         timeout=60,
-        env=environment(home, **more),
+        env=environment(home, **variables),
     )
-    return ended.returncode, ended.stdout, ended.stderr.decode()
+    return completed.returncode, completed.stdout, completed.stderr.decode()
 
 
 def typist(cluster, monkeypatch, capsys, caplog):
-    """A function that runs a command as typed, in this process: (exit status, what it prints on stdout, on stderr)."""
+    """Return a function that runs a command line in this process and returns (exit status, stdout, stderr)."""
     monkeypatch.setenv("KIEL_BROKERS", cluster.bootstrap[0])
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
-    # "produce" tells of failures itself, and silences this logger for the rest of its process: caplog puts that back.
+    # "produce" reports failures itself and silences this logger for the whole process. caplog restores the level.
     caplog.set_level(logging.NOTSET, "kiel.producing.outcomes")
 
     def run(line):
         status = cli.main(line.split())
-        told = capsys.readouterr()
-        return status, told.out, told.err
+        captured = capsys.readouterr()
+        return status, captured.out, captured.err
 
     return run
 
 
-def begin(home, line):
-    """Start it: a Popen with pipes."""
+def begin(home, argv):
+    """Start the command, and return a Popen with pipes for stdout and stderr."""
     return subprocess.Popen(
-        line,
+        argv,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         stdin=subprocess.DEVNULL,
@@ -76,7 +76,7 @@ def begin(home, line):
 
 
 def fill(cluster, topic, records):
-    """Produce dicts of produce()'s arguments, in order, with raw values under "message"."""
+    """Produce `records` in order. Each is a dict of produce() arguments, with the raw value under "message"."""
 
     async def main():
         async with Producer(addresses_of(cluster), serializer=bytes) as producer:

@@ -1,4 +1,4 @@
-"""Makes docs/dashboard.png anew: python -m tests.support.dashboard_picture"""
+"""Regenerates docs/dashboard.png: python -m tests.support.dashboard_picture"""
 
 import os
 import sys
@@ -13,7 +13,7 @@ PICTURE = os.path.join(ROOT, "docs", "dashboard.png")
 WIDTH = 1400
 HEIGHT = 1180
 
-# A minute fills the chart.
+# The chart shows one minute of data.
 SECONDS = 65
 
 FLIGHT = {"carrier": "HA", "flight": "51", "dest": "HNL", "dep_delay": "25"}

@@ -1,4 +1,4 @@
-"""Trials in which a request reaches a real broker after the producer has moved on (Python 3, Kafka 2.8)."""
+"""Scenarios in which a delayed request reaches a real broker after newer ones (Python 3, Kafka 2.8)."""
 
 import asyncio
 
@@ -44,8 +44,8 @@ async def read_until(address, topic, last):
 def disconnect(producer):
     """Close the connections, as a request timeout would."""
     for broker_id in producer.cluster.brokers:
-        for lane in None, "transactions":
-            producer.cluster.disconnect(broker_id, lane)
+        for connection_name in None, "transactions":
+            producer.cluster.disconnect(broker_id, connection_name)
 
 
 async def check_failed_record_is_fenced(address, topic):

@@ -1,4 +1,4 @@
-"""Three real ZooKeepers on this machine, any of which can be cut off from the others."""
+"""A local ensemble of three real ZooKeeper servers, each of which can be isolated from the others."""
 
 import itertools
 import struct
@@ -11,25 +11,24 @@ from tests.support.relay import Relay
 from tests.support.zookeeper import TICK_MS, ZooKeeperServer
 
 NUMBERS = (1, 2, 3)
-# How often they are asked who leads.
-LOOK_SECONDS = 0.1
+# The interval at which the servers are polled for their mode.
+POLL_SECONDS = 0.1
 
 
 class Peer(ZooKeeperServer):
-    """One of an ensemble.
+    """One server of an ensemble.
 
-    :param number: its own, which is its place in the ensemble
-    :param addresses: {number: (port for the leader's followers, port for elections)} of all of them, as it is to know
-        them
-    :param init_limit: so many ticks a follower may take to get what the leader has
-    :param sync_limit: so many ticks one of them believes in another that it hears nothing of
+    :param number: the server id (myid)
+    :param addresses: {server id: (quorum port, election port)} of all servers, as this server's config lists them
+    :param init_limit: the number of ticks that a follower may take to sync with the leader
+    :param sync_limit: the number of ticks without a message after which a server considers another one dead
     """
 
     def __init__(self, number, addresses, tick_ms=TICK_MS, init_limit=10, sync_limit=5):
         super(Peer, self).__init__()
         self.number = number
         self._addresses = addresses
-        self._times = {"tickTime": tick_ms, "initLimit": init_limit, "syncLimit": sync_limit}
+        self._timing = {"tickTime": tick_ms, "initLimit": init_limit, "syncLimit": sync_limit}
 
     def _is_ready(self):
         # It serves clients only after an election, which needs the other peers.
@@ -38,36 +37,36 @@ class Peer(ZooKeeperServer):
     def _settings(self):
         with open(self._path("myid"), "w") as target:
             target.write("%d" % self.number)
-        settings = dict(super(Peer, self)._settings(), dataDir=self._server.directory, **self._times)
+        settings = dict(super(Peer, self)._settings(), dataDir=self._server.directory, **self._timing)
         settings.update(("server.%d" % each, "127.0.0.1:%d:%d" % ports) for each, ports in self._addresses.items())
         return settings
 
     @property
     def mode(self):
-        """What it takes itself for: "leader", "follower", or None while it serves nobody."""
+        """The mode that the server reports: "leader", "follower", or None while it is not serving clients."""
         return self.ask(b"srvr", 10).decode("utf-8").partition("Mode: ")[2].partition("\n")[0] or None
 
 
 class ElectionRelay(Relay):
-    """Has the others call a server back where their own configuration says.
+    """Rewrites the election handshake, so that a server connects back to the address in its own config.
 
-    Of two servers the one with the higher number keeps up the connection for elections. If the other one calls, it is
-    called back at the address that it gives as its own, where no relay stands. Up to ZooKeeper 3.4 servers gave their
-    number alone, which is understood still.
+    Of two servers, the one with the higher id keeps the election connection. If the other one connects, the first
+    connects back to the address in the handshake, which would bypass the relays. Up to ZooKeeper 3.4, the handshake
+    contained only the server id, and servers still accept that format.
     """
 
     @gen.coroutine
-    def _begin(self, stream, onward):
+    def _begin(self, stream, upstream):
         _, number, length = struct.unpack(">qqi", (yield stream.read_bytes(20)))
         yield stream.read_bytes(length)
-        yield onward.write(struct.pack(">q", number))
+        yield upstream.write(struct.pack(">q", number))
 
 
 class Ensemble(object):
-    """Three Peers, each of which reaches the two others by way of relays alone. `times` are those of a Peer.
+    """Three Peers that reach each other only through relays. `timing` is passed to each Peer.
 
-        with Ensemble(tick_ms=800) as ensemble:  # on no loop, for as many tests as you like
-            yield ensemble.connect()  # on a test's loop
+        with Ensemble(tick_ms=800) as ensemble:  # needs no event loop, so tests can share it
+            yield ensemble.connect()  # on the test's event loop
             number = ensemble.leader
             ensemble.cut(number)  # its clients still reach it
             ensemble.mend()
@@ -76,22 +75,24 @@ class Ensemble(object):
             yield ensemble.until_whole(10)
             yield ensemble.disconnect()
 
-    Cut is as with a cable: nobody is told.
+    The network partition is silent: traffic stops, but no connection is closed.
     """
 
-    def __init__(self, **times):
-        true = dict(zip(NUMBERS, zip(*[iter(free_ports(2 * len(NUMBERS)))] * 2)))
+    def __init__(self, **timing):
+        server_ports = dict(zip(NUMBERS, zip(*[iter(free_ports(2 * len(NUMBERS)))] * 2)))
         pairs = list(itertools.permutations(NUMBERS, 2))
-        taken = {port for ports in true.values() for port in ports}
+        taken = {port for ports in server_ports.values() for port in ports}
         free = [port for port in free_ports(2 * len(pairs) + len(taken)) if port not in taken]
-        # {(who calls, whom): (the relay's port for followers, the relay's port for elections)}
-        self._lines = dict(zip(pairs, zip(*[iter(free)] * 2)))
-        self._true = true
+        # {(source id, destination id): (the relay's quorum port, the relay's election port)}
+        self._relay_ports = dict(zip(pairs, zip(*[iter(free)] * 2)))
+        self._server_ports = server_ports
         self._relays = {}
-        self.peers = {number: Peer(number, self._known_to(number), **times) for number in NUMBERS}
+        self.peers = {number: Peer(number, self._addresses_seen_by(number), **timing) for number in NUMBERS}
 
-    def _known_to(self, number):
-        return {each: self._true[each] if each == number else self._lines[number, each] for each in NUMBERS}
+    def _addresses_seen_by(self, number):
+        return {
+            each: self._server_ports[each] if each == number else self._relay_ports[number, each] for each in NUMBERS
+        }
 
     def __enter__(self):
         try:
@@ -111,60 +112,60 @@ class Ensemble(object):
 
     @gen.coroutine
     def connect(self, seconds=30):
-        """Have them find each other, by relays on the current loop; all of them run then."""
+        """Make sure that all servers run, connect them through relays on the current event loop, and await a leader."""
         for peer in self.peers.values():
             peer.heal()
-        for (caller, called), ports in self._lines.items():
-            kinds = zip((Relay, ElectionRelay), self._true[called], ports)
-            self._relays[caller, called] = [kind(target, port) for kind, target, port in kinds]
+        for (source, destination), ports in self._relay_ports.items():
+            specs = zip((Relay, ElectionRelay), self._server_ports[destination], ports)
+            self._relays[source, destination] = [relay_class(target, port) for relay_class, target, port in specs]
         yield self.until_whole(seconds)
 
     @gen.coroutine
     def disconnect(self):
-        """Leave each alone, and nothing on the loop."""
+        """Close all relays, which isolates every server and leaves nothing running on the event loop."""
         relays = self._relays
         self._relays = {}
         yield [relay.close() for pair in relays.values() for relay in pair]
 
     def addresses_but(self, number):
-        """["host:port"] of the two others."""
+        """Return the "host:port" addresses of the other two servers."""
         return [peer.address for each, peer in sorted(self.peers.items()) if each != number]
 
     @property
     def modes(self):
-        """{number: the Peer's mode}"""
+        """{server id: the Peer's mode}"""
         return {number: peer.mode for number, peer in self.peers.items()}
 
     @property
     def leader(self):
-        """The number of who leads; after a cut two may say so for a while, and it is None."""
+        """The leader's id, or None unless exactly one server leads. Two may briefly lead after a network partition."""
         leaders = [number for number, mode in self.modes.items() if mode == "leader"]
         return leaders[0] if len(leaders) == 1 else None
 
     @gen.coroutine
     def until_whole(self, seconds):
-        """Wait until one leads, and the others follow."""
-        end = clock.now() + seconds
+        """Wait until one server is the leader and the other two are followers."""
+        deadline = clock.now() + seconds
         while sorted(map(str, self.modes.values())) != ["follower", "follower", "leader"]:
-            assert clock.now() < end, "after %g s they are %r" % (seconds, self.modes)
-            yield gen.sleep(LOOK_SECONDS)
+            assert clock.now() < deadline, "after %g s the modes are %r" % (seconds, self.modes)
+            yield gen.sleep(POLL_SECONDS)
 
     def cut(self, number):
-        """Let nothing through between this one and the others."""
+        """Block all traffic between this server and the others."""
         for pair, relays in self._relays.items():
             for relay in relays if number in pair else ():
                 relay.cut()
 
     def mend(self):
-        """Let all through again."""
+        """End the network partition."""
         for relays in self._relays.values():
             for relay in relays:
                 relay.mend()
 
     def kill(self, number):
-        """kill -9"""
+        """Kill the server with SIGKILL."""
         self.peers[number].kill()
 
     def start(self, number):
-        """Start it again with what it had; it takes a while to be there."""
+        """Restart the server with its existing data. This does not wait until it is ready."""
         self.peers[number].launch()

@@ -1,6 +1,6 @@
-"""Transactions of others than kiel: Java's clients in a process of their own, and librdkafka's. Python 3 alone.
+"""Runs transactions with other clients: Java's, in a subprocess, and librdkafka (Python 3).
 
-Both have the same methods, which wait for their end. Values are numbers, and all records are in partition 0.
+Both classes have the same blocking methods. Values are integers, and all records are in partition 0.
 """
 
 import os
@@ -12,12 +12,12 @@ import confluent_kafka
 from tests.support import java, process
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "Transactions.java")
-# (Java takes its time to start on a machine that is busy.)
-SECONDS = 60
+# The JVM starts slowly on a busy machine.
+TIMEOUT_SECONDS = 60
 
 
 class JavaTransactions(object):
-    """One process, to be closed. An error there ends it, which ``_ask`` tells."""
+    """One Java process, which the caller must close. It exits on an error, and ``_request`` then fails an assertion."""
 
     def __init__(self, servers):
         command = java.command(SOURCE) + [",".join(servers.bootstrap)]
@@ -26,49 +26,49 @@ class JavaTransactions(object):
     def close(self):
         try:
             self._process.stdin.close()
-            self._process.wait(SECONDS)
+            self._process.wait(TIMEOUT_SECONDS)
         finally:
             self._process.kill()
             self._process.wait()
             self._process.stdout.close()
 
-    def _ask(self, *words):
-        overdue = threading.Timer(SECONDS, self._process.kill)
-        overdue.start()
+    def _request(self, *words):
+        kill_timer = threading.Timer(TIMEOUT_SECONDS, self._process.kill)
+        kill_timer.start()
         try:
             self._process.stdin.write((" ".join(str(word) for word in words) + "\n").encode("ascii"))
             self._process.stdin.flush()
-            answer = self._process.stdout.readline().decode("ascii")
+            response = self._process.stdout.readline().decode("ascii")
         finally:
-            overdue.cancel()
-        assert answer.startswith("="), "%s: no answer, see what it has written on stderr" % (words,)
-        return answer[1:].rstrip("\n")
+            kill_timer.cancel()
+        assert response.startswith("="), "%s: no response; see the Java process's stderr" % (words,)
+        return response[1:].rstrip("\n")
 
     def begin(self, transactional_id):
-        self._ask("begin", transactional_id)
+        self._request("begin", transactional_id)
 
     def write(self, transactional_id, topic, value):
-        """Produce it in the open transaction of that producer, in a batch of its own."""
-        self._ask("write", transactional_id, topic, value)
+        """Produce the value in that producer's open transaction, in a batch of its own."""
+        self._request("write", transactional_id, topic, value)
 
     def commit(self, transactional_id):
-        self._ask("commit", transactional_id)
+        self._request("commit", transactional_id)
 
     def abort(self, transactional_id):
-        self._ask("abort", transactional_id)
+        self._request("abort", transactional_id)
 
     def read(self, topic):
-        """The committed values up to the last stable offset."""
-        return [int(value) for value in self._ask("read", topic).split()]
+        """Return the committed values up to the last stable offset."""
+        return [int(value) for value in self._request("read", topic).split()]
 
     def committed(self, group, topic):
-        """(offset, metadata) of the group"""
-        offset, metadata = self._ask("committed", group, topic).split(" ", 1)
+        """Return the group's committed (offset, metadata)."""
+        offset, metadata = self._request("committed", group, topic).split(" ", 1)
         return int(offset), metadata
 
     def work(self, group, topic, count, metadata):
-        """As a member of the group, take the next `count` values, and commit their offsets by a transaction."""
-        return [int(value) for value in self._ask("work", group, topic, count, metadata).split()]
+        """Join the group, consume and return the next `count` values, and commit their offsets in a transaction."""
+        return [int(value) for value in self._request("work", group, topic, count, metadata).split()]
 
 
 class LibrdkafkaTransactions(object):
@@ -77,7 +77,7 @@ class LibrdkafkaTransactions(object):
         self._producers = {}
 
     def close(self):
-        """(Its clients end with their last reference.)"""
+        """Drop the producers. confluent-kafka closes a client when its last reference is gone."""
         self._producers.clear()
 
     def _producer(self, transactional_id):
@@ -85,7 +85,7 @@ class LibrdkafkaTransactions(object):
             settings = dict(self._servers, **{"transactional.id": transactional_id, "linger.ms": 0})
             producer = confluent_kafka.Producer(settings)
             self._producers[transactional_id] = producer
-            producer.init_transactions(SECONDS)
+            producer.init_transactions(TIMEOUT_SECONDS)
         return self._producers[transactional_id]
 
     def _consumer(self, group):
@@ -105,13 +105,13 @@ class LibrdkafkaTransactions(object):
     def write(self, transactional_id, topic, value):
         producer = self._producer(transactional_id)
         producer.produce(topic, b"%d" % value, partition=0)
-        assert producer.flush(SECONDS) == 0
+        assert producer.flush(TIMEOUT_SECONDS) == 0
 
     def commit(self, transactional_id):
-        self._producer(transactional_id).commit_transaction(SECONDS)
+        self._producer(transactional_id).commit_transaction(TIMEOUT_SECONDS)
 
     def abort(self, transactional_id):
-        self._producer(transactional_id).abort_transaction(SECONDS)
+        self._producer(transactional_id).abort_transaction(TIMEOUT_SECONDS)
 
     def read(self, topic):
         consumer = self._consumer("unused")
@@ -124,32 +124,32 @@ class LibrdkafkaTransactions(object):
     def committed(self, group, topic):
         consumer = self._consumer(group)
         try:
-            (found,) = consumer.committed([confluent_kafka.TopicPartition(topic, 0)], SECONDS)
+            (result,) = consumer.committed([confluent_kafka.TopicPartition(topic, 0)], TIMEOUT_SECONDS)
         finally:
             consumer.close()
-        return found.offset, found.metadata
+        return result.offset, result.metadata
 
     def work(self, group, topic, count, metadata):
         consumer = self._consumer(group)
         producer = self._producer(group + "-librdkafka")
         try:
             consumer.subscribe([topic])
-            taken = [message for message, _ in zip(_messages(consumer), range(count))]
-            assert len(taken) == count
+            consumed = [message for message, _ in zip(_messages(consumer), range(count))]
+            assert len(consumed) == count
             producer.begin_transaction()
-            after = confluent_kafka.TopicPartition(topic, 0, taken[-1].offset() + 1, metadata)
-            producer.send_offsets_to_transaction([after], consumer.consumer_group_metadata(), SECONDS)
-            producer.commit_transaction(SECONDS)
+            next_offset = confluent_kafka.TopicPartition(topic, 0, consumed[-1].offset() + 1, metadata)
+            producer.send_offsets_to_transaction([next_offset], consumer.consumer_group_metadata(), TIMEOUT_SECONDS)
+            producer.commit_transaction(TIMEOUT_SECONDS)
         finally:
             consumer.close()
-        return [int(message.value()) for message in taken]
+        return [int(message.value()) for message in consumed]
 
 
 def _messages(consumer):
-    """The messages up to the partition's end."""
+    """Yield the messages up to the end of the partition."""
     while True:
-        message = consumer.poll(SECONDS)
-        assert message is not None, "nothing came in %d s" % SECONDS
+        message = consumer.poll(TIMEOUT_SECONDS)
+        assert message is not None, "no message arrived within %d s" % TIMEOUT_SECONDS
         if message.error() is None:
             yield message
         elif message.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:

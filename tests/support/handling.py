@@ -1,4 +1,4 @@
-"""What tests of process() have in common: a group "billing" that handles the topic "orders"."""
+"""Helpers for tests of process(), in which the consumer group "billing" processes the topic "orders"."""
 
 import asyncio
 import time
@@ -23,14 +23,14 @@ async def sent(brokers, count, keys=7, first=0):
 
 
 async def until(condition, seconds=60):
-    end = time.monotonic() + seconds
+    deadline = time.monotonic() + seconds
     while not condition():
-        assert time.monotonic() < end
+        assert time.monotonic() < deadline
         await asyncio.sleep(0.01)
 
 
 async def committed(brokers):
-    """How many records the group has committed in all."""
+    """Return the sum of the group's committed offsets."""
     async with kiel.Admin(brokers) as admin:
         return sum((await admin.committed("billing", "orders"))["orders"].values())
 
@@ -38,12 +38,12 @@ async def committed(brokers):
 async def records_of(brokers, topic):
     """Return all raw records of a topic."""
     async with kiel.Admin(brokers) as admin:
-        extents = (await admin.list_offsets(topic))[topic]
+        offset_ranges = (await admin.list_offsets(topic))[topic]
     records = []
     async with kiel.SingleConsumer(brokers, deserializer=bytes, max_wait_time=100) as consumer:
         while True:
             records += await consumer.consume_records(topic, start=consumer.BEGINNING)
-            if all((consumer.position(topic, number) or 0) >= end for number, (_, end) in extents.items()):
+            if all((consumer.position(topic, partition) or 0) >= end for partition, (_, end) in offset_ranges.items()):
                 return records
 
 

@@ -1,36 +1,36 @@
-"""How much a client holds: the sizes of all that it keeps things in."""
+"""Measures the containers that a client references, for tests of memory leaks."""
 
 import collections
 
 CONTAINERS = (dict, list, set, frozenset, collections.deque)
 
 
-def holdings(thing, without=()):
-    """{where: how many items} of the containers that an object of kiel's has, and those that it leads to.
+def holdings(root, excluded=()):
+    """Return {attribute path: item count} for all containers that are reachable from a kiel object.
 
-    What one container holds several of counts together, as "Fetcher.readers[]" does. Nothing counts that these lead to
-    alone which it is to do `without`.
+    Containers inside another container are summed under one path, such as "Fetcher.readers[]". The search does not
+    enter the objects in `excluded`.
     """
-    found = collections.Counter()
-    seen = {id(each) for each in without}
-    left = [(type(thing).__name__, thing)]
-    while left:
-        where, each = left.pop()
+    result = collections.Counter()
+    seen = {id(each) for each in excluded}
+    stack = [(type(root).__name__, root)]
+    while stack:
+        path, each = stack.pop()
         if id(each) in seen:
             continue
         seen.add(id(each))
         if isinstance(each, CONTAINERS):
-            found[where] += len(each)
+            result[path] += len(each)
             inner = list(each.items()) if isinstance(each, dict) else [(None, item) for item in each]
-            left.extend((where + "[]", item) for pair in inner for item in pair)
+            stack.extend((path + "[]", item) for pair in inner for item in pair)
         elif type(each).__module__.startswith("kiel."):
             name = type(each).__name__
-            left.extend(("%s.%s" % (name, attribute), value) for attribute, value in sorted(_attributes(each).items()))
-    return found
+            stack.extend(("%s.%s" % (name, attribute), value) for attribute, value in sorted(_attributes(each).items()))
+    return result
 
 
-def _attributes(thing):
-    names = [name for kind in type(thing).__mro__ for name in getattr(kind, "__slots__", ())]
-    found = {name: getattr(thing, name) for name in names if hasattr(thing, name)}
-    found.update(getattr(thing, "__dict__", {}))
-    return found
+def _attributes(instance):
+    names = [name for cls in type(instance).__mro__ for name in getattr(cls, "__slots__", ())]
+    result = {name: getattr(instance, name) for name in names if hasattr(instance, name)}
+    result.update(getattr(instance, "__dict__", {}))
+    return result

@@ -19,7 +19,7 @@ def _framed(data):
 
 
 class InterceptingProxy:
-    """Fronts the broker at `address`. Pass ``address_map`` to a client.
+    """A proxy for the broker at `address`. Pass ``address_map`` to a client.
 
     ``seen`` is {API name: requests} for the `watched` APIs, which must use flexible versions. ``hooks`` maps such a
     name to a coroutine function (request, forward) that returns the response, or None to close the connection.

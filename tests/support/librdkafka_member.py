@@ -1,4 +1,4 @@
-"""librdkafka's consumer as a process of its own, that does and logs the same as group_member.py.
+"""A librdkafka consumer in its own process, with the same behaviour and log format as group_member.py.
 
 python -m tests.support.librdkafka_member '{"name": ..., "log": path, "brokers": [...], "group": ..., "topic": ...,
     "options": {librdkafka's settings}}'
@@ -11,7 +11,7 @@ import sys
 
 from tests.support.group_member import Log, ranges
 
-Place = collections.namedtuple("Place", "partition offset")
+Position = collections.namedtuple("Position", "partition offset")
 
 
 class Member(object):
@@ -22,11 +22,15 @@ class Member(object):
         self.stopping = False
         settings = {"bootstrap.servers": ",".join(brokers), "group.id": group, "log_level": 0}
         self.consumer = Consumer(dict(settings, **options))
-        news = {"on_assign": self.note("take"), "on_revoke": self.note("release"), "on_lost": self.note("lost")}
-        self.consumer.subscribe([topic], **news)
+        callbacks = {
+            "on_assign": self.log_callback("take"),
+            "on_revoke": self.log_callback("release"),
+            "on_lost": self.log_callback("lost"),
+        }
+        self.consumer.subscribe([topic], **callbacks)
 
-    def note(self, kind):
-        return lambda _, places: self.log(kind, partitions=sorted(place.partition for place in places))
+    def log_callback(self, kind):
+        return lambda _, tps: self.log(kind, partitions=sorted(tp.partition for tp in tps))
 
     def stop(self, *_):
         self.stopping = True
@@ -34,7 +38,7 @@ class Member(object):
     def run(self):
         while not self.stopping:
             batch = self.consumer.consume(500, 0.05)
-            handled = [Place(each.partition(), each.offset()) for each in batch if each.error() is None]
+            handled = [Position(each.partition(), each.offset()) for each in batch if each.error() is None]
             if handled:
                 self.log("handled", ranges=ranges(handled))
         self.consumer.close()

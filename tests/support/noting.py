@@ -1,4 +1,4 @@
-"""An application that notes when it was handed what, and how far that goes."""
+"""A consumer application that records which offsets it received, and when."""
 
 import time
 
@@ -10,25 +10,30 @@ from tests.support.managing import App
 
 
 class Notes(object):
-    """``events`` are what `member` was handed, as in group_log.py; ``ends`` is {partition: the last offset of it}."""
+    """Records deliveries to `member`.
+
+    ``events`` has the format of group_log.py. ``ends`` is {partition: highest delivered offset}.
+    """
 
     def __init__(self, member):
         self.events = []
         self.ends = {}
         self._member = member
 
-    def add(self, handed):
-        """`handed` is [[partition, first offset, last offset], ...]."""
-        if handed:
-            self.events.append({"time": time.time(), "member": self._member, "kind": "handled", "ranges": handed})
-        for partition, _, last in handed:
+    def add(self, offset_ranges):
+        """`offset_ranges` is [[partition, first offset, last offset], ...]."""
+        if offset_ranges:
+            self.events.append(
+                {"time": time.time(), "member": self._member, "kind": "handled", "ranges": offset_ranges}
+            )
+        for partition, _, last in offset_ranges:
             self.ends[partition] = max(last, self.ends.get(partition, -1))
 
 
 class Takings(object):
-    """``events`` are when `member` began with which partition, and lost it, as in group_log.py.
+    """Records in ``events`` when `member` is assigned a partition or loses one, in the format of group_log.py.
 
-    `note` is to be the consumer's post_rebalance_callback.
+    Pass ``note`` as the consumer's post_rebalance_callback.
     """
 
     def __init__(self, member):
@@ -36,19 +41,19 @@ class Takings(object):
         self._member = member
 
     def note(self, consumer, old, new):
-        for kind, places in ("lost", set(old) - set(new)), ("take", set(new) - set(old)):
-            if places:
-                partitions = sorted(partition for _, partition in places)
+        for kind, tps in ("lost", set(old) - set(new)), ("take", set(new) - set(old)):
+            if tps:
+                partitions = sorted(partition for _, partition in tps)
                 self.events.append(dict(time=time.time(), member=self._member, kind=kind, partitions=partitions))
 
 
-def have_come_to(ends, notes):
-    """Whether those who have these Notes have come, among them, to these ends of partitions, or further."""
-    return all(any(each.ends.get(partition, -1) >= last for each in notes) for partition, last in ends.items())
+def have_come_to(ends, recorders):
+    """Return whether each offset in `ends` ({partition: offset}) has been reached by at least one recorder."""
+    return all(any(each.ends.get(partition, -1) >= last for each in recorders) for partition, last in ends.items())
 
 
 class NotingApp(App):
-    """An App whose ``notes`` are Notes. It goes on after what it is told, the texts in ``errors``."""
+    """An App that records its deliveries in ``notes``. It appends each KielError to ``errors`` and keeps consuming."""
 
     def __init__(self, consumer, topic, name):
         self.notes = Notes(name)

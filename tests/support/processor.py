@@ -1,11 +1,11 @@
-"""A process that handles records by process(), for a trial: it writes down each that it has handled.
+"""A worker process that runs process() and appends each handled value to a file.
 
     python -m tests.support.processor BROKERS GROUP TOPIC FILE [TRANSACTIONAL_ID]
 
-With an id it sends each value on, to GROUP.out, in transactions.
+With a transactional id, it also produces each value to GROUP.out in a transaction.
 
-A hundredth of the records can't be handled, and another one not at first: these are tried again later. Several may
-write into one file, which then has the order of what they did.
+One record in a hundred always fails. Another one in a hundred fails once, and succeeds from a retry topic. Several
+workers can share one file, which then shows the order in which they handled the records.
 """
 
 import asyncio
@@ -24,25 +24,25 @@ def is_bad(value):
     return value % 100 == 7
 
 
-def is_first(mark):
-    """Whether no process has asked that before: a file remembers it."""
+def is_first_attempt(marker_path):
+    """Return whether this is the first call with `marker_path` in any process. The call creates that file."""
     try:
-        os.close(os.open(mark, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
+        os.close(os.open(marker_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
         return True
     except FileExistsError:
         return False
 
 
 async def main(brokers, group, topic, path, transactional_id=None):
-    book = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+    output = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 
     async def handle(record):
         await asyncio.sleep(0.02)
         if is_bad(record.value):
             raise ValueError("it can't be handled")
-        if record.value % 100 == 31 and is_first("%s.%d" % (path, record.value)):
+        if record.value % 100 == 31 and is_first_attempt("%s.%d" % (path, record.value)):
             raise ValueError("not yet")
-        os.write(book, b"%d\n" % record.value)
+        os.write(output, b"%d\n" % record.value)
         return None if transactional_id is None else kiel.Message(group + ".out", record.value, key=record.key)
 
     consumer = kiel.ManagedConsumer(

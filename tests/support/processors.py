@@ -1,4 +1,4 @@
-"""Processes that handle records by process() (processor.py), in trials that kill them."""
+"""Runs a pool of processor.py workers, for tests that kill and replace them."""
 
 import asyncio
 import os
@@ -17,9 +17,9 @@ PARTITIONS = 6
 
 
 class Members:
-    """Processes that are killed, and replaced; all write down in one file what they have handled.
+    """Worker processes that can be killed and replaced. All of them append the values they handle to one file.
 
-    With `ids` each has one of these as its transactional id, and who comes for a killed one has the same.
+    With `ids`, each worker uses one of them as its transactional id. A replacement reuses the killed worker's id.
     """
 
     def __init__(self, directory, *arguments, ids=()):
@@ -27,33 +27,35 @@ class Members:
         self._path = os.path.join(str(directory), "handled.txt")
         self._line = [sys.executable, "-m", "tests.support.processor", *arguments, self._path]
         self.running = []
-        self._free = list(ids)
+        self._free_ids = list(ids)
         self._ids = {}
         open(self._path, "a").close()
 
     def begin(self):
-        own = [self._free.pop(0)] if self._free else []
+        id_argument = [self._free_ids.pop(0)] if self._free_ids else []
         with open(os.path.join(self._directory, "members.log"), "ab") as log:
             self.running.append(
-                subprocess.Popen(self._line + own, stdout=log, stderr=log, env=commands.environment(self._directory))
+                subprocess.Popen(
+                    self._line + id_argument, stdout=log, stderr=log, env=commands.environment(self._directory)
+                )
             )
-        self._ids[self.running[-1]] = own
+        self._ids[self.running[-1]] = id_argument
 
-    def kill(self, chance):
-        killed = self.running.pop(chance.randrange(len(self.running)))
+    def kill(self, rng):
+        killed = self.running.pop(rng.randrange(len(self.running)))
         killed.kill()
         killed.wait()
-        self._free += self._ids[killed]
+        self._free_ids += self._ids[killed]
 
     def end(self):
-        """Have them close their consumers."""
+        """Send SIGTERM, so that the workers close their consumers, and wait until they exit."""
         for each in self.running:
             each.terminate()
         for each in self.running:
             each.wait(30)
 
     def handled(self):
-        """All that was handled, in order."""
+        """Return all handled values, in the order in which they were handled."""
         with open(self._path) as lines:
             return [int(line) for line in lines]
 
@@ -64,7 +66,7 @@ async def fill(brokers, topic, count=RECORDS):
 
 
 async def left(brokers, group, topic, count=RECORDS):
-    """How many records aren't done: in the topic, and in those where records are tried again."""
+    """Return the group's total lag on the topic and its retry topics."""
     async with kiel.Admin(brokers) as admin:
         if topic not in await admin.committed(group):
             return count
@@ -77,33 +79,36 @@ def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
 
     Returns how many handled records were beyond the committed offsets at the kills, and the duration in seconds.
     """
-    chance = random.Random(seed)
-    began = time.monotonic()
+    rng = random.Random(seed)
+    started_at = time.monotonic()
     uncommitted = 0
 
     def wait_for(condition):
         while not condition():
-            assert time.monotonic() < began + 300, "%d of %d records were handled" % (len(members.handled()), count)
+            assert time.monotonic() < started_at + 300, "%d of %d records were handled" % (
+                len(members.handled()),
+                count,
+            )
             time.sleep(0.2)
 
     try:
         for _ in range(MEMBERS):
             members.begin()
         for number in range(kills):
-            progress = 0.6 * count * (number + chance.uniform(0.5, 1)) / kills
+            progress = 0.6 * count * (number + rng.uniform(0.5, 1)) / kills
             wait_for(lambda: len(members.handled()) >= progress)
             committed = count - asyncio.run(left(brokers, name, name, count))
-            members.kill(chance)
+            members.kill(rng)
             uncommitted += max(0, len(set(members.handled())) - committed)
             members.begin()
         wait_for(lambda: not asyncio.run(left(brokers, name, name, count)))
     finally:
         members.end()
-    return uncommitted, time.monotonic() - began
+    return uncommitted, time.monotonic() - started_at
 
 
 def overtaken(values):
-    """Those that come after a later one of their key."""
+    """Return the values that directly follow a newer value with the same key."""
     last = {}
     found = []
     for value in values:

@@ -17,8 +17,8 @@ LOGICAL = {
     "bytes": ["decimal"],
 }
 PROMOTIONS = {"int": ["long", "float", "double"], "long": ["float", "double"], "float": ["double"], "string": ["bytes"]}
-# Each also looks like a symbol, Base64, a decimal, a date or the name of a branch.
-TEXTS = "", "A", "B", "abcd", "1.50", "2024-05-06", "é\n😀", "long", "a/b~"
+# Each string could be mistaken for an enum symbol, Base64, a decimal, a date or the name of a union branch.
+STRINGS = "", "A", "B", "abcd", "1.50", "2024-05-06", "é\n😀", "long", "a/b~"
 
 
 def branch_name(schema):
@@ -150,7 +150,7 @@ class RandomAvro:
             items = [self.value(schema["items"], depth + 1) for _ in range(count)]
             return [each[0] for each in items], [each[1] for each in items]
         if kind in ("record", "map"):
-            keys = self._random.sample(TEXTS, count)
+            keys = self._random.sample(STRINGS, count)
             fields = schema["fields"] if kind == "record" else [{"name": key, "type": schema["values"]} for key in keys]
             pairs = {each["name"]: self.value(each["type"], depth + 1) for each in fields}
             return tuple({key: each[side] for key, each in pairs.items()} for side in (0, 1))
@@ -165,7 +165,7 @@ class RandomAvro:
             value = self._random.choice([0.0, -0.0, 1.0, 0.1, 1e-40, 3e38, self._random.uniform(-1e9, 1e9)])
             value = struct.unpack("f", struct.pack("f", value))[0] if kind == "float" else value
         else:
-            options = {"null": [None], "boolean": [False, True], "string": TEXTS, "enum": schema.get("symbols")}
+            options = {"null": [None], "boolean": [False, True], "string": STRINGS, "enum": schema.get("symbols")}
             value = self._random.choice(options[kind])
         return value, value
 

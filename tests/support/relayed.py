@@ -1,35 +1,35 @@
-"""Brokers that can be reached by way of relays as well, so that one client can be cut off from one of them."""
+"""Brokers that are also reachable through relays, so that a test can isolate one client from one broker."""
 
 from tests.support.kafka import KafkaServers, free_ports
 from tests.support.relay import DelayedRelay, Relay
 
 
 class RelayedServers(KafkaServers):
-    """KafkaServers with a listener more, which is advertised where a relay is to stand.
+    """KafkaServers with an extra listener that advertises a relay's address.
 
-    A client that begins with ``relayed`` talks to each broker through that broker's relay; one that begins with
-    ``bootstrap`` talks to them as usual, and so do the brokers among themselves.
+    A client that bootstraps from ``relayed`` reaches each broker through that broker's relay. A client that bootstraps
+    from ``bootstrap`` connects directly, and so do the brokers to each other.
     """
 
     def __init__(self, *args, **options):
         super(RelayedServers, self).__init__(*args, **options)
         taken = {port for ports in self._ports.values() for port in ports}
         free = [port for port in free_ports(4 * len(self._ports)) if port not in taken]
-        self._relayed = dict(zip(sorted(self._ports), zip(*[iter(free)] * 2)))
+        self._relay_ports = dict(zip(sorted(self._ports), zip(*[iter(free)] * 2)))
 
     @property
     def relayed(self):
-        return ["127.0.0.1:%d" % port for _, port in self._relayed.values()]
+        return ["127.0.0.1:%d" % port for _, port in self._relay_ports.values()]
 
     def relays(self, one_way_seconds=0):
-        """{broker's id: its Relay}, on the current loop; to be stopped by who asks for them."""
+        """Start the relays on the current event loop, and return {broker id: Relay}. The caller must close them."""
         if one_way_seconds:
-            return {node: DelayedRelay(*ports, seconds=one_way_seconds) for node, ports in self._relayed.items()}
-        return {broker_id: Relay(port, advertised) for broker_id, (port, advertised) in self._relayed.items()}
+            return {node: DelayedRelay(*ports, seconds=one_way_seconds) for node, ports in self._relay_ports.items()}
+        return {broker_id: Relay(port, advertised) for broker_id, (port, advertised) in self._relay_ports.items()}
 
     def _settings(self, broker_id):
         settings = super(RelayedServers, self)._settings(broker_id)
-        port, advertised = self._relayed[broker_id]
+        port, advertised = self._relay_ports[broker_id]
         settings["listeners"] += ",RELAYED://127.0.0.1:%d" % port
         settings["advertised.listeners"] += ",RELAYED://127.0.0.1:%d" % advertised
         settings["listener.security.protocol.map"] = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,RELAYED:PLAINTEXT"

@@ -1,4 +1,4 @@
-"""The spans that a test brings about. (A process has one provider of OpenTelemetry's for its whole life.)"""
+"""Records the OpenTelemetry spans of a test. A process can set its tracer provider only once."""
 
 import contextlib
 
@@ -8,10 +8,10 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 
-class WhileAsked(TracerProvider):
-    """Other tests have no spans, though the provider is theirs, too."""
+class SwitchableTracerProvider(TracerProvider):
+    """Creates spans only while ``is_enabled``, so that other tests in the process are not traced."""
 
-    is_on = False
+    is_enabled = False
 
     def get_tracer(self, *arguments, **options):
         return _Tracer(self, super().get_tracer(*arguments, **options))
@@ -23,7 +23,7 @@ class _Tracer(trace.Tracer):
         self._tracer = tracer
 
     def start_span(self, *arguments, **options):
-        tracer = self._tracer if self._provider.is_on else trace.NoOpTracer()
+        tracer = self._tracer if self._provider.is_enabled else trace.NoOpTracer()
         return tracer.start_span(*arguments, **options)
 
     @contextlib.contextmanager
@@ -33,10 +33,10 @@ class _Tracer(trace.Tracer):
 
 
 class Spans:
-    """All spans that have ended since the test has begun; ``tracer`` is for its own."""
+    """The spans that have ended during the current test. The test creates its own spans with ``tracer``."""
 
     def __init__(self):
-        self._provider = WhileAsked()
+        self._provider = SwitchableTracerProvider()
         self._exporter = InMemorySpanExporter()
         self._provider.add_span_processor(SimpleSpanProcessor(self._exporter))
         trace.set_tracer_provider(self._provider)
@@ -44,11 +44,11 @@ class Spans:
 
     @contextlib.contextmanager
     def recorded(self):
-        self._provider.is_on = True
+        self._provider.is_enabled = True
         try:
             yield self
         finally:
-            self._provider.is_on = False
+            self._provider.is_enabled = False
             self._exporter.clear()
 
     def named(self, name):
@@ -60,5 +60,5 @@ class Spans:
 
 
 def links_of(span):
-    """The spans' ids that it is linked to."""
+    """Return the ids of the spans that `span` links to."""
     return [link.context.span_id for link in span.links]

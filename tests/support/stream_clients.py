@@ -21,7 +21,7 @@ UPGRADE = {
 _cleanups = []
 
 
-def run(scene):
+def run(coroutine):
     """Like asyncio.run, but close all servers and clients first.
 
     A leaked socket raises ResourceWarning when it is garbage collected, which fails some later test under -W error.
@@ -29,7 +29,7 @@ def run(scene):
 
     async def run_and_clean_up():
         try:
-            return await scene
+            return await coroutine
         finally:
             while _cleanups:
                 await _cleanups.pop()()
@@ -51,7 +51,7 @@ class Site:
         _cleanups.append(self._close)
 
     def _accept(self, stream, address):
-        # The server forgets a connection that becomes a WebSocket.
+        # HTTPServer stops tracking a connection that is upgraded to a WebSocket.
         self._sockets.append(stream)
         HTTPServer.handle_stream(self.server, stream, address)
 
@@ -130,7 +130,7 @@ class Page:
 
 
 class WebSocketPage(Page):
-    """The same over a WebSocket."""
+    """A Page that receives its records over a WebSocket."""
 
     async def _read(self, address, headers):
         client = await open_websocket("ws://%s?last=%s" % (address, self.last or ""))

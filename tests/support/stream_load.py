@@ -63,7 +63,7 @@ class StreamLoad:
     async def run(self, warm_up, count):
         """Measure `count` records after `warm_up` others. Assert that each reader gets its records exactly once."""
         with contextlib.ExitStack() as stack:
-            # A collection in this process would count as the server's latency.
+            # A garbage collection in this process would count as the server's latency.
             gc.disable()
             stack.callback(gc.enable)
             await self._start_server(stack)
@@ -71,10 +71,10 @@ class StreamLoad:
             async with kiel.Producer([self._broker]) as producer:
                 await self._produce(producer, range(warm_up), max(self._rate, 4000))
                 before = await self._state()
-                began = time.monotonic()
+                started_at = time.monotonic()
                 await self._produce(producer, range(warm_up, warm_up + count), self._rate)
                 after = await self._state()
-                seconds = time.monotonic() - began
+                seconds = time.monotonic() - started_at
         assert (after["consumed"], after["browsers"]) == (warm_up + count, len(self._readers) + self._stalled)
         latencies = []
         for user, reader in enumerate(self._readers):
@@ -117,10 +117,10 @@ class StreamLoad:
             future.result()
             self._acknowledged[number] = time.monotonic()
 
-        began = time.monotonic()
+        started_at = time.monotonic()
         for index, number in enumerate(numbers):
             if index % (rate // 200) == 0:
-                await asyncio.sleep(began + index / rate - time.monotonic())
+                await asyncio.sleep(started_at + index / rate - time.monotonic())
             value = {"number": number, "text": "x" * 58, "user": number % len(self._readers)}
             producer.produce(self._topic, value).add_done_callback(functools.partial(acknowledge, number))
         await until(lambda: len(self._acknowledged) == numbers.stop, 60)

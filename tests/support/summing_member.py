@@ -1,19 +1,19 @@
-"""A member of a group that reads numbers and writes sums of them, by transactions, until SIGTERM comes.
+"""A group member that consumes numbers and produces their sums in transactions, until it receives SIGTERM.
 
     python -m tests.support.summing_member '{"name": ..., "log": path, "brokers": [...], "group": ..., "numbers": topic,
         "sums": topic, "place": its transactional id, or null, "options": {...}}'
 
-With a "place" it has one producer, which takes Kafka 2.5; without one it has a producer for each partition. There may
-be a "transaction_timeout_ms", too, and a moment when it "stops", once, by SIGSTOP and in a transaction: when it has
-"produced" its sums, or "sent" the offsets as well.
+With a transactional id, the member uses one producer, which requires Kafka 2.5. Without one, it uses one producer per
+partition. The setting "transaction_timeout_ms" is optional. So is "stops", which makes the member pause itself once
+with SIGSTOP inside a transaction: after it has "produced" its sums, or after it has also "sent" the offsets.
 
-sums.py says what the sums are. The log's lines are {"time", "member", "kind"} and more:
+sums.py defines the sums. Each log line has "time", "member" and one of these values of "kind":
 
-- "take": the "partitions" that it has from now on
-- "stops": it has written "sums", and does nothing until SIGCONT comes
-- "counted": "sums" of a transaction that is committed
-- "told": an "error" after which it went on
-- "anew": an "error" after which it began anew, with other clients
+- "take": the member is now assigned "partitions"
+- "stops": it has produced "sums", and is paused until SIGCONT
+- "counted": it has committed a transaction with "sums"
+- "told": it caught "error" and continued
+- "anew": it caught "error" and restarted with new clients
 - "closed": it has left the group
 """
 
@@ -28,13 +28,13 @@ import kiel
 from tests.support.group_member import Log
 from tests.support.sums import sums_of
 
-PAUSE_SECONDS = 0.1
-# How long the application is at work in each transaction
-WORKING_SECONDS = 0.01
+BACKOFF_SECONDS = 0.1
+# The simulated processing time in each transaction
+PROCESSING_SECONDS = 0.01
 
 
-class Member:
-    """A subclass has ``_serve``: it counts until something is in its way that takes other clients."""
+class SummingMember:
+    """Subclasses implement ``_consume_loop``, which runs transactions until an error requires new clients."""
 
     def __init__(
         self, name, log, brokers, group, numbers, sums, place, options, stops=None, transaction_timeout_ms=60000
@@ -43,159 +43,163 @@ class Member:
         self._name = name
         self._brokers = brokers
         self._group = group
-        self._place = place
-        self._stops = stops
+        self._transactional_id = place
+        self._pause_point = stops
         self._timeout_ms = transaction_timeout_ms
-        self._numbers = numbers
-        self._sums = sums
+        self._input_topic = numbers
+        self._output_topic = sums
         self._options = options
-        self._producers = {}  # {partition: its own}
+        self._producers = {}  # {partition: producer}
         self.stopping = False
 
     async def run(self):
         while not self.stopping:
             try:
                 async with self._consumer() as consumer:
-                    await self._serve(consumer)
+                    await self._consume_loop(consumer)
             except kiel.KielError as error:
-                self._log("anew", error=_text(error))
-                await asyncio.sleep(PAUSE_SECONDS)
+                self._log("anew", error=_format_error(error))
+                await asyncio.sleep(BACKOFF_SECONDS)
             finally:
-                await self._close(list(self._producers))
+                await self._close_producers(list(self._producers))
         self._log("closed")
 
     def _consumer(self):
         return kiel.ManagedConsumer(
             self._brokers,
             self._group,
-            [self._numbers],
+            [self._input_topic],
             autocommit=False,
             auto_offset_reset="earliest",
             isolation_level="read_committed",
-            pre_rebalance_callback=self._before,
-            post_rebalance_callback=self._after,
+            pre_rebalance_callback=self._on_revoked,
+            post_rebalance_callback=self._on_assigned,
             **self._options,
         )
 
-    async def _before(self, consumer, revoked):
-        await self._close([partition for _, partition in revoked])
+    async def _on_revoked(self, consumer, revoked):
+        await self._close_producers([partition for _, partition in revoked])
 
-    async def _after(self, consumer, old, new):
+    async def _on_assigned(self, consumer, old, new):
         self._log("take", partitions=sorted(partition for _, partition in new))
 
     def _producer(self, transactional_id):
         return kiel.Producer(self._brokers, transactional_id=transactional_id, transaction_timeout_ms=self._timeout_ms)
 
-    async def _close(self, partitions):
+    async def _close_producers(self, partitions):
         closing = [self._producers.pop(partition).close() for partition in partitions if partition in self._producers]
         for error in await asyncio.gather(*closing, return_exceptions=True):
             if error is not None:
-                self._log("told", error=_text(error))
+                self._log("told", error=_format_error(error))
 
     def _sums_of(self, batch):
         return [dict(each, by=self._name) for each in sums_of(batch)]
 
-    async def _stop(self, moment, producer, sums):
-        if self._stops == moment:
+    async def _pause_at(self, point, producer, sums):
+        if self._pause_point == point:
             # Cleared first: with a producer per partition, several transactions get here concurrently.
-            self._stops = None
+            self._pause_point = None
             await producer.flush()
             self._log("stops", sums=sums)
             os.kill(os.getpid(), signal.SIGSTOP)
 
 
-class WithOneProducer(Member):
-    async def _serve(self, consumer):
+class SingleProducerMember(SummingMember):
+    async def _consume_loop(self, consumer):
         while not self.stopping:
             try:
-                async with self._producer(self._place) as producer:
+                async with self._producer(self._transactional_id) as producer:
                     while not self.stopping:
-                        await self._count(consumer, producer)
+                        await self._run_transaction(consumer, producer)
             except kiel.FencedError as error:
-                # Another producer takes its place, and the consumer stays.
-                self._log("told", error=_text(error))
+                # The loop replaces the fenced producer and keeps the consumer.
+                self._log("told", error=_format_error(error))
 
-    async def _count(self, consumer, producer):
+    async def _run_transaction(self, consumer, producer):
         try:
             async with producer.transaction(consumer) as transaction:
-                sums = self._sums_of(await consumer.consume_records(self._numbers))
+                sums = self._sums_of(await consumer.consume_records(self._input_topic))
                 for each in sums:
-                    producer.produce(self._sums, each, partition=each["partition"])
-                await asyncio.sleep(WORKING_SECONDS)
-                if sums and self._stops:
-                    await self._stop("produced", producer, sums)
+                    producer.produce(self._output_topic, each, partition=each["partition"])
+                await asyncio.sleep(PROCESSING_SECONDS)
+                if sums and self._pause_point:
+                    await self._pause_at("produced", producer, sums)
                     await transaction.send_offsets(consumer)
-                    await self._stop("sent", producer, sums)
+                    await self._pause_at("sent", producer, sums)
         except kiel.FencedError:
             raise
         except kiel.KielError as error:
-            self._log("told", error=_text(error))
-            await asyncio.sleep(PAUSE_SECONDS)
+            self._log("told", error=_format_error(error))
+            await asyncio.sleep(BACKOFF_SECONDS)
         else:
             if sums:
                 self._log("counted", sums=sums)
 
 
-class WithAProducerForEachPartition(Member):
-    """Before Kafka 2.5 nothing but its transactional id keeps who had a partition before from committing."""
+class ProducerPerPartitionMember(SummingMember):
+    """Before Kafka 2.5, only the transactional id can fence a partition's previous owner."""
 
-    async def _serve(self, consumer):
+    async def _consume_loop(self, consumer):
         while not self.stopping:
-            sums = self._sums_of(await consumer.consume_records(self._numbers))
-            # Those of now: a partition that is lost and comes back has another one then.
-            chosen = [(self._producers.get(each["partition"]), each) for each in sums]
-            counting = [self._count(consumer, producer, each) for producer, each in chosen if producer is not None]
-            for error in await asyncio.gather(*counting, return_exceptions=True):
+            sums = self._sums_of(await consumer.consume_records(self._input_topic))
+            # Look up the producers now: a partition that is lost and reassigned gets a new producer.
+            pairs = [(self._producers.get(each["partition"]), each) for each in sums]
+            transactions = [
+                self._run_transaction(consumer, producer, each) for producer, each in pairs if producer is not None
+            ]
+            for error in await asyncio.gather(*transactions, return_exceptions=True):
                 if error is not None:
                     raise error
 
-    async def _after(self, consumer, old, new):
-        await self._close([partition for _, partition in old - new])
+    async def _on_assigned(self, consumer, old, new):
+        await self._close_producers([partition for _, partition in old - new])
         for topic, partition in sorted(new):
             if partition not in self._producers:
-                self._producers[partition] = await self._connected("%s-%s-%d" % (self._group, topic, partition))
-        await super()._after(consumer, old, new)
+                self._producers[partition] = await self._connect_producer("%s-%s-%d" % (self._group, topic, partition))
+        await super()._on_assigned(consumer, old, new)
 
-    async def _connected(self, transactional_id):
-        """Who had it before is fenced by that, and its last transaction has come to its end: only then it is certain
-        what the group has committed. So it takes another producer, too, where a partition was given up and comes back.
+    async def _connect_producer(self, transactional_id):
+        """Connect a new producer, which fences the partition's previous owner and completes its last transaction.
+
+        Only then is the group's committed offset final. A partition that is revoked and reassigned therefore also needs
+        a new producer.
         """
         producer = self._producer(transactional_id)
         await producer.connect()
         return producer
 
-    async def _count(self, consumer, producer, each):
-        partition = each["partition"]
+    async def _run_transaction(self, consumer, producer, total):
+        partition = total["partition"]
         try:
             async with producer.transaction() as transaction:
-                producer.produce(self._sums, each, partition=partition)
-                await asyncio.sleep(WORKING_SECONDS)
-                await self._stop("produced", producer, [each])
-                await transaction.send_offsets(consumer, {self._numbers: {partition: each["last"] + 1}})
-                await self._stop("sent", producer, [each])
+                producer.produce(self._output_topic, total, partition=partition)
+                await asyncio.sleep(PROCESSING_SECONDS)
+                await self._pause_at("produced", producer, [total])
+                await transaction.send_offsets(consumer, {self._input_topic: {partition: total["last"] + 1}})
+                await self._pause_at("sent", producer, [total])
                 await self._commit(transaction)
         except kiel.TransactionAbortedError as error:
-            self._log("told", error=_text(error))
+            self._log("told", error=_format_error(error))
             if self._producers.get(partition) is producer:
-                consumer.seek(self._numbers, partition, each["first"])
+                consumer.seek(self._input_topic, partition, total["first"])
         else:
-            self._log("counted", sums=[each])
+            self._log("counted", sums=[total])
 
     async def _commit(self, transaction):
-        """Until it is known what has become of it: what is to be counted next depends on that."""
+        """Retry the commit until its outcome is known, because the next offset to consume depends on it."""
         while True:
             try:
                 return await transaction.commit()
             except kiel.UncertainError as error:
-                self._log("told", error=_text(error))
+                self._log("told", error=_format_error(error))
 
 
-def _text(error):
+def _format_error(error):
     return "%s: %s" % (type(error).__name__, error)
 
 
 async def main(settings):
-    member = (WithOneProducer if settings["place"] else WithAProducerForEachPartition)(**settings)
+    member = (SingleProducerMember if settings["place"] else ProducerPerPartitionMember)(**settings)
 
     def stop():
         member.stopping = True

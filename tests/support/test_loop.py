@@ -8,7 +8,7 @@ from tests.support.loop import on_loop
 
 @pytest.mark.parametrize("outcome", [pytest.fail.Exception, pytest.skip.Exception, RuntimeError])
 @pytest.mark.parametrize("moments", [0, 1])
-def test_outcome_of_a_nested_coroutine_ends_the_test(outcome, moments):
+def test_on_loop_propagates_fail_skip_and_error_from_nested_coroutine(outcome, moments):
     @gen.coroutine
     def step():
         for _ in range(moments):

@@ -1,10 +1,10 @@
-"""That sums.faults() finds what it is there to find."""
+"""find_violations() detects lost, duplicated, reordered and wrong sums."""
 
 import collections
 
 import pytest
 
-from tests.support.sums import faults, sums_of, told
+from tests.support.sums import find_violations, format_violations, sums_of
 
 Record = collections.namedtuple("Record", "partition offset value")
 # Two partitions with the numbers 0, 2, 4, ... and 1, 3, 5, ...
@@ -13,8 +13,8 @@ SECOND = sums_of([Record(0, 2, 4), Record(0, 3, 6), Record(1, 2, 5)])
 ENDS = {0: 3, 1: 2}
 
 
-def test_all_is_well():
-    assert told(faults(FIRST + SECOND, ENDS)) == ""
+def test_complete_ordered_sums_have_no_violations():
+    assert format_violations(find_violations(FIRST + SECOND, ENDS)) == ""
 
 
 @pytest.mark.parametrize(
@@ -27,5 +27,5 @@ def test_all_is_well():
         (FIRST + SECOND[:1] + [dict(SECOND[1], sum=6)], "1 wrong sums: [1] 2 to 2: 6"),
     ],
 )
-def test_a_fault(sums, expected):
-    assert told(faults(sums, ENDS)) == expected
+def test_lost_duplicated_reordered_or_wrong_sums_are_reported(sums, expected):
+    assert format_violations(find_violations(sums, ENDS)) == expected

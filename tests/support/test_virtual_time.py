@@ -1,4 +1,4 @@
-"""The virtual clock hides the real delays of the threads that it knows."""
+"""The virtual clock hides real delays in the background event loop and the default executor."""
 
 import threading
 from time import sleep as real_sleep
@@ -23,14 +23,14 @@ def background():
 
 
 @on_loop()
-def test_stalled_background_loop_takes_no_time(background):
+def test_blocked_background_loop_does_not_advance_virtual_clock(background):
     started = clock.now()
     yield until(background.submit(real_sleep, 0.2).done)
     assert clock.now() - started < 0.1
 
 
 @on_loop()
-def test_timers_of_both_loops_fire_in_order(background):
+def test_timers_of_test_loop_and_background_loop_fire_in_order(background):
     timer = background.submit(gen.sleep, 1)
     yield gen.sleep(0.9)
     assert not timer.done()

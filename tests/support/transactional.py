@@ -1,4 +1,4 @@
-"""Producers with a transactional id, and scripted brokers for them."""
+"""Helpers for tests of transactional producers against scripted brokers."""
 
 from tornado import gen
 
@@ -6,53 +6,53 @@ from kiel import Producer
 from tests.support.clients import SCRIPTED
 from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, ScriptedCluster
 
-# The levels of transaction.version that make a difference, and its name
+# The levels of the transaction.version feature that change the protocol, and the feature's name
 PROTOCOLS = [1, 2]
 FEATURE = "transaction.version"
 
-# The last Kafka that can't renew an epoch, and doesn't know who commits offsets
+# The last Kafka version without epoch bumps (KIP-360) and without member fencing in TxnOffsetCommit (KIP-447)
 KAFKA_2_4 = dict(
     KAFKA_2_0, init_producer_id=(0, 2), txn_offset_commit=(0, 2), add_partitions_to_txn=(0, 1), end_txn=(0, 1)
 )
 
 ID = "id"
 
-# What a producer sends to coordinators
+# The APIs that a producer uses to find and call its coordinators
 ASKED = "group_coordinator", "init_producer_id", "add_partitions_to_txn", "add_offsets_to_txn", "txn_offset_commit"
 ASKED += ("end_txn",)
 
 
 def scripted(protocol=2, versions=KAFKA_4_4, brokers=1, partitions=1):
-    """A ScriptedCluster with the topic "t"."""
+    """Return a ScriptedCluster with the topic "t"."""
     cluster = ScriptedCluster(brokers=brokers, versions=versions)
     cluster.topics = {"t": {number: number % brokers + 1 for number in range(partitions)}}
     cluster.features[FEATURE] = protocol
     return cluster
 
 
-def as_it_is(message):
-    """The serializer: nothing but text and bytes can be sent."""
+def identity_serializer(message):
+    """Return the message unchanged, so that only strings and bytes can be produced."""
     return message
 
 
 def producer_of(cluster, **options):
-    times = {name: value for name, value in SCRIPTED.items() if name != "max_wait_time"}
+    defaults = {name: value for name, value in SCRIPTED.items() if name != "max_wait_time"}
     # A garbage collection on a busy machine can stall the event loop for more than a second.
-    times.update(connect_timeout_ms=10000, request_timeout_ms=10000, api_timeout_ms=10000)
-    times.update(retry_backoff_ms=10, retry_backoff_max_ms=20, transactional_id=ID, serializer=as_it_is)
-    return Producer(cluster.addresses, **dict(times, **options))
+    defaults.update(connect_timeout_ms=10000, request_timeout_ms=10000, api_timeout_ms=10000)
+    defaults.update(retry_backoff_ms=10, retry_backoff_max_ms=20, transactional_id=ID, serializer=identity_serializer)
+    return Producer(cluster.addresses, **dict(defaults, **options))
 
 
 @gen.coroutine
 def connected(cluster, **options):
-    made = producer_of(cluster, **options)
-    yield made.connect()
-    raise gen.Return(made)
+    producer = producer_of(cluster, **options)
+    yield producer.connect()
+    raise gen.Return(producer)
 
 
 @gen.coroutine
 def begun(producer, consumer=None):
-    """A transaction that has begun."""
+    """Begin a transaction and return it."""
     transaction = producer.transaction(consumer)
     yield transaction.begin()
     raise gen.Return(transaction)
@@ -60,12 +60,12 @@ def begun(producer, consumer=None):
 
 @gen.coroutine
 def sent(producer, *values):
-    """Have a transaction of nothing but these values committed."""
+    """Produce the values to the topic "t" in a new transaction, and commit it."""
     transaction = yield begun(producer)
     yield [producer.produce("t", value) for value in values]
     yield transaction.commit()
 
 
 def ended(cluster, name=ID):
-    """[("committed" or "aborted", [values])] of all transactions, in order."""
+    """Return [("committed" or "aborted", [values])] for all completed transactions, in order."""
     return [(state, values) for state, values, _ in cluster.transactional(name).ended]

@@ -1,9 +1,9 @@
-"""A web application on Kafka as a process of its own, for tests of how it ends.
+"""A web application that uses Kafka and runs in its own process, for tests of graceful shutdown.
 
     python -m tests.support.web_application BROKERS PORT FILE [fork]
 
 GET / produces a record; with ?hold=1 it first waits for the shutdown. Each record's handler takes half a second, and
-notes its start and end in FILE. With "fork" there are two processes that serve.
+logs its start and end to FILE. With "fork", two processes serve requests.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ import kiel
 from kiel.web.shutdown import is_shutting_down
 
 
-class Slow(web.RequestHandler):
+class ProduceHandler(web.RequestHandler):
     async def get(self):
         if self.get_query_argument("hold", ""):
             logging.info("holding a request")
@@ -30,22 +30,22 @@ class Slow(web.RequestHandler):
 
 
 async def main(brokers, sockets, path):
-    book = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+    output = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 
     async def handle(record):
-        os.write(book, b"begun %d\n" % record.offset)
+        os.write(output, b"begun %d\n" % record.offset)
         await asyncio.sleep(0.5)
-        os.write(book, b"done %d\n" % record.offset)
+        os.write(output, b"done %d\n" % record.offset)
 
     consumer = kiel.ManagedConsumer(
         brokers, "serving", ["orders"], auto_offset_reset="earliest", session_timeout_ms=6000, heartbeat_interval_ms=300
     )
     async with kiel.Producer(brokers) as producer:
-        server = HTTPServer(web.Application([("/", Slow)], producer=producer))
+        server = HTTPServer(web.Application([("/", ProduceHandler)], producer=producer))
         server.add_sockets(sockets)
-        working = consumer.process(handle)
-        await kiel.run_until_stopped(server, consumer, producer, working)
-    os.write(book, b"ended\n")
+        processing = consumer.process(handle)
+        await kiel.run_until_stopped(server, consumer, producer, processing)
+    os.write(output, b"ended\n")
 
 
 if __name__ == "__main__":
