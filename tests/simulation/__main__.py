@@ -44,7 +44,7 @@ def run_seed(arguments, seed):
     logging.getLogger("kiel").setLevel(logging.INFO)
     started = time.process_time()
     history = simulate(seed)
-    # Later collections skip what has survived, which is mostly modules and caches.
+    # Later garbage collections skip the surviving objects, which are mostly modules and caches.
     gc.freeze()
     kinds = sorted({violation.kind for violation in history.violations})
     text = report.format_run(seed, history, arguments.verbose) if kinds or len(arguments.seeds) == 1 else None

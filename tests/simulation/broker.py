@@ -16,14 +16,14 @@ PORT = 9092
 
 
 class Broker(BrokerNode):
-    """`site` is the Cluster that runs the broker. The inherited ``cluster`` is its ClusterState."""
+    """`simulated_cluster` is the Cluster that runs the broker. The inherited ``cluster`` is its ClusterState."""
 
     request_classes = apis.REQUESTS
     decode = staticmethod(framing.decode_body)
 
-    def __init__(self, site, node_id, versions, host):
-        super().__init__(site.state, node_id, versions, host)
-        self.site = site
+    def __init__(self, simulated_cluster, node_id, versions, host):
+        super().__init__(simulated_cluster.state, node_id, versions, host)
+        self.simulated_cluster = simulated_cluster
         self.port = PORT
         self.channels = []
 
@@ -33,13 +33,13 @@ class Broker(BrokerNode):
 
 
 class Channel:
-    """The broker's side of a connection. Like Kafka, it reads a request only after it has answered the last one."""
+    """The broker's side of a connection. Like Kafka, it reads a request only after responding to the previous one."""
 
     def __init__(self, broker, connection):
         self.broker = broker
         self.connection = connection
         self.muted_until = 0.0
-        self._site = broker.site
+        self._cluster = broker.simulated_cluster
         self._frames = collections.deque()
         self._is_busy = False
         self._is_closed = False
@@ -62,21 +62,21 @@ class Channel:
             frame = self._frames.popleft()
             if frame == END:
                 self.close()
-            elif len(frame) - 4 > self._site.max_request_bytes:
-                self._refuse(f"{len(frame)} bytes exceed socket.request.max.bytes")
+            elif len(frame) - 4 > self._cluster.max_request_bytes:
+                self._reject_request(f"{len(frame)} bytes exceed socket.request.max.bytes")
             else:
                 self._handle(frame)
 
     def _handle(self, frame):
-        site = self._site
+        cluster = self._cluster
         try:
-            call = framing.parse_request(self.broker, frame[4:], site.history.now(), self.connection.socket.number)
+            call = framing.parse_request(self.broker, frame[4:], cluster.history.now(), self.connection.socket.number)
         except ProtocolError as error:
-            self._refuse(error)
+            self._reject_request(error)
             return
         if call.api == "end_txn" and not self.connection.is_open:
-            site.history.mark(LATE_END_TXN, call.body.transactional_id)
-        error = next(filter(None, (inject(call) for inject in site.error_sources)), NO_ERROR)
+            cluster.history.mark(LATE_END_TXN, call.body.transactional_id)
+        error = next(filter(None, (inject(call) for inject in cluster.error_sources)), NO_ERROR)
         response = apis.HANDLERS[call.api](self.broker, call, error)
         if is_future(response):
             self._is_busy = True
@@ -84,7 +84,7 @@ class Channel:
         else:
             self._respond(call, response)
 
-    def _refuse(self, reason):
+    def _reject_request(self, reason):
         self._log(f"is closed after an invalid request: {reason}")
         self.close()
 
@@ -96,12 +96,12 @@ class Channel:
 
     def _respond(self, call, response):
         self._log(request_log.describe(call, response), request_log.is_routine(call, response))
-        for callback in list(self._site.on_response):
+        for callback in list(self._cluster.on_response):
             callback(self, call, response)
         self.connection.respond(framing.response_frame(response, call))
-        if self.muted_until > self._site.history.now():
+        if self.muted_until > self._cluster.history.now():
             self._is_busy = True
-            self._site.network.call_at(self.muted_until, self._unmute)
+            self._cluster.network.call_at(self.muted_until, self._unmute)
 
     def _unmute(self):
         self._is_busy = False
@@ -109,4 +109,4 @@ class Channel:
 
     def _log(self, text, is_routine=False):
         late = "" if self.connection.is_open else " (closed)"
-        self._site.history.log(f"broker {self.broker.node_id}", f"{self.connection.name}{late} {text}", is_routine)
+        self._cluster.history.log(f"broker {self.broker.node_id}", f"{self.connection.name}{late} {text}", is_routine)

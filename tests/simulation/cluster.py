@@ -12,7 +12,7 @@ from kiel.testing.state.fetch_sessions import FetchSessionCache
 from tests.simulation.broker import PORT, Broker
 from tests.simulation.history import ABORTED, COMMITTED, OPEN, STATE_LOST, Entry, Log, record_id
 
-# Clients know only this address, which leads to a running broker. It and the brokers' exist only in the Network.
+# Clients bootstrap from this address, which routes to a running broker. All addresses exist only in the Network.
 BOOTSTRAP_HOST = "192.0.2.250"
 BOOTSTRAP = f"{BOOTSTRAP_HOST}:{PORT}"
 
@@ -33,7 +33,7 @@ RELEASES = {
 
 
 class Cluster:
-    """Outlives the replacement of its ``state`` and brokers.
+    """The simulated cluster. This object persists when a fault replaces its ``state`` and brokers.
 
     Each of ``error_sources`` takes a request's Call and returns an InjectedError or None. Each of ``on_response`` is
     called with the Channel, the Call and the response, before that is sent.

@@ -1,4 +1,4 @@
-"""What a run leaves for the checks: what the applications were told, the faults, and every log."""
+"""The record of a run that the checks read: the results that applications saw, the faults, and every log."""
 
 import collections
 import contextlib
@@ -42,7 +42,7 @@ Violation = collections.namedtuple("Violation", "kind text")
 
 @dataclasses.dataclass
 class Record:
-    """Ids count in call order. A `fresh` record is produced after the faults. `source` is a transformed record's id."""
+    """Ids follow call order. A fresh record is produced after the faults. `source` is the id of its input record."""
 
     id: int
     producer: str
@@ -104,7 +104,7 @@ class HandlerCall:
 
 @dataclasses.dataclass
 class Log:
-    """One incarnation of a partition. `is_deleted` means that its topic was deleted while its cluster lived on."""
+    """One incarnation of a partition. `is_deleted` means that its topic was deleted without replacing the cluster."""
 
     topic: str
     partition: int
@@ -127,7 +127,7 @@ class Condition:
 
 
 class History:
-    """The runner sets ``now`` to its clock. Workloads add to ``violations`` what they notice during the run."""
+    """The runner sets ``now`` to its clock. Workloads add the ``violations`` that they detect during the run."""
 
     def __init__(self, settings):
         self.settings = settings

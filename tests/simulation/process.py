@@ -66,7 +66,7 @@ class Process:
     # For faults
 
     def cancel(self, call):
-        """Cancel one of ``calls``. What a client does in response must count as this process's work."""
+        """Cancel one of ``calls`` in this process's context, so that the client's reaction is attributed to it."""
         if self._context.run(call.cancel):
             self.log("cancels a call")
 
@@ -78,7 +78,7 @@ class Process:
             self.stopping.set_result(timeout_ms)
 
     def crash(self):
-        """Cut the process off for good. Its clients are then closed, but nothing that they do or report counts."""
+        """Disconnect the process permanently. Its clients are then closed, but the checks ignore their results."""
         self.log("crashes")
         self.has_crashed = True
         for connection in list(self.world.network.connections):
@@ -124,12 +124,12 @@ class Process:
             self.world.history.violate("slow close", f"{self.name}: close({timeout_ms}) took {elapsed:.1f} s")
 
     def check_error(self, error):
-        """Report an error that blames the application, since the workloads use the clients as documented."""
+        """Report a usage or configuration error as a violation, since the workloads use the clients as documented."""
         if isinstance(error, (kiel.UsageError, kiel.ConfigurationError)) and not self.stopping.done():
             self.world.history.violate("unexpected error", f"{self.name}: {error!r}")
 
-    def survive(self, error):
-        """Log an error that the application retries after. Raise one that ends the process."""
+    def log_or_raise(self, error):
+        """Log an error after which the application retries, or raise it if it must end the process."""
         if self.stopping.done() or isinstance(error, kiel.FencedError):
             raise error
         self.check_error(error)

@@ -1,4 +1,4 @@
-"""Formats a run for a reader."""
+"""Formats the history of a run as a readable report."""
 
 import dataclasses
 import hashlib

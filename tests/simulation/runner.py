@@ -59,7 +59,7 @@ def simulate(seed, settings=None):
     history = History(settings or choose(seed))
     with _logging_to(history):
         _run_loop(seed, history)
-        # A Future logs an exception that nobody retrieved only when it is collected.
+        # A Future logs an exception that nobody retrieved only when it is garbage collected.
         gc.collect()
     if not history.is_cut_short:
         history.violations[:0] = checks.check(history)

@@ -69,7 +69,7 @@ def kinds(history):
 # Records
 
 
-def test_consistent_history_passes():
+def test_consistent_history_has_no_violations():
     records = [acknowledged(1), failed(), failed(UNCERTAIN), failed(UNCERTAIN), acknowledged(3)]
     assert kinds(history_of(records, log_of(None, 0, 2, 4))) == []
 
@@ -88,19 +88,19 @@ def test_failed_record_must_be_absent():
 
 
 @pytest.mark.parametrize("record", [acknowledged(0), failed(UNCERTAIN), failed(UNOBSERVED)])
-def test_record_is_stored_once_per_incarnation(record):
+def test_duplicate_record_is_a_violation_unless_topic_was_recreated(record):
     assert kinds(history_of([record], log_of(0, 0))) == ["duplicate record"]
     assert kinds(history_of([record], log_of(0), log_of(0, partition=1))) == ["duplicate record"]
     assert kinds(history_of([record], log_of(0, is_deleted=True), log_of(None, 0, created_at=1))) == []
 
 
 @pytest.mark.parametrize("older", [acknowledged(1), failed(UNCERTAIN), failed(UNOBSERVED)])
-def test_record_never_follows_a_newer_acknowledged_one(older):
+def test_record_stored_after_a_newer_acknowledged_one_is_a_violation(older):
     assert kinds(history_of([older, acknowledged(0)], log_of(1, 0))) == [f"{older['outcome']} record reordered"]
     assert kinds(history_of([older, acknowledged(0, producer="other")], log_of(1, 0))) == []
 
 
-def test_recreated_topic_orders_only_the_older_records_that_it_acknowledged():
+def test_order_check_on_recreated_topic_covers_only_acknowledged_records():
     newer = acknowledged(0, produced_at=2)
     log = log_of(1, 0, created_at=1)
     assert kinds(history_of([failed(UNCERTAIN), newer], log)) == []
@@ -134,7 +134,7 @@ def test_early_failure_needs_a_non_retriable_cause(condition, is_excused):
         ([failed(UNCERTAIN, produced_at=-9, finished_at=1), failed(UNCERTAIN, finished_at=2)], []),
     ],
 )
-def test_only_pipelining_adds_early_failures(records, conditions):
+def test_pipelining_failures_are_allowed_only_with_several_requests_in_flight(records, conditions):
     assert kinds(history_of(records, conditions=conditions)) == []
     assert kinds(history_of(records, conditions=conditions, in_flight=1)) == ["early failure (Error)"]
 
@@ -146,27 +146,27 @@ def test_batch_that_cannot_be_retried_fails_early_only_as_uncertain(size, condit
     assert kinds(history) == ([] if outcome == UNCERTAIN else ["early failure (Error)"] * 2)
 
 
-def test_uncertain_record_does_not_fail_early_without_an_obstacle():
+def test_early_uncertain_failure_of_a_retriable_batch_is_a_violation():
     history = history_of([failed(UNCERTAIN, finished_at=1)], conditions=[(STATE_LOST, "other"), (BATCH_LIMIT, 1000)])
     assert kinds(history) == ["early failure (Error)"]
 
 
-def test_record_does_not_expire_with_an_older_one():
+def test_record_expiring_at_an_older_records_timeout_is_a_violation():
     assert kinds(history_of([failed(), failed(produced_at=5)])) == ["early failure with an older record"]
 
 
-def test_small_record_does_not_fail_with_an_oversized_one():
+def test_small_record_failing_with_an_oversized_one_is_a_violation():
     records = [failed(UNCERTAIN, size=5000), failed(UNCERTAIN, size=10)]
     history = history_of(records, conditions=[(REQUEST_LIMIT, 4000)], has_fault=False)
     assert [(each.kind, each.text[:2]) for each in check(history)] == [("failure without a fault", "r1")]
 
 
-def test_record_finishes_by_its_delivery_timeout():
+def test_record_unresolved_after_delivery_timeout_is_a_violation():
     assert kinds(history_of([dict(outcome=PENDING)])) == ["unresolved Future"]
     assert kinds(history_of([failed(finished_at=TIMEOUT + 2)])) == ["late outcome"]
 
 
-def test_fresh_record_must_be_acknowledged():
+def test_record_produced_after_the_faults_must_be_acknowledged():
     assert kinds(history_of([failed(is_fresh=True)])) == ["no recovery"]
 
 
@@ -183,25 +183,25 @@ def transaction_history(outcome, *logs, **arguments):
     "outcome, allowed_counts", [(COMMITTED, [2]), (UNCERTAIN, [0, 2]), (ABORTED, [0]), (OPEN, [0])]
 )
 @pytest.mark.parametrize("count", [0, 1, 2])
-def test_transaction_is_atomic(outcome, allowed_counts, count):
+def test_visible_records_must_match_the_transaction_outcome(outcome, allowed_counts, count):
     log = log_of(*((number, COMMITTED if number < count else ABORTED) for number in range(2)))
     expected = [] if count in allowed_counts else [f"{outcome} transaction torn"]
     assert kinds(transaction_history(outcome, log)) == expected
 
 
 @pytest.mark.parametrize("is_deleted", [True, False])
-def test_only_a_deleted_topic_takes_records_of_a_transaction(is_deleted):
+def test_committed_transaction_may_lack_only_records_of_a_deleted_topic(is_deleted):
     history = transaction_history(COMMITTED, log_of((0, OPEN), is_deleted=is_deleted), log_of(1))
     assert kinds(history) == ([] if is_deleted else ["committed transaction torn"])
 
 
 @pytest.mark.parametrize("kafka, late_id", [("2.4", "writer"), ("2.4", "other"), ("3.9", "writer")])
-def test_late_end_txn_is_excused_only_before_kip_360(kafka, late_id):
+def test_late_end_txn_may_break_atomicity_only_before_kip_360(kafka, late_id):
     history = transaction_history(ABORTED, log_of(0), conditions=[(LATE_END_TXN, late_id)], kafka=kafka)
     assert kinds(history) == ([] if (kafka, late_id) == ("2.4", "writer") else ["aborted transaction torn"])
 
 
-def test_late_end_txn_excuses_no_earlier_transaction():
+def test_late_end_txn_does_not_exempt_an_earlier_transaction_from_atomicity():
     history = transaction_history(ABORTED, log_of(0), kafka="2.4")
     history.transactions.append(Transaction(1, "writer", records=[Record(2, "app", TOPIC, produced_at=1)]))
     history.conditions.append(Condition(LATE_END_TXN, "writer", 2, 2))
@@ -216,7 +216,7 @@ def test_late_end_txn_excuses_no_earlier_transaction():
         ((ABORTED, OPEN), ["input not transformed"]),
     ],
 )
-def test_input_is_transformed_exactly_once(states, expected):
+def test_each_input_record_must_have_exactly_one_committed_output(states, expected):
     records = [acknowledged(), acknowledged(source=0), acknowledged(source=0)]
     assert kinds(history_of(records, log_of(0, *zip((1, 2), states)), workload="transform")) == expected
 
@@ -233,7 +233,7 @@ def test_input_is_transformed_exactly_once(states, expected):
         ([0, 1, 2, 3], ["uncommitted record delivered"]),
     ],
 )
-def test_group_handles_every_committed_record_in_order(handled, expected):
+def test_group_must_handle_every_committed_record_in_order(handled, expected):
     history = history_of([acknowledged()] * 4, log_of(0, (1, ABORTED), 2, 3), workload="group")
     history.deliveries = [Delivery("member", TOPIC, 0, each, each) for each in handled]
     assert kinds(history) == expected

@@ -26,37 +26,37 @@ def violations(calls, keys=(b"a", b"b"), dead=(), is_prompt=False):
     return {violation.kind for check in processing.CHECKS for violation in check(history)}
 
 
-def test_unfinished_job():
+def test_record_neither_handled_nor_dead_lettered_is_a_violation():
     assert violations([call(0, 1), call(1, 2, FAILED)]) == {"record not handled"}
 
 
-def test_key_order():
+def test_handling_records_of_one_key_out_of_order_is_a_violation():
     assert violations([call(1, 1), call(0, 2)], keys=[b"a", b"a"]) == {"key order broken"}
     assert not violations([call(0, 1), call(1, 2), call(0, 3)], keys=[b"a", b"a"])
     assert not violations([call(1, 1), call(0, 2)], keys=[None, None])
 
 
 @pytest.mark.parametrize("threshold, found", [(2, {"outage exhausted a record"}), (3, set())])
-def test_dead_letter_in_an_outage(threshold, found):
+def test_dead_letter_after_circuit_breaker_opens_is_a_violation(threshold, found):
     calls = [call(each, 11 + each, FAILED, circuit_breaker_threshold=threshold) for each in (0, 1)]
     assert violations([*calls, call(0, 21)], dead=[(1, 13)]) == found
 
 
 @pytest.mark.parametrize("attempt, found", [(2, {"outage used an attempt"}), (1, set())])
-def test_attempts_in_an_outage(attempt, found):
+def test_counting_attempts_while_circuit_breaker_is_open_is_a_violation(attempt, found):
     calls = [call(0, 11, FAILED), call(1, 12, FAILED), call(0, 13, FAILED, attempt), call(0, 21), call(1, 21)]
     assert violations(calls) == found
 
 
-def test_dead_letter_without_a_failure():
+def test_dead_lettering_a_record_that_never_failed_is_a_violation():
     assert violations([call(0, 1)], dead=[(1, 2)]) == {"healthy record dead-lettered"}
 
 
 @pytest.mark.parametrize("at, found", [(2, {"key did not recover"}), (0.1, set())])
-def test_late_key(at, found):
+def test_delayed_record_of_a_key_that_should_have_recovered_is_a_violation(at, found):
     assert violations([call(0, 0), call(1, at)], is_prompt=True) == found
 
 
 @pytest.mark.parametrize("gap, found", [(0.1, {"rate limit exceeded"}), (0.5, set())])
-def test_rate(gap, found):
+def test_exceeding_max_records_per_second_is_a_violation(gap, found):
     assert violations([call(each, 1 + each * gap, max_records_per_second=2) for each in (0, 1)]) == found

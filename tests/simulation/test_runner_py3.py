@@ -1,4 +1,4 @@
-"""A seed replays exactly, and the runner notices what the history alone does not show."""
+"""A seed replays exactly, and the runner detects leaks, exceptions and hangs that the history does not show."""
 
 import asyncio
 import dataclasses
@@ -20,7 +20,7 @@ def digests(*arguments):
     return dict(re.findall(r"^seed (\d+) digest (\w+)$", run_simulation("--digests", *arguments).stdout, re.MULTILINE))
 
 
-def test_seed_replays_in_another_process_after_other_seeds():
+def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
     start = next(
         seed for seed in itertools.count(4) if {choose(seed + each).workload for each in range(6)} == set(WORKLOADS)
     )
@@ -32,7 +32,7 @@ def test_seed_replays_in_another_process_after_other_seeds():
 
 @pytest.mark.soak
 @pytest.mark.timeout(600)
-def test_many_seeds_replay():
+def test_500_seeds_have_same_histories_in_serial_and_parallel_runs():
     first = digests("1..500")
     assert len(first) == 500
     assert digests("1..500", "--jobs", 2) == first
@@ -95,7 +95,7 @@ async def spin(process):
         (spin, "busy loop"),
     ],
 )
-def test_misbehaviour_is_a_violation(simulate_application, monkeypatch, logbook, main, kind):
+def test_runner_reports_leaks_exceptions_hangs_and_busy_loops(simulate_application, monkeypatch, logbook, main, kind):
     monkeypatch.setattr(loop, "MAX_ITERATIONS", 1000)
     assert simulate_application(main).violations[0].kind == kind
     for text in "Task was destroyed", "never retrieved", "a background task failed":

@@ -20,12 +20,12 @@ def check_seeds(*arguments):
 
 
 @pytest.mark.parametrize("seeds", seed_ranges(4, 80))
-def test_guarantees_hold(seeds):
+def test_delivery_guarantees_hold_under_random_faults(seeds):
     check_seeds(seeds)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("seeds", seed_ranges(10, 1000))
-def test_guarantees_hold_for_many_seeds(seeds):
+def test_delivery_guarantees_hold_under_random_faults_for_10000_seeds(seeds):
     check_seeds(seeds, "--jobs", os.cpu_count())

@@ -1,4 +1,4 @@
-"""What the workloads and faults of a run share."""
+"""The state that the workloads and faults of a run share."""
 
 import asyncio
 import math
@@ -28,7 +28,7 @@ class World:
             self.history.begin(REQUEST_LIMIT, settings.socket_request_max_bytes)
 
     def random(self, name):
-        """Return a generator for one workload or fault, which the others do not disturb."""
+        """Return an independent random number generator for one workload or fault."""
         return random.Random(f"{self._seed} {name}")
 
     @property

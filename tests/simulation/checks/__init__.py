@@ -1,4 +1,4 @@
-"""The documented guarantees, as functions that take a History and yield Violations. None looks inside a client."""
+"""The documented guarantees, as functions that take a History and yield Violations. None uses client internals."""
 
 from tests.simulation.checks import failures, groups, processing, records, share_groups, transactions
 

@@ -33,7 +33,7 @@ def _is_oversized(history, record):
 
 
 def _is_large(history, record):
-    """Whether the record has its own batch, which fails after repeated disconnects to make way for smaller ones."""
+    """Whether the record has its own batch, which fails after repeated disconnects to unblock smaller ones."""
     return record.size + OVERHEAD_BYTES > history.settings.producer["batch_bytes"]
 
 
@@ -68,7 +68,7 @@ def _is_pipelining_failure(history, record):
 
 
 def _cannot_be_retried(history, record):
-    """Whether an uncertain record's batch may have met a documented obstacle to its retry."""
+    """Whether an uncertain record's batch may have been non-retriable for a documented reason."""
     started_at = next(each.produced_at for each in history.records if each.producer == record.producer)
     # A producer notices a recreated topic only with its next metadata, which may be long afterwards.
     is_replaced = record.topic in history.subjects(STATE_LOST, started_at, record.finished_at)
@@ -101,7 +101,7 @@ def retriable_errors_are_retried(history):
 def only_faults_fail_records(history):
     """In particular, a small record does not fail with an oversized neighbour under a fixed request size limit.
 
-    It has only what remains of its delivery timeout, so this does not hold for a timeout of a few retry backoffs.
+    Its retry must fit into the remaining delivery timeout, so the check skips timeouts of only a few retry backoffs.
     """
     timeout_ms = history.settings.producer["delivery_timeout_ms"]
     if history.settings.socket_request_max_bytes and timeout_ms < MIN_TIMEOUT_FOR_OVERSIZED_MS:

@@ -4,7 +4,7 @@ from tests.simulation.history import COMMITTED, Violation
 
 
 def group_handles_records_in_order(history):
-    """A member may repeat records, but never gets ahead of the first one that the group has not handled."""
+    """Records may be redelivered, but a member never skips the first record that the group has not handled."""
     if history.settings.workload != "group":
         return
     for log in history.logs:

@@ -1,11 +1,11 @@
-"""process() keeps key order and its limits, and does not punish records for an outage: docs/processing.rst."""
+"""process() keeps key order, obeys its limits, and uses up no attempts during an outage: docs/processing.rst."""
 
 import collections
 import math
 
 from tests.simulation.history import FAILED, OUTAGE, SUCCEEDED, Violation
 
-# The rate limit makes up for this much lost time, and a call follows its admission within a few iterations.
+# The rate limiter allows a burst of this length, which includes a few iterations between admission and handler call.
 BURST_SECONDS = 0.02 + 0.03
 # A fetch, a commit interval and a few round trips. It is less than the retry delay of a key that has not recovered.
 PROMPT_SECONDS = 0.65
@@ -25,7 +25,7 @@ def every_job_is_finished(history):
 
 
 def keys_keep_their_order(history):
-    """A record may be repeated, but never starts before the older records of its key have finished once."""
+    """A record may be redelivered, but never starts before the older records of its key have finished once."""
     if any(call.options["ordering"] == "unordered" for call in history.calls):
         return
     finished = collections.defaultdict(lambda: math.inf)
@@ -47,7 +47,7 @@ def keys_keep_their_order(history):
 
 
 def _outage_calls(history):
-    """Yield each outage with one assignment's calls in it, and those of them that are a record's first call alone."""
+    """Yield (outage, failed single-record calls, the first attempts among them) for each outage and assignment."""
     first = {}
     for call in history.calls:
         if len(call.record_ids) == 1:
@@ -62,28 +62,28 @@ def _outage_calls(history):
 
 
 def outage_exhausts_no_record(history):
-    """Once as many new records as the breaker's threshold have been tried in it, no failure is a record's last."""
-    for outage, calls, firsts in _outage_calls(history):
+    """Once an outage has failed enough new records to open the circuit breaker, no record exhausts its attempts."""
+    for outage, calls, first_attempts in _outage_calls(history):
         threshold = calls[0].options["circuit_breaker_threshold"]
-        for routing in history.routings if len(firsts) >= threshold else ():
-            own = [
+        for routing in history.routings if len(first_attempts) >= threshold else ():
+            record_calls = [
                 call
                 for call in history.calls
                 if (call.process, call.record_ids) == (routing.process, [routing.record_id])
                 and call.began_at < routing.time
             ]
-            is_in_outage = own and own[-1] in calls and routing.time < outage.end
-            if is_in_outage and firsts[threshold - 1].began_at < own[-1].ended_at < routing.time:
+            is_in_outage = record_calls and record_calls[-1] in calls and routing.time < outage.end
+            if is_in_outage and first_attempts[threshold - 1].began_at < record_calls[-1].ended_at < routing.time:
                 yield Violation("outage exhausted a record", f"r{routing.record_id} was {routing.kind}")
 
 
 def outage_uses_no_attempts(history):
-    """After the threshold is reached in a row, the records that reached it are at their first attempt again."""
+    """When consecutive failures open the circuit breaker, the records that opened it return to their first attempt."""
     by_process = _calls_by_process(history)
     routed = {each.record_id for each in history.routings}
-    for _, calls, firsts in _outage_calls(history):
+    for _, calls, first_attempts in _outage_calls(history):
         threshold = calls[0].options["circuit_breaker_threshold"]
-        streak = sorted(firsts, key=lambda call: call.ended_at)[:threshold]
+        streak = sorted(first_attempts, key=lambda call: call.ended_at)[:threshold]
         start, end = (streak[0].ended_at, streak[-1].ended_at) if len(streak) == threshold else (0, math.inf)
         if any(call.outcome == SUCCEEDED and start <= call.ended_at <= end for call in by_process[calls[0].process]):
             continue

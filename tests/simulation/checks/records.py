@@ -6,7 +6,7 @@ from tests.simulation.history import ABORTED, ACKNOWLEDGED, COMMITTED, FAILED, V
 
 
 def _is_reported(record, log, entry):
-    """Whether the entry is where the producer said. produce_many() reports no partition or offset."""
+    """Whether the entry is at the position that the producer reported. produce_many() reports no position."""
     is_at_offset = record.offset is None or (record.partition, record.offset) == (log.partition, entry.offset)
     return record.outcome == ACKNOWLEDGED and record.topic == log.topic and is_at_offset
 
@@ -24,7 +24,7 @@ def acknowledged_records_are_stored(history):
 
 
 def failed_records_are_absent(history):
-    """In a transaction, the transaction's outcome counts instead."""
+    """Transactional records are exempt, because the transaction's outcome decides whether they are visible."""
     copies = history.copies()
     for record in history.records:
         if record.outcome == FAILED and not record.is_transactional:
@@ -40,15 +40,15 @@ def records_are_stored_once(history):
         per_log = collections.Counter(id(log) for log, _ in visible)
         partitions = {(log.topic, log.partition) for log, _ in visible}
         if record_id is not None and (len(per_log) < len(visible) or len(partitions) > 1):
-            places = " and ".join(f"{log} offset {entry.offset}" for log, entry in visible)
-            yield Violation("duplicate record", f"r{record_id} is at {places}")
+            positions = " and ".join(f"{log} offset {entry.offset}" for log, entry in visible)
+            yield Violation("duplicate record", f"r{record_id} is at {positions}")
 
 
 def records_keep_call_order(history):
     """No record follows a newer acknowledged record of its producer.
 
     Ordering relies on the broker's producer state. A log that was created after a producer started lacks that state,
-    and the producer takes a new id whenever it notices. Only an acknowledgement from that log then binds a record.
+    and the producer requests a new id when it notices. Only records that this log acknowledged are then checked.
     """
     started_at = {record.producer: record.produced_at for record in reversed(history.records)}
     for log in history.logs:

@@ -1,4 +1,4 @@
-"""A share group's job is finished, dead-lettered or still queued, and its workers stay productive.
+"""A share group's job is finished, dead-lettered or still queued, and its workers keep making progress.
 
 See docs/share_groups.rst. The workload describes its run as the History's conditions, of the kinds below.
 """
@@ -8,7 +8,7 @@ import re
 
 from tests.simulation.history import FAULT, Violation
 
-# What a job's handler does: return soon, outlast the lock, always raise, or end its process
+# What a job's handler does: return soon, outlast the lock, always raise, or crash its process
 HEALTHY = "healthy"
 SLOW = "slow"
 POISON = "poison"
@@ -22,7 +22,7 @@ JobDelivery = collections.namedtuple("JobDelivery", "process job count")
 SETUP = "share group"  # the Setup
 ENQUEUED = "job enqueued"  # the Job
 DELETED = "job deleted with its topic"  # the Job
-ACQUIRED = "job acquired"  # the JobDelivery, when the broker counts it
+ACQUIRED = "job acquired"  # the JobDelivery, when the broker increments the delivery count
 RECEIVED = "job received"  # the JobDelivery, when the member reads the response
 HANDLING = "job in its handler"  # the JobDelivery
 FINISHED = "job finished"  # the Job
@@ -31,17 +31,17 @@ DEAD_LETTERED = "job dead-lettered"  # the Job
 DROP_LOGGED = "last delivery logged as an error"  # the log line
 LIMIT_READ = "delivery limit read"  # the process
 STOPPED = "process() ended"  # the process
-HURRIED = "close() with a short timeout"  # the process
+SHORT_CLOSE = "close() with a short timeout"  # the process
 CRASHED = "process crashed"  # the process
 OUTAGE = "downstream outage"  # None
 EMPTY_FETCH = "empty fetch"  # (process, broker id), when it is sent
 THROTTLED = "throttled fetch"  # (process, broker id), when the member reads the response
 
-# These faults leave the brokers and the network alone.
+# These faults do not affect the brokers or the network.
 APPLICATION_FAULTS = {"cancellation", "close", "crash"}
 DEFAULT_LIMIT = 5
 # A broken connection can delay a dead letter for this long after its fault.
-AFTERMATH_SECONDS = 10
+FAULT_EFFECT_SECONDS = 10
 # An enqueued job waits at most this long while no handler runs. That includes the start of the first worker.
 MAX_IDLE_SECONDS = 5
 MAX_EMPTY_FETCHES_PER_SECOND = 25
@@ -88,7 +88,7 @@ def _lost_jobs(history):
     return sorted(_subjects(history, ENQUEUED) - accounted)
 
 
-def _is_undisturbed(history, setup):
+def _is_fault_free(history, setup):
     return setup.renews and not (_all(history, FAULT) or _all(history, OUTAGE))
 
 
@@ -103,7 +103,7 @@ def _for_share_groups(check):
 
 @_for_share_groups
 def jobs_are_accounted_for(history, setup):
-    """Only a last delivery that no member receives, or whose member crashes, may end without a trace."""
+    """Only a last delivery that no member receives, or whose member crashes, may be dropped without an error log."""
     for job in _lost_jobs(history):
         if not any(each.job == job and _is_last(setup, each) for each in _subjects(history, ACQUIRED)):
             yield Violation("job lost before its last delivery", f"{job} is neither finished nor dead-lettered")
@@ -117,15 +117,15 @@ def jobs_are_accounted_for(history, setup):
             logged_at = _logged_at(history, job)
             if logged_at is None:
                 yield Violation("job dropped silently", f"{process} had the last delivery of {job}")
-            elif setup.has_dead_letters and process not in _subjects(history, HURRIED):
-                faults = history.subjects(FAULT, received.start - AFTERMATH_SECONDS, logged_at)
+            elif setup.has_dead_letters and process not in _subjects(history, SHORT_CLOSE):
+                faults = history.subjects(FAULT, received.start - FAULT_EFFECT_SECONDS, logged_at)
                 if APPLICATION_FAULTS.issuperset(faults):
                     yield Violation("last delivery not dead-lettered", f"{process} released {job}")
 
 
 @_for_share_groups
 def healthy_jobs_are_not_failed(history, setup):
-    """A member dead-letters a healthy job only if it stops during what it takes for the job's last delivery."""
+    """A member dead-letters a healthy job only if it stops during a delivery that it assumes to be the last."""
     stopped = _subjects(history, STOPPED) | _subjects(history, DELETED)
 
     def was_abandoned(received):
@@ -158,14 +158,14 @@ def jobs_near_the_limit_run_alone(history, setup):
 def one_poison_pill_drops_no_healthy_job(history, setup):
     """This needs two isolated deliveries, which a limit of 2 lacks. A failing job may be in its backoff meanwhile."""
     pills = [job for job in _subjects(history, ENQUEUED) if job.kind == CRASHING]
-    if len(pills) <= 1 and setup.limit > 2 and _is_undisturbed(history, setup):
+    if len(pills) <= 1 and setup.limit > 2 and _is_fault_free(history, setup):
         for job in (each for each in _lost_jobs(history) if each.kind in (HEALTHY, SLOW)):
             yield Violation("job dropped with a poison pill", f"{job} is neither finished nor dead-lettered")
 
 
 @_for_share_groups
 def failing_jobs_do_not_delay_others(history, setup):
-    if _all(history, CRASHED) or not _is_undisturbed(history, setup):
+    if _all(history, CRASHED) or not _is_fault_free(history, setup):
         return
     calls = _all(history, HANDLING)
     for enqueued in _all(history, ENQUEUED):

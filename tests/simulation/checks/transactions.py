@@ -26,7 +26,7 @@ def transactions_are_atomic(history):
         for record in transaction.records:
             if any(entry.state == COMMITTED for _, entry in copies[record.id]):
                 visible.append(record.id)
-            # A topic that is deleted during the transaction takes its records with it.
+            # Records are lost if their topic is deleted during the transaction.
             elif not any(log.is_deleted and entry.state == OPEN for log, entry in copies[record.id]):
                 missing.append(record.id)
         if transaction.outcome == COMMITTED:

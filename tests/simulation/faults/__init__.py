@@ -1,7 +1,7 @@
 """The faults that a seed chooses from.
 
 A fault is a coroutine function of the World and a random number generator. It causes one occurrence, and undoes that
-before it returns. ``World.sleep`` ends every occurrence when the world heals.
+before it returns. ``World.sleep`` ends every occurrence when the fault period ends.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ FAULTS = {fault.__name__: fault for module in (network, broker, application) for
 
 
 async def repeat(world, name):
-    """Cause a fault at random times until the world heals."""
+    """Cause a fault at random times until the fault period ends."""
     random = world.random(name)
     mean_pause = world.heals_at * log_uniform(random, 0.05, 0.5)
     while True:
@@ -29,7 +29,7 @@ async def repeat(world, name):
 
 
 async def _request_in_flight(world, random):
-    """Wait for a moment around a request. Clients are idle at most other times."""
+    """Wait until a request is in flight or has just completed. Clients are idle at most other times."""
     sent = asyncio.get_running_loop().create_future()
     with registered(world.network.on_request, lambda *_: sent.done() or sent.set_result(None)):
         await asyncio.wait([sent], timeout=max(0, world.heals_at - world.now()))

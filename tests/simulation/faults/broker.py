@@ -2,7 +2,7 @@
 
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 from kiel.testing.state.errors import InjectedError, codes
-from tests.simulation.faults.scope import changed, duration, last, registered
+from tests.simulation.faults.scope import duration, fault_period, overridden, registered
 from tests.simulation.history import BATCH_LIMIT, READ_DENIED, REQUEST_LIMIT, WRITE_DENIED
 from tests.simulation.world import log_uniform
 
@@ -31,7 +31,7 @@ def _coordinator_keys(state):
 
 
 async def restart(world, random):
-    """Restart a broker. Other brokers take over its partitions and coordinators, or those wait for it."""
+    """Restart a broker. Other brokers take over its partitions and coordinators, or they stay offline."""
     cluster = world.cluster
     state = cluster.state
     broker = random.choice(state.brokers)
@@ -43,7 +43,7 @@ async def restart(world, random):
     for key in _coordinator_keys(state):
         if successors and state.coordinator_id(*key) == broker.node_id:
             state.coordinators[key] = random.choice(successors)
-    await last(world, random, f"broker {broker.node_id} is down")
+    await fault_period(world, random, f"broker {broker.node_id} is down")
     if cluster.state is state:
         cluster.start_broker(broker)
         for topic, partition in cluster.partitions():
@@ -79,7 +79,7 @@ async def throttling(world, random):
             channel.muted_until = world.now() + seconds
 
     with registered(world.cluster.on_response, on_response):
-        await last(world, random, f"throttling for up to {max_seconds:.3f} s")
+        await fault_period(world, random, f"throttling for up to {max_seconds:.3f} s")
 
 
 async def transient_errors(world, random):
@@ -91,7 +91,7 @@ async def transient_errors(world, random):
         return None
 
     with registered(world.cluster.error_sources, inject):
-        await last(world, random, "transient errors")
+        await fault_period(world, random, "transient errors")
 
 
 async def slow_replication(world, random):
@@ -114,14 +114,14 @@ async def message_size_limit(world, random):
     limit = int(log_uniform(random, 500, 16000))
     state = world.cluster.state
     configs = dict(state.default_configs, **{"max.message.bytes": str(limit)})
-    with changed(state, "default_configs", configs), world.history.during(BATCH_LIMIT, limit):
-        await last(world, random, f"max.message.bytes={limit}")
+    with overridden(state, "default_configs", configs), world.history.during(BATCH_LIMIT, limit):
+        await fault_period(world, random, f"max.message.bytes={limit}")
 
 
 async def request_size_limit(world, random):
     limit = min(int(log_uniform(random, 4500, 16000)), world.cluster.max_request_bytes)
-    with changed(world.cluster, "max_request_bytes", limit), world.history.during(REQUEST_LIMIT, limit):
-        await last(world, random, f"socket.request.max.bytes={limit}")
+    with overridden(world.cluster, "max_request_bytes", limit), world.history.during(REQUEST_LIMIT, limit):
+        await fault_period(world, random, f"socket.request.max.bytes={limit}")
 
 
 async def _deny(world, random, condition, apis):
@@ -129,7 +129,7 @@ async def _deny(world, random, condition, apis):
     error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
     with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
         with world.history.during(condition, topic):
-            await last(world, random, f"{condition} on {topic}")
+            await fault_period(world, random, f"{condition} on {topic}")
 
 
 async def write_denied(world, random):

@@ -1,6 +1,6 @@
 """Faults of the network between the clients and the brokers."""
 
-from tests.simulation.faults.scope import changed, duration, last, registered, request_filter
+from tests.simulation.faults.scope import duration, fault_period, overridden, registered, request_filter
 from tests.simulation.world import log_uniform
 
 
@@ -19,14 +19,14 @@ async def _hit_requests(world, random, text, hit):
 
 async def delay(world, random):
     seconds = log_uniform(random, 0.01, 1.5)
-    with changed(world.network, "max_delay", seconds):
-        await last(world, random, f"delays of up to {seconds:.3f} s")
+    with overridden(world.network, "max_delay", seconds):
+        await fault_period(world, random, f"delays of up to {seconds:.3f} s")
 
 
 async def slow_link(world, random):
     bandwidth = int(log_uniform(random, 2000, 50000))
     with registered(world.network.bandwidth_limits, bandwidth):
-        await last(world, random, f"bandwidth of {bandwidth} bytes/s")
+        await fault_period(world, random, f"bandwidth of {bandwidth} bytes/s")
 
 
 async def flapping_link(world, random):
@@ -50,7 +50,7 @@ async def congested_link(world, random):
 
 
 async def network_partition(world, random):
-    """Stall all traffic. Afterwards each connection resumes on its own, as TCP's retransmission backoff allows."""
+    """Stall all traffic. Afterwards each connection resumes at its own time, as with TCP's retransmission backoff."""
     seconds = duration(random)
     end = world.now() + seconds
     world.history.log("fault", f"network partition for {seconds:.3f} s")

@@ -18,7 +18,7 @@ def registered(items, item):
 
 
 @contextlib.contextmanager
-def changed(owner, name, value):
+def overridden(owner, name, value):
     original = getattr(owner, name)
     setattr(owner, name, value)
     try:
@@ -32,7 +32,7 @@ def duration(random):
     return log_uniform(random, 0.05, 1) if random.random() < 0.4 else random.uniform(1, 8)
 
 
-async def last(world, random, text):
+async def fault_period(world, random, text):
     """Log a fault, wait for a random duration, and log its end."""
     world.history.log("fault", text)
     await world.sleep(duration(random))

@@ -99,7 +99,7 @@ async def connect_consumer(process, topics, kind=kiel.ManagedConsumer, **setting
 
 
 async def _work(process):
-    """Take time to handle a record, occasionally longer than a rebalance waits."""
+    """Simulate processing time, which occasionally exceeds the time that a rebalance waits."""
     if process.random.random() < 0.3:
         await process.world.sleep(process.random.expovariate(5))
 
@@ -118,7 +118,7 @@ async def consume(name, finished, process):
         try:
             records = await process.call(next_records())
         except (kiel.KielError, CallCancelled) as error:
-            process.survive(error)
+            process.log_or_raise(error)
             await asyncio.sleep(RETRY_SECONDS)
             continue
         for record in records:

@@ -7,7 +7,7 @@ import itertools
 
 import kiel
 from kiel.web import health
-from tests.simulation.faults.scope import changed
+from tests.simulation.faults.scope import overridden
 from tests.simulation.history import (
     ACKNOWLEDGED,
     COMMITTED,
@@ -66,8 +66,8 @@ class Service:
     async def run(self):
         world = self._world
         random = self._random
-        troubles = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall]
-        chosen = random.sample(troubles, random.randint(1, len(troubles)))
+        faults = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall]
+        chosen = random.sample(faults, random.randint(1, len(faults)))
         delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 0, 1, 2]))]
         await asyncio.gather(
             self._feed(),
@@ -76,20 +76,20 @@ class Service:
         )
         self._history.dead_letters = self._dead_letters()
 
-    # Troubles
+    # Faults
 
-    async def _repeat(self, trouble):
+    async def _repeat(self, fault):
         world = self._world
-        random = self._world.random(trouble.__name__)
+        random = self._world.random(fault.__name__)
         while True:
             await world.sleep(random.expovariate(3 / world.heals_at))
             if world.has_healed:
                 return
-            await trouble(random)
+            await fault(random)
 
     async def _outage(self, random):
         self._history.log("fault", "the dependency is down")
-        with changed(self, "_is_down", True), self._history.during(OUTAGE, "dependency"):
+        with overridden(self, "_is_down", True), self._history.during(OUTAGE, "dependency"):
             await self._world.sleep(random.uniform(0.2, 10))
         self._history.log("fault", "over: the dependency is down")
 
@@ -130,19 +130,19 @@ class Service:
             for _ in range(random.choice([1, 3, 25])):
                 self._append(random.choice(self._keys), random.choice(self._kinds))
             await world.sleep(random.expovariate(8 / world.heals_at))
-        if await self._catch_up(CATCH_UP_SECONDS) and FLAKY in self._kinds and self._is_calm():
+        if await self._catch_up(CATCH_UP_SECONDS) and FLAKY in self._kinds and self._is_group_stable():
             await self._feed_busy_key()
             await self._catch_up(20)
         self._finished.set()
 
-    def _is_calm(self):
+    def _is_group_stable(self):
         """Whether the group's only member has just handled a record, so that no rebalance is pending."""
         running = [process for process in self._world.processes if not process.task.done()]
         last = self._history.calls[-1]
         return [each.name for each in running] == [last.process] and last.options["ordering"] == "key"
 
     async def _feed_busy_key(self):
-        """One record of a busy key fails, and so do other keys all the time. The busy key must recover."""
+        """Fail one record of a busy key while other keys fail continuously. The busy key must recover."""
         await self._world.recovery()
         self._append(BUSY_KEY, FLAKY)
         for number in range(40):
@@ -156,7 +156,7 @@ class Service:
         return {entry.record_id for entry in entries if entry.state == COMMITTED}
 
     async def _catch_up(self, seconds):
-        """New records keep arriving, because only a success ends the suspicion of an outage."""
+        """New records keep arriving, because only a successful call closes the circuit breaker."""
         history = self._history
         deadline = self._world.now() + seconds
         awaited = set(history.jobs)
@@ -210,7 +210,7 @@ class Service:
         )
         consumer.post_rebalance_callback = lambda *_: assignments.append(None)
         handler = functools.partial(self._handle, process, options, assignments)
-        running = consumer.process(handler, on_event=functools.partial(self._note_event, process), **options)
+        running = consumer.process(handler, on_event=functools.partial(self._record_event, process), **options)
         while not (running.done() or self._finished.is_set() or process.stopping.done()):
             await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
             self._probe_liveness(process, consumer)
@@ -243,7 +243,7 @@ class Service:
 
         return record_id(value) if self._can_deserialize.is_set() else later()
 
-    def _note_event(self, process, event):
+    def _record_event(self, process, event):
         if event.kind in ("put_off", "dead_lettered") and event.error is not None and not process.has_crashed:
             jobs = [job for job in self._history.jobs.values() if job.partition == event.partition]
             self._history.routings.append(Routing(self._world.now(), process.name, jobs[event.offset].id, event.kind))
@@ -285,8 +285,8 @@ class Service:
                 process.crash()
             elif job.kind in (FLAKY, THROTTLED):
                 self._failures[job.id] += 1
-                beyond = self._failures[job.id] - options["max_attempts"]
-                if beyond <= 0:
+                extra_failures = self._failures[job.id] - options["max_attempts"]
+                if extra_failures <= 0:
                     raise ConnectionError("flaky")
-                if beyond == 1 and job.kind == THROTTLED:
+                if extra_failures == 1 and job.kind == THROTTLED:
                     raise kiel.Retry(after_ms=THROTTLE_MS)

@@ -57,4 +57,4 @@ async def _flush(process, producer):
     try:
         await process.call(producer.flush())
     except CallCancelled as error:
-        process.survive(error)
+        process.log_or_raise(error)

@@ -7,9 +7,9 @@ import logging
 
 import kiel
 from kiel.testing.state.errors import InjectedError, codes
-from tests.simulation.checks import share_groups as facts
+from tests.simulation.checks import share_groups as share_checks
 from tests.simulation.checks.share_groups import CRASHING, HEALTHY, POISON, SLOW, Job, JobDelivery, Setup
-from tests.simulation.faults.scope import duration, last, registered
+from tests.simulation.faults.scope import duration, fault_period, registered
 from tests.simulation.history import FAULT
 from tests.simulation.process import CallCancelled, supervise
 
@@ -25,7 +25,7 @@ LOCK_SECONDS = 2
 # The group must finish its jobs this soon after the faults. Isolated slow jobs run one after another.
 CATCH_UP_SECONDS = 90
 # With less time than this, close() may be unable to write a dead letter.
-HURRIED_MS = 2000
+SHORT_CLOSE_MS = 2000
 
 _SESSION_ERRORS = ("SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "NOT_LEADER_OR_FOLLOWER")
 _TRANSIENT_ERRORS = {
@@ -40,7 +40,7 @@ async def run(world):
 
 
 class ObservedConsumer(kiel.ShareConsumer):
-    """Notes in the history what its responses say."""
+    """A ShareConsumer that records its responses in the history."""
 
     def __init__(self, queue, process, *arguments, **settings):
         super().__init__(*arguments, **settings)
@@ -54,32 +54,32 @@ class ObservedConsumer(kiel.ShareConsumer):
         return super().send(requests, *arguments)
 
     def handle_describe_configs_response(self, response):
-        self._mark(facts.LIMIT_READ, self._name)
+        self._mark(share_checks.LIMIT_READ, self._name)
         return super().handle_describe_configs_response(response)
 
     def handle_share_fetch_response(self, response):
         deliveries = self._queue.deliveries(self._name, response)
         request = response.request
         for each in deliveries:
-            self._mark(facts.RECEIVED, each)
+            self._mark(share_checks.RECEIVED, each)
         # A request without a byte budget only reopens the session.
         if not deliveries and request.max_bytes > 1:
-            empty = self._queue.world.history.begin(facts.EMPTY_FETCH, (self._name, response.broker_id))
+            empty = self._queue.world.history.begin(share_checks.EMPTY_FETCH, (self._name, response.broker_id))
             empty.start = self._queue.sent_at[self._name, id(request)]
             empty.end = empty.start
             if response.throttle_time_ms and not response.error_code:
-                self._mark(facts.THROTTLED, empty.subject)
+                self._mark(share_checks.THROTTLED, empty.subject)
         return super().handle_share_fetch_response(response)
 
 
-class DropHandler(logging.Handler):
+class DropLogHandler(logging.Handler):
     def __init__(self, history):
         super().__init__(logging.ERROR)
         self._history = history
 
     def emit(self, record):
         if "last delivery" in record.getMessage():
-            self._history.mark(facts.DROP_LOGGED, record.getMessage())
+            self._history.mark(share_checks.DROP_LOGGED, record.getMessage())
 
 
 class JobQueue:
@@ -121,7 +121,7 @@ class JobQueue:
         world = self.world
         random = self._random
         setup = self._setup
-        self._history.mark(facts.SETUP, setup)
+        self._history.mark(share_checks.SETUP, setup)
         self._history.log("workload", f"{setup} {self._options}")
         self._state.features["share.version"] = 1
         self._state.group_configs[GROUP] = {
@@ -137,11 +137,11 @@ class JobQueue:
         delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 0, 1, 2]))]
         work += [self._supervise(f"worker{number}", delay) for number, delay in enumerate(delays)]
         with contextlib.ExitStack() as stack:
-            stack.enter_context(registered(logging.getLogger("kiel").handlers, DropHandler(self._history)))
-            stack.enter_context(registered(world.cluster.on_response, self._note_acquired))
+            stack.enter_context(registered(logging.getLogger("kiel").handlers, DropLogHandler(self._history)))
+            stack.enter_context(registered(world.cluster.on_response, self._record_acquired))
             await asyncio.gather(self._feed_and_finish(), *work)
             await asyncio.gather(*(process.task for process in world.processes))
-        self._note_results()
+        self._record_results()
 
     # Jobs
 
@@ -176,13 +176,13 @@ class JobQueue:
         partitions = list(self._state.topics.get(TOPIC, ()))
         chosen = [random.choice(partitions) for _ in kinds if partitions]
         for partition in sorted(set(chosen)):
-            own = [kind for kind, each in zip(kinds, chosen) if each == partition]
-            values = [b"%d" % (len(self._jobs) + index) for index in range(len(own))]
-            for offset, kind in enumerate(own, self.world.cluster.append(TOPIC, partition, values)):
+            partition_kinds = [kind for kind, each in zip(kinds, chosen) if each == partition]
+            values = [b"%d" % (len(self._jobs) + index) for index in range(len(partition_kinds))]
+            for offset, kind in enumerate(partition_kinds, self.world.cluster.append(TOPIC, partition, values)):
                 job = Job(len(self._jobs), kind, TOPIC, partition, offset)
                 self._jobs.append(job)
                 self._positions[self._state.topic_id(TOPIC), partition, offset] = job
-                self._history.mark(facts.ENQUEUED, job)
+                self._history.mark(share_checks.ENQUEUED, job)
                 self._history.log("feed", str(job))
 
     def _has_caught_up(self):
@@ -205,25 +205,25 @@ class JobQueue:
             for offset in range(run.first_offset, run.last_offset + 1)
         ]
 
-    def _note_acquired(self, channel, call, response):
+    def _record_acquired(self, channel, call, response):
         deliveries = self.deliveries(channel.connection.socket.process.name, response) if _is_fetch(call) else ()
         for each in deliveries:
-            self._history.mark(facts.ACQUIRED, each)
+            self._history.mark(share_checks.ACQUIRED, each)
         if deliveries:
             self._history.log("broker", f"{channel.connection.name} acquires {_describe(deliveries)}")
 
-    def _note_results(self):
+    def _record_results(self):
         for (topic_id, _, _), job in self._positions.items():
             if topic_id != self._state.topic_id(TOPIC):
-                self._history.mark(facts.DELETED, job)
+                self._history.mark(share_checks.DELETED, job)
         for partition in self._state.topics.get(DEAD_LETTER_TOPIC, ()):
             for record in self._state.log(DEAD_LETTER_TOPIC, partition).records(DEAD_LETTER_TOPIC, partition, 0, False):
-                self._history.mark(facts.DEAD_LETTERED, self._jobs[int(record.value)])
+                self._history.mark(share_checks.DEAD_LETTERED, self._jobs[int(record.value)])
         for process in self.world.processes:
             if process.has_crashed:
-                self._history.mark(facts.CRASHED, process.name)
-            if process.stopping.result() < HURRIED_MS:
-                self._history.mark(facts.HURRIED, process.name)
+                self._history.mark(share_checks.CRASHED, process.name)
+            if process.stopping.result() < SHORT_CLOSE_MS:
+                self._history.mark(share_checks.SHORT_CLOSE, process.name)
 
     # Workers
 
@@ -239,14 +239,16 @@ class JobQueue:
         self._consumers.append(consumer)
         options = dict(self._options)
         if options["on_failure"] == "skip":
-            options["on_failure"] = lambda record, _: self._history.mark(facts.SKIPPED, self._jobs[int(record.value)])
+            options["on_failure"] = lambda record, _: self._history.mark(
+                share_checks.SKIPPED, self._jobs[int(record.value)]
+            )
         try:
             await process.call(consumer.process(functools.partial(self._handle, process), **options))
         except (kiel.KielError, CallCancelled):
-            self._history.mark(facts.STOPPED, process.name)
+            self._history.mark(share_checks.STOPPED, process.name)
             raise
         if not self._is_finished:
-            self._history.mark(facts.STOPPED, process.name)
+            self._history.mark(share_checks.STOPPED, process.name)
 
     def _deserialize(self, value):
         if self._is_outage and self._fails_deserializer:
@@ -259,7 +261,7 @@ class JobQueue:
                 return
             delivery = JobDelivery(process.name, self._jobs[record.value], record.delivery_count)
             process.log(f"handles {_describe([delivery])}")
-            with self._history.during(facts.HANDLING, delivery):
+            with self._history.during(share_checks.HANDLING, delivery):
                 await self._run_job(process, delivery.job)
 
     async def _run_job(self, process, job):
@@ -277,7 +279,7 @@ class JobQueue:
             raise ConnectionError("downstream outage")
         else:
             process.log(f"finishes j{job.id}")
-            self._history.mark(facts.FINISHED, job)
+            self._history.mark(share_checks.FINISHED, job)
 
     # Faults that only share groups have
 
@@ -286,8 +288,8 @@ class JobQueue:
         while not self.world.has_healed:
             await self.world.sleep(duration(random))
             self._is_outage = True
-            with self._history.during(facts.OUTAGE, None):
-                await last(self.world, random, "downstream outage")
+            with self._history.during(share_checks.OUTAGE, None):
+                await fault_period(self.world, random, "downstream outage")
             self._is_outage = False
 
     async def _repeat(self, fault):
@@ -304,7 +306,7 @@ class JobQueue:
             return None
 
         with registered(self.world.cluster.error_sources, inject), self._history.during(FAULT, "session_errors"):
-            await last(self.world, random, "share session errors")
+            await fault_period(self.world, random, "share session errors")
 
     async def _throttled_fetches(self, random):
         """Like Kafka, omit the records that a fetch has acquired."""
@@ -319,7 +321,7 @@ class JobQueue:
                     each.acquired_records = []
 
         with registered(self.world.cluster.on_response, on_response), self._history.during(FAULT, "throttled_fetches"):
-            await last(self.world, random, "fetches are throttled")
+            await fault_period(self.world, random, "fetches are throttled")
 
     async def _interrupt_deliveries(self):
         """Stop or disconnect workers just as they acquire jobs, which brings those to their last delivery."""
@@ -333,7 +335,7 @@ class JobQueue:
                 return
             self._history.mark(FAULT, kind)
             if kind == "close":
-                process.close(HURRIED_MS)
+                process.close(SHORT_CLOSE_MS)
             elif kind == "reset":
                 connection.reset()
             for call in list(process.calls) if kind == "cancellation" else ():

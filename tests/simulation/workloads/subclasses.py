@@ -16,7 +16,7 @@ def consumer_class(process):
         return kiel.ManagedConsumer
     store = _stores.setdefault(world, {})
 
-    async def disturb(step):
+    async def inject_fault(step):
         if not world.has_healed and process.random.random() < 0.3:
             await world.sleep(process.random.expovariate(1))
         if process.has_crashed or (not world.has_healed and process.random.random() < 0.2):
@@ -24,19 +24,19 @@ def consumer_class(process):
 
     class Member(kiel.ManagedConsumer):
         async def determine_coordinator(self):
-            await disturb("determine_coordinator")
+            await inject_fault("determine_coordinator")
             return await super().determine_coordinator()
 
         async def determine_offsets(self, topic, start=None):
             loaded = {each: store.get((topic, each)) for each in self.allocation[topic]}
-            await disturb("determine_offsets")
+            await inject_fault("determine_offsets")
             if kind == "own store":
                 self.offsets[topic] = loaded
             else:
                 await super().determine_offsets(topic, start)
 
         async def commit_offsets(self):
-            await disturb("commit_offsets")
+            await inject_fault("commit_offsets")
             if kind == "own store":
                 store.update({(topic, each): at for topic, held in self.offsets.items() for each, at in held.items()})
             else:

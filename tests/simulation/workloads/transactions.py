@@ -24,32 +24,32 @@ async def run(world):
 
 
 async def transact(process, producer, body, consumer=None):
-    """Run ``body(writer)`` in a transaction, and note its outcome in the history. Return whether it committed."""
+    """Run ``body(writer)`` in a transaction, and record its outcome in the history. Return whether it committed."""
     history = process.world.history
-    noted = Transaction(len(history.transactions), producer.transactional_id, history.now())
-    history.transactions.append(noted)
+    recorded = Transaction(len(history.transactions), producer.transactional_id, history.now())
+    history.transactions.append(recorded)
 
-    def conclude(outcome):
+    def set_outcome(outcome):
         if not process.has_crashed:
-            noted.outcome = outcome
-            if noted.records:
-                process.log(f"{noted} is {outcome}")
+            recorded.outcome = outcome
+            if recorded.records:
+                process.log(f"{recorded} is {outcome}")
 
     async def block():
         async with producer.transaction(consumer) as transaction:
-            await body(Writer(process, transaction, noted))
-            conclude(UNCERTAIN)
-        conclude(COMMITTED)
+            await body(Writer(process, transaction, recorded))
+            set_outcome(UNCERTAIN)
+        set_outcome(COMMITTED)
 
     try:
         await process.call(block())
     except Rollback:
-        conclude(ABORTED)
+        set_outcome(ABORTED)
     except (kiel.KielError, CallCancelled) as error:
-        if noted.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
-            conclude(ABORTED)
-        process.survive(error)
-    return noted.outcome == COMMITTED
+        if recorded.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
+            set_outcome(ABORTED)
+        process.log_or_raise(error)
+    return recorded.outcome == COMMITTED
 
 
 async def write(transactional_id, process):

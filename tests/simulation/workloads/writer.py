@@ -1,4 +1,4 @@
-"""Produces random records, and notes in the history what the producer reports about each."""
+"""Produces random records, and stores the outcome that the producer reports for each in the history."""
 
 import asyncio
 import functools
@@ -50,8 +50,8 @@ class Writer:
 
     def _create(self, topic, is_small=False, **fields):
         is_small = is_small or self._random.random() < 0.5
-        most = self._settings.max_value_bytes
-        size = 10 if is_small else int(log_uniform(self._random, most / 8, most))
+        max_bytes = self._settings.max_value_bytes
+        size = 10 if is_small else int(log_uniform(self._random, max_bytes / 8, max_bytes))
         is_compressible = self._random.random() < 0.3
         padding = bytes(size) if is_compressible else self._random.getrandbits(8 * size).to_bytes(size, "big")
         is_transactional = self._transaction is not None
@@ -94,11 +94,11 @@ class Writer:
         while self._pending:
             await asyncio.wait(self._pending)
 
-    def _watch(self, future, note_outcome):
+    def _watch(self, future, record_outcome):
         def finished(_):
             self._pending.remove(future)
             self._process.calls.remove(future)
-            note_outcome(future)
+            record_outcome(future)
 
         self._pending.append(future)
         self._process.calls.append(future)
