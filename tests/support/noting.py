@@ -53,7 +53,7 @@ def have_come_to(ends, recorders):
 
 
 class NotingApp(App):
-    """An App that records its deliveries in ``notes``. It appends each KielError to ``errors`` and keeps consuming."""
+    """An App that records its deliveries in ``notes``. It appends each KielError to ``errors`` and continues."""
 
     def __init__(self, consumer, topic, name):
         self.notes = Notes(name)

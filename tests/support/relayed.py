@@ -7,8 +7,8 @@ from tests.support.relay import DelayedRelay, Relay
 class RelayedServers(KafkaServers):
     """KafkaServers with an extra listener that advertises a relay's address.
 
-    A client that bootstraps from ``relayed`` reaches each broker through that broker's relay. A client that bootstraps
-    from ``bootstrap`` connects directly, and so do the brokers to each other.
+    A client that uses ``relayed`` reaches each broker through that broker's relay.
+    A client that uses ``bootstrap`` connects directly, and so do the brokers to each other.
     """
 
     def __init__(self, *args, **options):
