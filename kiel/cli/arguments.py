@@ -5,7 +5,7 @@ import re
 import sys
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, NoReturn  # noqa: F401
+    from typing import Any, Dict, Iterable, List, NoReturn, Optional  # noqa: F401
 
 # argparse passes only the formatted message to error(). These match the messages that quote a value.
 _QUOTED_VALUES = (
@@ -37,7 +37,7 @@ class ShortUsage(argparse.HelpFormatter):
     """Omits options from the usage line, since the help text lists them."""
 
     def add_usage(self, usage, actions, groups, prefix=None):
-        # type: (Any, Any, Any, Any) -> None
+        # type: (Optional[str], Iterable[argparse.Action], object, Optional[str]) -> None
         super(ShortUsage, self).add_usage(usage, [each for each in actions if not each.option_strings], [], prefix)
 
 
@@ -66,7 +66,7 @@ class Parser(argparse.ArgumentParser):
         return "examples:\n%s\n%s" % (lines, super(Parser, self).format_help())
 
     def parse_known_args(self, args=None, namespace=None):
-        # type: (Any, Any) -> Any
+        # type: (Optional[Iterable[str]], Any) -> Any
         args = list(sys.argv[1:] if args is None else args)
         index = 0
         while index < len(args) and args[index].startswith("-") and args[index] not in ("-h", "--help", "--version"):
@@ -77,7 +77,7 @@ class Parser(argparse.ArgumentParser):
         return super(Parser, self).parse_known_args(args, namespace)
 
     def parse_args(self, args=None, namespace=None):
-        # type: (Any, Any) -> Any
+        # type: (Optional[Iterable[str]], Any) -> Any
         parsed, unknown = self.parse_known_args(args, namespace)
         if unknown:
             names = [match.group(1) if match else "<value>" for match in map(_OPTION.match, unknown)]

@@ -107,7 +107,7 @@ def _read_lines(path):
 
 
 def _parse(path, lines):
-    # type: (str, List[str]) -> Any
+    # type: (str, List[str]) -> configparser.RawConfigParser
     parser = configparser.RawConfigParser()
     try:
         # Python 2.7 has only readfp.

@@ -15,7 +15,7 @@ from kiel.exc import ConfigurationError
 REQUIRED = ("principal", "operation", "resource", "name")
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "acls", "list, add and remove ACLs", reserved=["--principal"])
     listed = action("list", _list, "list ACLs that match the filter (default: all)")
     added = action("add", _add, "add an ACL that allows or denies an operation")
@@ -29,7 +29,7 @@ def add_to(commands: Any) -> None:
     running.add_yes(removed)
 
 
-def _run(run: Callable[[Any], int], chosen: Any) -> int:
+def _run(run: Callable[[argparse.Namespace], int], chosen: argparse.Namespace) -> int:
     """Interpret --principal, then run the action. With GSSAPI, a name without a type is the Kerberos principal."""
     for principal in chosen.principals:
         if ":" in principal:
@@ -67,7 +67,7 @@ def _one_of(names: Iterable[str]) -> str:
     return "one of %s" % ", ".join(sorted(names))
 
 
-def _filters(chosen: Any) -> List[Dict[str, Any]]:
+def _filters(chosen: argparse.Namespace) -> List[Dict[str, Any]]:
     """Return the given Acl fields for each combination of principal and operation."""
     shared = {name: getattr(chosen, name) for name in ("resource", "name", "pattern", "host", "permission")}
     filters = [
@@ -78,7 +78,7 @@ def _filters(chosen: Any) -> List[Dict[str, Any]]:
     return [{name: value for name, value in each.items() if value is not None} for each in filters]
 
 
-def _exact_acls(chosen: Any) -> List[Acl]:
+def _exact_acls(chosen: argparse.Namespace) -> List[Acl]:
     """Return the ACLs that the options specify, with defaults for the pattern, host and permission."""
     filters = _filters(chosen)
     missing = [name for name in REQUIRED if name not in filters[0] and (name, chosen.resource) != ("name", "cluster")]
@@ -89,21 +89,21 @@ def _exact_acls(chosen: Any) -> List[Acl]:
     return [Acl(**each) for each in filters]
 
 
-def _show(chosen: Any, acls: List[Acl]) -> None:
+def _show(chosen: argparse.Namespace, acls: List[Acl]) -> None:
     running.present(chosen, acls, [name.upper() for name in Acl._fields], acls)
 
 
-async def _list(chosen: Any, admin: Admin) -> None:
+async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
     _show(chosen, [acl for each in _filters(chosen) for acl in await admin.list_acls(**each)])
 
 
-async def _add(chosen: Any, admin: Admin) -> None:
+async def _add(chosen: argparse.Namespace, admin: Admin) -> None:
     acls = _exact_acls(chosen)
     await admin.create_acls(acls)
     _show(chosen, acls)
 
 
-async def _remove(chosen: Any, admin: Admin) -> None:
+async def _remove(chosen: argparse.Namespace, admin: Admin) -> None:
     filters = [acl._asdict() for acl in _exact_acls(chosen)] if chosen.exact else _filters(chosen)
     if not any(filters[0].values()):
         raise ConfigurationError("refusing to remove all ACLs; pass a filter such as --principal or --name")

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import argparse
 import re
-from typing import Any, Dict, List, Optional, Tuple
+from typing import Dict, List, Optional, Set, Tuple
 
 from kiel import Admin
 from kiel.cli.commands import output, running
 from kiel.exc import ConfigurationError
+from kiel.type_aliases import TP
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "cluster", "describe the cluster, elect leaders, reassign partitions")
     action("describe", _describe, "show brokers, the controller, and features")
     elected = action("elect", _elect, "run a preferred leader election")
@@ -30,13 +32,13 @@ def add_to(commands: Any) -> None:
     action("reassignments", _reassignments, "show the progress of partition reassignments")
 
 
-async def _describe(chosen: Any, admin: Admin) -> None:
+async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
     found = await admin.describe_cluster()
     if chosen.json:
         output.show_json(found)
         return
     output.show("cluster %s" % output.plain(found.id or "(no id)"))
-    rows: List[Tuple[Any, ...]] = [
+    rows: List[Tuple[object, ...]] = [
         (number, each.host, each.port, each.rack, "controller" if number == found.controller else "")
         for number, each in found.brokers.items()
     ]
@@ -48,15 +50,15 @@ async def _describe(chosen: Any, admin: Admin) -> None:
         output.show_table(("FEATURE", "LEVEL", "MIN", "MAX"), [(name,) + each for name, each in found.features.items()])
 
 
-def _parse_partition(text: str) -> Tuple[str, int]:
+def _parse_partition(text: str) -> TP:
     topic, colon, number = text.rpartition(":")
     if not (topic and colon and re.fullmatch("[0-9]+", number)):
         raise ConfigurationError("invalid partition; use TOPIC:N, such as events:0")
     return topic, int(number)
 
 
-async def _elect(chosen: Any, admin: Admin) -> None:
-    wanted: Dict[str, Any] = {}
+async def _elect(chosen: argparse.Namespace, admin: Admin) -> None:
+    wanted: Dict[str, Set[int]] = {}
     for each in chosen.partitions:
         if ":" in each:
             topic, number = _parse_partition(each)
@@ -69,7 +71,7 @@ async def _elect(chosen: Any, admin: Admin) -> None:
         _show_election(chosen, changed)
 
 
-def _show_election(chosen: Any, changed: Dict[str, Dict[int, bool]]) -> None:
+def _show_election(chosen: argparse.Namespace, changed: Dict[str, Dict[int, bool]]) -> None:
     if chosen.json:
         output.show_json(changed)
         return
@@ -79,8 +81,8 @@ def _show_election(chosen: Any, changed: Dict[str, Dict[int, bool]]) -> None:
         output.show_table(("TOPIC", "PARTITION"), rows)
 
 
-async def _reassign(chosen: Any, admin: Admin) -> None:
-    moves: Dict[str, Dict[int, Any]] = {}
+async def _reassign(chosen: argparse.Namespace, admin: Admin) -> None:
+    moves: Dict[str, Dict[int, Optional[List[int]]]] = {}
     for each in chosen.moves:
         where, equals, ids = each.partition("=")
         topic, number = _parse_partition(where)
@@ -92,11 +94,11 @@ async def _reassign(chosen: Any, admin: Admin) -> None:
     await running.do(chosen, "begun", chosen.moves, admin.reassign_partitions(moves), "reassignment submitted", _moved)
 
 
-def _moved(move: str) -> Tuple[str, int]:
+def _moved(move: str) -> TP:
     return _parse_partition(move.partition("=")[0])
 
 
-async def _reassignments(chosen: Any, admin: Admin) -> None:
+async def _reassignments(chosen: argparse.Namespace, admin: Admin) -> None:
     found = await admin.reassignments()
     rows = [
         (topic, number, each.replicas, each.adding, each.removing, _percent(each.copied))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import argparse
 import difflib
-from typing import Any
 
 from kiel import Admin
 from kiel.cli.commands import output, running
@@ -11,7 +11,7 @@ from kiel.clients.admin.configs import KINDS, OWN
 from kiel.exc import ConfigurationError
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "configs", "describe and alter topic, broker and group configs")
     shown = action("describe", _describe, "show config overrides")
     shown.add_argument("--all", action="store_true", help="include default and static configs")
@@ -28,14 +28,14 @@ def add_to(commands: Any) -> None:
     reset.add_argument("settings", metavar="CONFIG", nargs="+", help="such as retention.ms")
 
 
-async def _describe(chosen: Any, admin: Admin) -> None:
+async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
     found = (await admin.describe_configs(chosen.kind, chosen.name))[chosen.name]
     wanted = {name: each for name, each in found.items() if chosen.all or each.source in OWN}
     rows = [(name, "(secret)" if each.is_secret else each.value, each.source) for name, each in wanted.items()]
     running.present(chosen, wanted, ("CONFIG", "VALUE", "SOURCE"), rows)
 
 
-async def _set(chosen: Any, admin: Admin) -> None:
+async def _set(chosen: argparse.Namespace, admin: Admin) -> None:
     changes = running.settings_named(chosen.settings)
     if chosen.action != "set" and len(changes) < len(chosen.settings):
         raise ConfigurationError("name each config once, and separate its items with commas")
@@ -43,7 +43,7 @@ async def _set(chosen: Any, admin: Admin) -> None:
     running.done(chosen, "set" if chosen.action == "set" else chosen.action + "ed", list(changes))
 
 
-async def _unset(chosen: Any, admin: Admin) -> None:
+async def _unset(chosen: argparse.Namespace, admin: Admin) -> None:
     if any("=" in name for name in chosen.settings):
         raise ConfigurationError("unset requires config names without values; use `kiel configs set` for NAME=VALUE")
     # Kafka accepts any name here. It describes all of a topic's configs, but only some of a broker's.

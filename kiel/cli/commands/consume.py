@@ -6,25 +6,27 @@ import argparse
 import contextlib
 import logging
 import sys
-from typing import Any, Dict, List
+from typing import Any, Dict, List, Set
 
-from kiel import Admin, ManagedConsumer, SingleConsumer, settings
+from kiel import Admin, Record, settings
 from kiel.cli import options
 from kiel.cli.commands import output, running, signals
 from kiel.cli.commands.records import filters, formats, offset_bounds, schema_options
 from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, RangeResolver
 from kiel.cli.commands.records.stdout_writer import Printer
+from kiel.clients.consumer import BaseConsumer
+from kiel.clients.managed import ManagedConsumer
+from kiel.clients.single import SingleConsumer
 from kiel.exc import ConfigurationError
+from kiel.type_aliases import TP
 
 DESCRIPTION = """\
 Print the records of a topic. By default, print new records until Ctrl-C. Use --from to read existing records, and
 --until or --count to stop."""
 
 
-def add_to(commands: Any) -> None:
-    parser: argparse.ArgumentParser = commands.add_parser(
-        "consume", help="print the records of a topic", description=DESCRIPTION
-    )
+def add_to(commands: running.Subparsers) -> None:
+    parser = commands.add_parser("consume", help="print the records of a topic", description=DESCRIPTION)
     parser.add_argument("topic", metavar="TOPIC")
     offset_bounds.add_to(parser, "end", "never")
     parser.add_argument("-c", "--count", "--max-messages", type=int, metavar="N", help="stop after N records")
@@ -53,7 +55,7 @@ def add_to(commands: Any) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: Any) -> int:
+def run(chosen: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
     settings.check_topic(chosen.topic)
     if chosen.count is not None:
@@ -65,7 +67,7 @@ def run(chosen: Any) -> int:
 class ConsumeCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: Any, client_settings: Dict[str, Any]) -> None:
+    def __init__(self, chosen: argparse.Namespace, client_settings: Dict[str, Any]) -> None:
         self._topic = chosen.topic
         self._left = chosen.count
         self._numbers = chosen.partition or ()
@@ -80,7 +82,7 @@ class ConsumeCommand:
         self._rows = formats.rows(chosen.format, self._show)
         self._takes_values = chosen.format == formats.VALUE and not self._filters
         # The records in the final batch that follow the last printed one.
-        self._unhandled: List[Any] = []
+        self._unhandled: List[Record] = []
         self._has_nothing_to_read = False
         common = dict(
             client_settings,
@@ -94,14 +96,14 @@ class ConsumeCommand:
             common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._skip)
         self._consumer = self._single(common) if chosen.group is None else self._member(chosen, common)
 
-    def _skip(self, record: Any, error: Exception) -> None:
+    def _skip(self, record: Record, error: Exception) -> None:
         self._has_skipped = True
         output.warn("%s; the record is skipped" % error)
 
-    def _single(self, common: Dict[str, Any]) -> Any:
+    def _single(self, common: Dict[str, Any]) -> BaseConsumer:
         return SingleConsumer(partitions={self._topic: self._numbers} if self._numbers else None, **common)
 
-    def _member(self, chosen: Any, common: Dict[str, Any]) -> Any:
+    def _member(self, chosen: argparse.Namespace, common: Dict[str, Any]) -> BaseConsumer:
         if self._numbers:
             raise ConfigurationError("cannot combine --partition with --group: the consumer group assigns partitions")
         if self._begin not in (
@@ -117,7 +119,7 @@ class ConsumeCommand:
             group=chosen.group, topics=[self._topic], post_rebalance_callback=self._assigned, **common
         )
 
-    def _assigned(self, consumer: Any, old: Any, new: Any) -> None:
+    def _assigned(self, consumer: ManagedConsumer, old: Set[TP], new: Set[TP]) -> None:
         # A member that has lost its partitions also has none, but it rejoins.
         self._has_nothing_to_read = self._until is not None and not new and consumer.health()["is_member"]
 

@@ -9,11 +9,12 @@ import logging
 import sys
 from typing import Any, Deque, Dict, List, Sequence, Tuple
 
-from kiel import Record, SingleConsumer, clock, settings
+from kiel import Record, RecordMetadata, clock, settings
 from kiel.cli import options
 from kiel.cli.commands import output, running, signals
 from kiel.cli.commands.records import offset_bounds, producer_options
 from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, RangeResolver
+from kiel.clients.single import SingleConsumer
 from kiel.exc import DeadlineError, KielError, UsageError
 from kiel.futures import shielded
 
@@ -26,10 +27,8 @@ AT_A_TIME = 2000
 BATCHES = 10
 
 
-def add_to(commands: Any) -> None:
-    parser: argparse.ArgumentParser = commands.add_parser(
-        "copy", help="copy records to another topic or cluster", description=DESCRIPTION
-    )
+def add_to(commands: running.Subparsers) -> None:
+    parser = commands.add_parser("copy", help="copy records to another topic or cluster", description=DESCRIPTION)
     parser.add_argument("source", metavar="SOURCE", help="topic to read")
     parser.add_argument("target", metavar="TARGET", help="topic to write")
     offset_bounds.add_to(parser, "beginning", "end")
@@ -49,7 +48,7 @@ def add_to(commands: Any) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: Any) -> int:
+def run(chosen: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
     for topic in (chosen.source, chosen.target):
         settings.check_topic(topic)
@@ -61,7 +60,7 @@ def run(chosen: Any) -> int:
     return running.run(lambda: signals.until_stopped(copy.run()), says_warnings=False)
 
 
-def _target_settings(chosen: Any) -> Dict[str, Any]:
+def _target_settings(chosen: argparse.Namespace) -> Dict[str, Any]:
     """Return the client settings for the target cluster."""
     if chosen.to_brokers is not None:
         settings.addresses("--to-brokers", chosen.to_brokers)
@@ -80,7 +79,7 @@ def _onto_itself(topic: str) -> UsageError:
 class Copy:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: Any, here: Dict[str, Any], there: Dict[str, Any]) -> None:
+    def __init__(self, chosen: argparse.Namespace, here: Dict[str, Any], there: Dict[str, Any]) -> None:
         self._source = chosen.source
         self._target = chosen.target
         self._source_settings = here
@@ -91,7 +90,7 @@ class Copy:
         self._is_committed = chosen.isolation == "read_committed"
         self._is_json = chosen.json
         self._timeout_ms = chosen.timeout_ms
-        self._consumer: Any = SingleConsumer(
+        self._consumer = SingleConsumer(
             deserializer=bytes,
             partitions={self._source: self._numbers} if self._numbers else None,
             isolation_level=chosen.isolation,
@@ -237,4 +236,4 @@ class Copy:
         return "%d records were copied.%s To resume, repeat the command with --from %s" % (self._count, gaps, offsets)
 
 
-_Sent = Tuple[Sequence[Record], List[Any]]
+_Sent = Tuple[Sequence[Record], List["asyncio.Future[RecordMetadata]"]]

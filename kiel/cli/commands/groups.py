@@ -6,7 +6,7 @@ import argparse
 import asyncio
 import datetime
 import sys
-from typing import Any, Tuple
+from typing import Tuple
 
 from kiel import Admin
 from kiel.cli.commands import offset_reset, output, running
@@ -18,10 +18,10 @@ from kiel.exc import BrokerError, UsageError
 CLEAR = "\x1b[H\x1b[2J"
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     add = running.actions(commands, "groups", "manage consumer groups and share groups, show lag, reset offsets")
 
-    def action(name: str, work: Any, text: str, *arguments: Tuple[str, str]) -> argparse.ArgumentParser:
+    def action(name: str, work: running.Action, text: str, *arguments: Tuple[str, str]) -> argparse.ArgumentParser:
         made = add(name, work, text)
         made.add_argument("--zookeeper", metavar="HOST:PORT,...", help="ZooKeeper hosts, for GroupedConsumer groups")
         for dest, number in arguments:
@@ -51,12 +51,12 @@ def add_to(commands: Any) -> None:
     running.add_yes(action("delete", _delete, "delete consumer groups and their offsets", ("groups", "+")))
 
 
-async def _list(chosen: Any, admin: Admin) -> None:
+async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
     found = await admin.list_groups(chosen.state)
     running.present(chosen, found, ("GROUP", "STATE", "KIND"), found.values())
 
 
-async def _describe(chosen: Any, admin: Admin) -> None:
+async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
     async with running.successes(admin.describe_groups(chosen.groups)) as found:
         rows = [
             (name, group.state, each.id, each.host, running.partitions_text(each.partitions))
@@ -66,7 +66,7 @@ async def _describe(chosen: Any, admin: Admin) -> None:
         running.present(chosen, found, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
 
 
-async def _lag(chosen: Any, admin: Admin) -> None:
+async def _lag(chosen: argparse.Namespace, admin: Admin) -> None:
     while True:
         results: Results = {}
         for name in chosen.groups or await admin.list_groups():
@@ -95,7 +95,7 @@ async def _lag(chosen: Any, admin: Admin) -> None:
         await asyncio.sleep(chosen.watch)
 
 
-async def _delete_offsets(chosen: Any, admin: Admin) -> None:
+async def _delete_offsets(chosen: argparse.Namespace, admin: Admin) -> None:
     committed = await admin.committed(chosen.group, metadata=True)
     missing = [topic for topic in chosen.topics if topic not in committed]
     if missing:
@@ -107,13 +107,13 @@ async def _delete_offsets(chosen: Any, admin: Admin) -> None:
     running.done(chosen, "deleted", list(offsets), "offsets deleted")
 
 
-async def _remove_members(chosen: Any, admin: Admin) -> None:
+async def _remove_members(chosen: argparse.Namespace, admin: Admin) -> None:
     whom = "members %s" % ", ".join(chosen.members) if chosen.members else "all members"
     running.confirm(chosen, "Remove %s from group %s?" % (whom, chosen.group))
     await admin.remove_members(chosen.group, chosen.members or None)
     running.done(chosen, "removed", chosen.members or ["all members"])
 
 
-async def _delete(chosen: Any, admin: Admin) -> None:
+async def _delete(chosen: argparse.Namespace, admin: Admin) -> None:
     running.confirm(chosen, "Delete %s, including all committed offsets?" % ", ".join(chosen.groups))
     await running.do(chosen, "deleted", chosen.groups, admin.delete_groups(chosen.groups))

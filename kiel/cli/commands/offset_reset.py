@@ -6,7 +6,7 @@ import argparse
 import re
 import shlex
 import sys
-from typing import Any, Dict, List, Mapping
+from typing import Dict, List, Mapping, Optional, Union
 from urllib.parse import quote, unquote
 
 from kiel import Admin, settings
@@ -15,8 +15,8 @@ from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.exc import ConfigurationError
 
-# {topic: {partition: offset or OffsetAndMetadata}}. None stands for no committed offset.
-Offsets = Mapping[str, Mapping[int, Any]]
+# {topic: {partition: offset}}. None stands for no committed offset.
+Offsets = Mapping[str, Mapping[int, Union[int, OffsetAndMetadata, None]]]
 
 _PARTITION_OFFSET = re.compile(r"([0-9]+)=(?:none|([0-9]+)(?::(.*))?)")
 
@@ -42,10 +42,10 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     running.add_yes(parser)
 
 
-async def reset(chosen: Any, admin: Admin) -> None:
+async def reset(chosen: argparse.Namespace, admin: Admin) -> None:
     if [chosen.to, chosen.by, chosen.offsets].count(None) != 2:
         raise ConfigurationError("resetting offsets requires exactly one of --to POSITION, --by N and --offsets")
-    committed: Offsets = await admin.committed(chosen.group, metadata=True)
+    committed = await admin.committed(chosen.group, metadata=True)
     planned = await (_exact_offsets(chosen, admin) if chosen.offsets else _resolved_offsets(chosen, admin, committed))
     if not committed:
         output.warn("group %s has no committed offsets yet" % chosen.group)
@@ -56,17 +56,20 @@ async def reset(chosen: Any, admin: Admin) -> None:
         # This comes first, because the commit may fail for only some partitions.
         show_undo(chosen.group, before)
         await admin.set_offsets(chosen.group, planned)
-    before = _without_metadata(before)
-    planned = _without_metadata(planned)
-    rows = [(topic, n, before[topic][n], offset) for topic, each in planned.items() for n, offset in each.items()]
-    running.present(chosen, planned, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
+    old = _without_metadata(before)
+    new = _without_metadata(planned)
+    rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
+    running.present(chosen, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
 
 
-def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Any]]:
-    return {topic: {n: getattr(to, "offset", to) for n, to in each.items()} for topic, each in offsets.items()}
+def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Optional[int]]]:
+    return {
+        topic: {n: to.offset if isinstance(to, OffsetAndMetadata) else to for n, to in each.items()}
+        for topic, each in offsets.items()
+    }
 
 
-def show_undo(group: str, offsets: Offsets) -> None:
+def show_undo(group: str, offsets: Mapping[str, Mapping[int, Optional[OffsetAndMetadata]]]) -> None:
     """Print the command that restores `offsets` and their commit metadata on stderr."""
     words = ["kiel", "groups", "reset", group]
     for topic, each in offsets.items():
@@ -79,7 +82,7 @@ def show_undo(group: str, offsets: Offsets) -> None:
     sys.stderr.write("To undo, run with the same connection options: %s\n" % output.plain(shlex.join(words)))
 
 
-def _default_topics(chosen: Any, names: List[str]) -> List[str]:
+def _default_topics(chosen: argparse.Namespace, names: List[str]) -> List[str]:
     """Omit retry topics unless the reset skips to the end. Rewinding them would redeliver finished retries."""
     # The processing package is slow to import, and most commands do not need it.
     from kiel.processing.topic_names import is_retry_topic
@@ -92,7 +95,9 @@ def _default_topics(chosen: Any, names: List[str]) -> List[str]:
     return [name for name in names if not is_retry_topic(name)]
 
 
-async def _resolved_offsets(chosen: Any, admin: Admin, committed: Any) -> Offsets:
+async def _resolved_offsets(
+    chosen: argparse.Namespace, admin: Admin, committed: Mapping[str, Mapping[int, OffsetAndMetadata]]
+) -> Offsets:
     """Resolve --to or --by, and warn about offsets outside the log."""
     names = chosen.topic or _default_topics(chosen, list(committed))
     if not names:
@@ -118,20 +123,19 @@ async def _resolved_offsets(chosen: Any, admin: Admin, committed: Any) -> Offset
     return planned
 
 
-async def _exact_offsets(chosen: Any, admin: Admin) -> Offsets:
+async def _exact_offsets(chosen: argparse.Namespace, admin: Admin) -> Offsets:
     """Parse --offsets, and warn about offsets outside the log."""
     if chosen.topic or chosen.partition:
         raise ConfigurationError("--offsets names its topics and partitions; omit --topic and --partition")
-    planned: Dict[str, Dict[int, Any]] = {}
+    planned: Dict[str, Dict[int, Union[int, OffsetAndMetadata, None]]] = {}
     for item in chosen.offsets:
         topic, _, pairs = item.partition(":")
         for match in map(_PARTITION_OFFSET.fullmatch, pairs.split(",")):
             if not (topic and match):
                 raise ConfigurationError("--offsets must be TOPIC:N=OFFSET,..., such as orders:0=1200,1=none")
-            offset: Any = None if match[2] is None else settings.offset("--offsets", int(match[2]))
-            if match[3] is not None:
-                offset = OffsetAndMetadata(offset, unquote(match[3]))
-            planned.setdefault(topic, {})[int(match[1])] = offset
+            offset = None if match[2] is None else settings.offset("--offsets", int(match[2]))
+            target = offset if offset is None or match[3] is None else OffsetAndMetadata(offset, unquote(match[3]))
+            planned.setdefault(topic, {})[int(match[1])] = target
     offsets = _without_metadata(planned)
     for topic, logs in (await admin.list_offsets(planned)).items():
         outside = [n for n, to in offsets[topic].items() if to is not None and not logs[n][0] <= to <= logs[n][1]]

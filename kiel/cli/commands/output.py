@@ -7,7 +7,7 @@ import json
 import shutil
 import sys
 import unicodedata
-from typing import Any, Iterable, List, Optional, Sequence
+from typing import Iterable, List, Optional, Sequence
 
 from kiel.escaping import plain as plain
 
@@ -41,12 +41,12 @@ def time_text(milliseconds: Optional[int]) -> Optional[str]:
         return str(milliseconds)
 
 
-def show_json(document: Any) -> None:
+def show_json(document: object) -> None:
     """Print JSON, with named tuples as objects. Non-ASCII characters are escaped, so it is safe for a terminal."""
     show(json.dumps(_document(document), indent=2))
 
 
-def _document(found: Any) -> Any:
+def _document(found: object) -> object:
     if hasattr(found, "_asdict"):
         found = found._asdict()
     if isinstance(found, dict):
@@ -54,7 +54,7 @@ def _document(found: Any) -> Any:
     return [_document(each) for each in found] if isinstance(found, (list, tuple)) else found
 
 
-def show_table(names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+def show_table(names: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Print a table with column headings. Numbers are right-aligned, and None is shown as "-".
 
     On a terminal, the widest columns are truncated so that each row fits on one line.
@@ -90,7 +90,7 @@ class ProgressLine:
             self.show("")
 
 
-def _cell(value: Any) -> str:
+def _cell(value: object) -> str:
     if value is None:
         return "-"
     if isinstance(value, (list, tuple)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-from typing import Any, BinaryIO, Optional
+from typing import BinaryIO, Optional, Sequence, Tuple
 
 from kiel import settings
 from kiel.cli import options
@@ -35,8 +35,8 @@ class _RawHelp(ShortUsage, argparse.RawDescriptionHelpFormatter):
     """Keeps the line breaks of the description and the epilog."""
 
 
-def add_to(commands: Any) -> None:
-    parser: argparse.ArgumentParser = commands.add_parser(
+def add_to(commands: running.Subparsers) -> None:
+    parser = commands.add_parser(
         "produce",
         help="send lines, JSON or CSV as records",
         description=DESCRIPTION,
@@ -99,7 +99,7 @@ def add_to(commands: Any) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: Any) -> int:
+def run(chosen: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
     settings.check_topic(chosen.topic)
     if chosen.partition is not None:
@@ -121,7 +121,7 @@ def run(chosen: Any) -> int:
     return running.run(lambda: signals.until_stopped(command.run()), says_warnings=False)
 
 
-def _unescaped(text: Any) -> Any:
+def _unescaped(text: Optional[str]) -> Optional[str]:
     """Expand backslash escapes, such as \\t, for characters that are hard to type in a shell."""
     if text is None:
         return None
@@ -134,11 +134,17 @@ def _unescaped(text: Any) -> Any:
 class ProduceCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: Any, reader: format_detection.Reader, transcoder: Any, file: BinaryIO) -> None:
+    def __init__(
+        self,
+        chosen: argparse.Namespace,
+        reader: format_detection.Reader,
+        transcoder: Optional[schema_options.RecordTranscoder],
+        file: BinaryIO,
+    ) -> None:
         self._chosen = chosen
         self._reader = reader
         self._file = file
-        self._headers = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
+        self._headers: Sequence[Tuple[str, str]] = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
         if transcoder is not None:
             self._headers = transcoder.without_id_headers(self._headers)
         self._producer = producer_options.create_producer(chosen, options.client_settings(chosen), chosen.restore)

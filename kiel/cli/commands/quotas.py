@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+import argparse
 
 from kiel import Admin, settings
 from kiel.cli.commands import output, running
@@ -15,7 +15,7 @@ QUOTAS = (
 )
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "quotas", "list, set and unset client quotas")
     listed = action("list", _list, "list quotas (default: all)")
     changed = action("set", _set, "set quotas for a user, a client id, both, or an IP address")
@@ -27,13 +27,13 @@ def add_to(commands: Any) -> None:
     removed.add_argument("quotas", metavar="QUOTA", nargs="+", help=QUOTAS)
 
 
-def _entity(chosen: Any) -> QuotaEntity:
+def _entity(chosen: argparse.Namespace) -> QuotaEntity:
     if (chosen.ip is None) == (chosen.user is None and chosen.client_id is None):
         raise ConfigurationError("a quota requires --user, --client-id or both, or else --ip")
     return QuotaEntity(chosen.user, chosen.client_id, chosen.ip)
 
 
-async def _list(chosen: Any, admin: Admin) -> None:
+async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
     found = await admin.describe_quotas(chosen.user, chosen.client_id, chosen.ip)
     rows = [
         (*entity, name, int(value) if value.is_integer() else value)
@@ -44,7 +44,7 @@ async def _list(chosen: Any, admin: Admin) -> None:
     running.present(chosen, document, ("USER", "CLIENT ID", "IP", "QUOTA", "VALUE"), rows)
 
 
-async def _set(chosen: Any, admin: Admin) -> None:
+async def _set(chosen: argparse.Namespace, admin: Admin) -> None:
     message = "a quota must be NAME=NUMBER, such as producer_byte_rate=1048576"
     try:
         quotas = {name: settings.number(name, float(text)) for name, text in running.pairs(chosen.quotas, message)}
@@ -54,7 +54,7 @@ async def _set(chosen: Any, admin: Admin) -> None:
     running.done(chosen, "set", list(quotas))
 
 
-async def _unset(chosen: Any, admin: Admin) -> None:
+async def _unset(chosen: argparse.Namespace, admin: Admin) -> None:
     if any("=" in name for name in chosen.quotas):
         raise ConfigurationError("unset requires quota names without values")
     entity = _entity(chosen)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-from typing import Any
 
 from kiel import settings
 from kiel.cli import options
@@ -15,10 +14,8 @@ Redeliver records from a dead-letter topic (DLQ) through the topic retry.GROUP.T
 group that failed to process them receives them. Records that were already replayed are skipped."""
 
 
-def add_to(commands: Any) -> None:
-    parser: argparse.ArgumentParser = commands.add_parser(
-        "replay", help="redeliver records from a dead-letter topic", description=DESCRIPTION
-    )
+def add_to(commands: running.Subparsers) -> None:
+    parser = commands.add_parser("replay", help="redeliver records from a dead-letter topic", description=DESCRIPTION)
     parser.add_argument("topic", metavar="TOPIC", help="dead-letter topic, such as dlq.GROUP.TOPIC")
     offset_bounds.add_to(parser, "beginning", "end")
     filters.add_to(parser)
@@ -34,7 +31,7 @@ def add_to(commands: Any) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: Any) -> int:
+def run(chosen: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
     settings.check_topic(chosen.topic)
     # The processing package is slow to import, and no other command needs it.

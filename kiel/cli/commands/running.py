@@ -9,7 +9,23 @@ import logging
 import os
 import signal
 import sys
-from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Iterable, List, Mapping, Sequence, Tuple
+from typing import (
+    Any,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Dict,
+    Hashable,
+    Iterable,
+    List,
+    Mapping,
+    Optional,
+    Protocol,
+    Sequence,
+    Tuple,
+    TypeVar,
+)
 
 from kiel import Admin
 from kiel.cli import error_rewriting, options
@@ -20,8 +36,19 @@ from kiel.exc import AdminError, ConfigurationError, KielError, UsageError
 # The exit status that shells report for SIGPIPE.
 CLOSED_PIPE = 128 + 13
 
+# A subcommand's implementation
+Action = Callable[[argparse.Namespace, Admin], Awaitable[None]]
 
-def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True) -> int:
+T = TypeVar("T")
+
+
+class Subparsers(Protocol):
+    """The result of ``add_subparsers()``, whose class in argparse is private."""
+
+    def add_parser(self, name: str, **options: Any) -> argparse.ArgumentParser: ...
+
+
+def run(work: Callable[[], Coroutine[Any, Any, Optional[int]]], says_warnings: bool = True) -> int:
     """Run an async function that returns the exit status, or None for 0."""
     handler = logging.StreamHandler()
     handler.setFormatter(error_rewriting.FlagFormatter())
@@ -39,8 +66,8 @@ def run(work: Callable[[], Coroutine[Any, Any, Any]], says_warnings: bool = True
 
 
 def actions(
-    commands: Any, name: str, text: str, reserved: Sequence[str] = ()
-) -> Callable[..., argparse.ArgumentParser]:
+    commands: Subparsers, name: str, text: str, reserved: Sequence[str] = ()
+) -> Callable[[str, Action, str], argparse.ArgumentParser]:
     """Add a command with subcommands. Return a function that adds a subcommand and returns its parser.
 
     That function takes the name, ``async def work(chosen, admin)`` and the help text. `reserved` lists connection
@@ -51,10 +78,8 @@ def actions(
     connection = argparse.ArgumentParser(add_help=False)
     options.add_to(connection, reserved)
 
-    def add(name: str, work: Callable[[Any, Admin], Awaitable[Any]], text: str) -> argparse.ArgumentParser:
-        made: argparse.ArgumentParser = added.add_parser(
-            name, help=text, description=text[0].upper() + text[1:] + ".", parents=[connection]
-        )
+    def add(name: str, work: Action, text: str) -> argparse.ArgumentParser:
+        made = added.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".", parents=[connection])
         made.add_argument("--json", action="store_true", help="print the result as JSON")
         made.set_defaults(run=lambda chosen: administer(chosen, lambda admin: work(chosen, admin)))
         return made
@@ -62,7 +87,7 @@ def actions(
     return add
 
 
-def administer(chosen: Any, work: Callable[[Admin], Awaitable[Any]]) -> int:
+def administer(chosen: argparse.Namespace, work: Callable[[Admin], Awaitable[None]]) -> int:
     """Run an async function with a connected Admin."""
 
     # This may prompt for a password.
@@ -70,9 +95,9 @@ def administer(chosen: Any, work: Callable[[Admin], Awaitable[Any]]) -> int:
     if getattr(chosen, "zookeeper", None):
         given["zk_hosts"] = chosen.zookeeper
 
-    async def administered() -> Any:
+    async def administered() -> None:
         async with Admin(**given) as admin:
-            return await work(admin)
+            await work(admin)
 
     # Failures are raised, so warnings would be redundant.
     return run(administered, says_warnings=False)
@@ -87,7 +112,7 @@ def typed(read: Callable[[], str]) -> str:
         signal.signal(signal.SIGINT, before)
 
 
-def confirm(chosen: Any, question: str) -> None:
+def confirm(chosen: argparse.Namespace, question: str) -> None:
     """Ask for confirmation unless --yes was passed. Raise UsageError if it is not given."""
     if chosen.yes:
         return
@@ -104,7 +129,12 @@ def add_yes(parser: argparse.ArgumentParser) -> None:
 
 
 async def do(
-    chosen: Any, what: str, things: List[str], work: Awaitable[Any], label: str = "", key: Callable[[str], Any] = str
+    chosen: argparse.Namespace,
+    what: str,
+    things: List[str],
+    work: Awaitable[object],
+    label: str = "",
+    key: Callable[[str], Hashable] = str,
 ) -> None:
     """Await an Admin call for several resources, and report those that succeeded even if others failed.
 
@@ -120,20 +150,24 @@ async def do(
 
 
 @contextlib.asynccontextmanager
-async def successes(work: Awaitable[Any]) -> AsyncIterator[Any]:
+async def successes(work: Awaitable[Dict[str, T]]) -> AsyncIterator[Dict[str, T]]:
     """Yield the results of an Admin call for the resources that succeeded, then raise its error if any failed."""
     try:
         found = await work
     except AdminError as error:
-        found = {name: result for name, result in error.results.items() if not isinstance(result, KielError)}
-        if found:
-            # Results for partitions are keyed by (topic, partition).
-            yield by_topic(found) if isinstance(next(iter(found)), tuple) else found
+        succeeded: Dict[Any, Any] = {
+            name: each for name, each in error.results.items() if not isinstance(each, KielError)
+        }
+        # Results for partitions are keyed by (topic, partition).
+        if isinstance(next(iter(succeeded), None), tuple):
+            succeeded = by_topic(succeeded)
+        if succeeded:
+            yield succeeded
         raise
     yield found
 
 
-def present(chosen: Any, found: Any, names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+def present(chosen: argparse.Namespace, found: object, names: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Print a result as a table, or as JSON with --json."""
     if chosen.json:
         output.show_json(found)
@@ -141,7 +175,7 @@ def present(chosen: Any, found: Any, names: Sequence[str], rows: Iterable[Sequen
         output.show_table(names, rows)
 
 
-def done(chosen: Any, what: str, things: List[str], label: str = "") -> None:
+def done(chosen: argparse.Namespace, what: str, things: List[str], label: str = "") -> None:
     """Report the outcome for each thing. `what` is the JSON key, and also the text unless there is a `label`."""
     if chosen.json:
         output.show_json({what: things})

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from typing import Any, Coroutine, List
+from typing import Any, Coroutine, List, Optional
 
 from kiel import signals
 
 
-async def until_stopped(work: Coroutine[Any, Any, Any]) -> Any:
+async def until_stopped(work: Coroutine[Any, Any, Optional[int]]) -> Optional[int]:
     """Return the result of `work`. A signal cancels it and returns 128 + its number. A second signal does not wait."""
     loop = asyncio.get_running_loop()
     task = asyncio.ensure_future(work)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import argparse
 import datetime
-from typing import Any, Dict
+from typing import Dict, Optional
 
 from kiel import Admin, settings
 from kiel.cli.commands import output, running
@@ -14,7 +15,7 @@ from kiel.exc import AdminError, ConfigurationError, KielError
 TIMES = "a time (2024-05-01T12:00 or epoch milliseconds) or an age (2h)"
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "topics", "list, describe, create, change and delete topics")
     listing = action("list", _list, "list all topics")
     listing.add_argument("--internal", action="store_true", help="include internal topics")
@@ -50,7 +51,7 @@ def add_to(commands: Any) -> None:
     running.add_yes(deleted)
 
 
-async def _list(chosen: Any, admin: Admin) -> None:
+async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
     names = await admin.list_topics(chosen.internal)
     if chosen.json:
         output.show_json(names)
@@ -58,7 +59,7 @@ async def _list(chosen: Any, admin: Admin) -> None:
         output.show(output.plain(name))
 
 
-async def _describe(chosen: Any, admin: Admin) -> None:
+async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
     describing = admin.describe_topics(
         chosen.topics or None,
         under_replicated=chosen.under_replicated_partitions,
@@ -74,7 +75,7 @@ async def _describe(chosen: Any, admin: Admin) -> None:
         running.present(chosen, found, ("TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE"), rows)
 
 
-async def _offsets(chosen: Any, admin: Admin) -> None:
+async def _offsets(chosen: argparse.Namespace, admin: Admin) -> None:
     if chosen.at is not None:
         await _offsets_at(chosen, admin)
         return
@@ -87,7 +88,7 @@ async def _offsets(chosen: Any, admin: Admin) -> None:
         running.present(chosen, found, ("TOPIC", "PARTITION", "START", "END", "DIFFERENCE"), rows)
 
 
-async def _offsets_at(chosen: Any, admin: Admin) -> None:
+async def _offsets_at(chosen: argparse.Namespace, admin: Admin) -> None:
     time = offset_bounds.parse("--at", "@" + chosen.at if chosen.at.isdigit() else chosen.at, TIMES).time
     if not isinstance(time, datetime.datetime):
         raise ConfigurationError("--at must be " + TIMES)
@@ -100,7 +101,7 @@ async def _offsets_at(chosen: Any, admin: Admin) -> None:
         running.present(chosen, found, ("TOPIC", "PARTITION", "OFFSET", "TIMESTAMP"), rows)
 
 
-async def _create(chosen: Any, admin: Admin) -> None:
+async def _create(chosen: argparse.Namespace, admin: Admin) -> None:
     if chosen.partitions is not None:
         settings.whole("--partitions", chosen.partitions, 1, MAX_INT32)
     if chosen.replication_factor is not None:
@@ -114,7 +115,7 @@ async def _create(chosen: Any, admin: Admin) -> None:
         await running.do(chosen, key, chosen.topics, creating, label)
         return
     # Admin's exist_ok would not report which topics exist.
-    results: Dict[str, Any] = dict.fromkeys(chosen.topics)
+    results: Dict[str, Optional[KielError]] = dict.fromkeys(chosen.topics)
     try:
         await creating
     except AdminError as error:
@@ -131,12 +132,12 @@ async def _create(chosen: Any, admin: Admin) -> None:
         raise KielError("; ".join(failures))
 
 
-async def _add_partitions(chosen: Any, admin: Admin) -> None:
+async def _add_partitions(chosen: argparse.Namespace, admin: Admin) -> None:
     await admin.create_partitions({chosen.topic: chosen.total})
     running.done(chosen, "changed", [chosen.topic], "partitions added")
 
 
-async def _delete_records(chosen: Any, admin: Admin) -> None:
+async def _delete_records(chosen: argparse.Namespace, admin: Admin) -> None:
     if chosen.before is not None:
         settings.offset("--before", chosen.before)
     partitions = chosen.partition or (await admin.describe_topics(chosen.topic))[chosen.topic].partitions
@@ -148,6 +149,6 @@ async def _delete_records(chosen: Any, admin: Admin) -> None:
         running.present(chosen, found, ("TOPIC", "PARTITION", "START OFFSET"), rows)
 
 
-async def _delete(chosen: Any, admin: Admin) -> None:
+async def _delete(chosen: argparse.Namespace, admin: Admin) -> None:
     running.confirm(chosen, "Delete %s, including all records?" % ", ".join(chosen.topics))
     await running.do(chosen, "deleted", chosen.topics, admin.delete_topics(chosen.topics))

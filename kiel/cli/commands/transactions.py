@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+import argparse
 
 from kiel import Admin, settings
 from kiel.cli.commands import output, running
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "transactions", "list and describe transactions")
     listed = action("list", _list, "list transactional ids and their states")
     listed.add_argument("--state", action="append", help="only this state, such as ongoing; repeatable")
@@ -18,7 +18,7 @@ def add_to(commands: Any) -> None:
     described.add_argument("ids", metavar="TRANSACTIONAL_ID", nargs="+")
 
 
-async def _list(chosen: Any, admin: Admin) -> None:
+async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
     if chosen.min_duration_ms is not None:
         settings.offset("--min-duration-ms", chosen.min_duration_ms)
     for producer_id in chosen.producer_id or ():
@@ -27,7 +27,7 @@ async def _list(chosen: Any, admin: Admin) -> None:
     running.present(chosen, found, ("TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"), found.values())
 
 
-async def _describe(chosen: Any, admin: Admin) -> None:
+async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
     async with running.successes(admin.describe_transactions(chosen.ids)) as found:
         rows = [
             (

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import argparse
 import getpass
 import os
 import sys
-from typing import Any
 
 from kiel import Admin
 from kiel.cli.commands import running
@@ -16,7 +16,7 @@ from kiel.exc import ConfigurationError
 NEW_PASSWORD = "KIEL_NEW_PASSWORD"
 
 
-def add_to(commands: Any) -> None:
+def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "users", "manage SCRAM credentials")
     action("list", _list, "list users and their SCRAM mechanisms")
     given = action("set-password", _set_password, "set a user's password from a prompt or $" + NEW_PASSWORD)
@@ -33,13 +33,13 @@ def add_to(commands: Any) -> None:
     running.add_yes(gone)
 
 
-async def _list(chosen: Any, admin: Admin) -> None:
+async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
     found = await admin.scram_users()
     rows = [(user, name, count) for user, each in found.items() for name, count in sorted(each.items())]
     running.present(chosen, found, ("USER", "MECHANISM", "ITERATIONS"), rows)
 
 
-async def _set_password(chosen: Any, admin: Admin) -> None:
+async def _set_password(chosen: argparse.Namespace, admin: Admin) -> None:
     await admin.set_scram_password(chosen.user, _new_password(chosen.user), chosen.mechanism)
     running.done(chosen, "has the new password", [chosen.user], "password set")
 
@@ -57,7 +57,7 @@ def _new_password(user: str) -> str:
     return password
 
 
-async def _delete_password(chosen: Any, admin: Admin) -> None:
+async def _delete_password(chosen: argparse.Namespace, admin: Admin) -> None:
     running.confirm(chosen, "Delete the password of user %s for %s?" % (chosen.user, chosen.mechanism))
     await admin.delete_scram_password(chosen.user, chosen.mechanism)
     running.done(chosen, "has no password any more", [chosen.user], "password deleted")

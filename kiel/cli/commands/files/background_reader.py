@@ -6,7 +6,7 @@ import asyncio
 import os
 import select
 import threading
-from typing import Any, BinaryIO, Optional
+from typing import BinaryIO, Optional, Union
 
 from kiel import settings
 from kiel.cli.commands import output
@@ -50,7 +50,7 @@ class BackgroundReader:
         self._file = file
         self._reader = reader
         self._loop = asyncio.get_running_loop()
-        self._parsed: asyncio.Queue[Any] = asyncio.Queue()
+        self._parsed: asyncio.Queue[Union[Records, Exception, None]] = asyncio.Queue()
         self._slots = threading.Semaphore(AHEAD)
         self._is_over = False
         self.position = 0
@@ -100,7 +100,7 @@ class BackgroundReader:
                 self._enqueue(parsed)
         self._enqueue(None)
 
-    def _enqueue(self, parsed: Any) -> None:
+    def _enqueue(self, parsed: Union[Records, Exception, None]) -> None:
         try:
             self._loop.call_soon_threadsafe(self._parsed.put_nowait, parsed)
         except RuntimeError:

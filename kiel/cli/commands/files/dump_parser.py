@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
-from typing import Any, Dict, List, Optional, Tuple
+from typing import Any, Dict, List, Optional, Tuple, Union
 
 from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, shown, to_bytes
 
@@ -56,7 +56,7 @@ class DumpLines:
         return Records(values, keys, lines, refused, all_attributes)
 
 
-def _document(line: Any) -> Dict[str, Any]:
+def _document(line: Union[str, bytes]) -> Dict[str, Any]:
     try:
         document = json.loads(line)
     except (ValueError, RecursionError) as error:

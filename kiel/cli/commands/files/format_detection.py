@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Any, List, NamedTuple, Optional
+from typing import List, NamedTuple, Optional, Union
 
 from kiel.cli.commands import output
 from kiel.cli.commands.files import csv_to_json, dump_parser, text_decoding
@@ -17,6 +17,8 @@ PLAIN, JSON, CSV = FORMATS
 
 # Formats by file extension.
 ENDINGS = {".csv": CSV, ".tsv": CSV, ".tab": CSV, ".json": JSON, ".jsonl": JSON, ".ndjson": JSON}
+
+LineParser = Union[PlainLines, JsonLines, csv_to_json.CsvParser, dump_parser.DumpLines]
 
 _FIRST_LINE = re.compile(r"\S[^\r\n]*")
 
@@ -103,14 +105,16 @@ class Reader:
     :param name: the file name for error messages; its extension may select the format
     """
 
+    # Set together with the format
+    _lines: text_decoding.LineSplitter
+
     def __init__(self, name: str, settings: Settings) -> None:
         self._name = name
         self._settings = settings
         self._decoder = text_decoding.Decoder(settings.encoding)
         self._head = _FirstLineBuffer()
         self.hint: Optional[str] = None
-        self._lines: Any = None
-        self._format: Any = None
+        self._format: Optional[LineParser] = None
 
     @property
     def kind(self) -> str:
@@ -125,31 +129,30 @@ class Reader:
                 if not (self._head.add(text) or is_last):
                     return NOTHING
                 text = self._head.take()
-                self._choose(text)
+                self._format = self._choose(text)
             first = self._lines.next
             return self._format.read(self._lines.take(text, is_last), first, is_last)
         except UsageError as error:
             raise UsageError("%s: %s" % (output.plain(self._name), error))
 
-    def _choose(self, text: str) -> None:
-        """Select the parser from the start of the input."""
+    def _choose(self, text: str) -> LineParser:
+        """Set up line splitting and return the parser, given the start of the input."""
         found = _FIRST_LINE.search(text)
         line = found.group() if found else ""
         form = JSON if self._settings.restore else self._settings.format or self._guess(line)
         _check_format(self._settings, form)
         encoding = self._decoder.encoding
         key = self._settings.key
-        if form == CSV:
-            self._format = csv_to_json.CsvParser(self._settings.delimiter, key, self._settings.header, encoding)
-        elif self._settings.restore:
-            self._format = dump_parser.DumpLines(encoding)
-        elif form == JSON:
-            self.hint = dump_parser.HINT if dump_parser.is_dump(line) else None
-            self._format = JsonLines(key, encoding)
-        else:
-            self._format = PlainLines(self._settings.delimiter, encoding, self._settings.null_marker)
         # A plain line may contain a lone \r. If there is no \n at all, \r ends lines, as on classic Mac OS.
         self._lines = text_decoding.LineSplitter(form != PLAIN or "\n" not in text, encoding == BINARY)
+        if form == CSV:
+            return csv_to_json.CsvParser(self._settings.delimiter, key, self._settings.header, encoding)
+        if self._settings.restore:
+            return dump_parser.DumpLines(encoding)
+        if form == JSON:
+            self.hint = dump_parser.HINT if dump_parser.is_dump(line) else None
+            return JsonLines(key, encoding)
+        return PlainLines(self._settings.delimiter, encoding, self._settings.null_marker)
 
     def _guess(self, line: str) -> str:
         form = ENDINGS.get(os.path.splitext(self._name)[1].lower())

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
-from typing import Any, Callable, Iterator, List, Optional, Sequence, Set, Tuple
+from typing import Any, Callable, Iterator, List, Optional, Sequence, Set, Tuple, TypeVar, Union
 
-from kiel import Producer
+from kiel import RecordMetadata
 from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
+from kiel.clients.producer import Producer
 from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
+
+T = TypeVar("T")
 
 # The maximum number of chunks in flight. A chunk holds some or all of the records from one read.
 MOST_PIECES = 16
@@ -50,13 +53,13 @@ class RecordSender:
         self._refuse = refuse
         self._fail = fail
         self._slots = asyncio.Semaphore(MOST_PIECES)
-        self._in_flight: Set[Any] = set()
+        self._in_flight: Set[asyncio.Future[Any]] = set()
         self._singly = False
         self.taken = 0
         self.sent = 0
         self.refused = 0
         self.last_line = 0
-        self.failure: Optional[Tuple[int, Exception]] = None
+        self.failure: Optional[Tuple[int, BaseException]] = None
 
     async def send(self, records: Records) -> None:
         """Submit records, waiting while too many chunks are in flight."""
@@ -98,13 +101,17 @@ class RecordSender:
         ]
         self._track(asyncio.gather(*futures, return_exceptions=True), self._each_ended, records.lines[piece])
 
-    def _track(self, ended: Any, take: Callable[[Sequence[int], Any], None], lines: Sequence[int]) -> None:
+    def _track(
+        self, ended: asyncio.Future[T], take: Callable[[Sequence[int], asyncio.Future[T]], None], lines: Sequence[int]
+    ) -> None:
         self.taken += len(lines)
         self.last_line = lines[-1]
         self._in_flight.add(ended)
         ended.add_done_callback(functools.partial(self._ended, take, lines))
 
-    def _ended(self, take: Callable[[Sequence[int], Any], None], lines: Sequence[int], ended: Any) -> None:
+    def _ended(
+        self, take: Callable[[Sequence[int], asyncio.Future[T]], None], lines: Sequence[int], ended: asyncio.Future[T]
+    ) -> None:
         self._in_flight.discard(ended)
         self._slots.release()
         take(lines, ended)
@@ -116,9 +123,10 @@ class RecordSender:
 
     # -- delivery results
 
-    def _each_ended(self, lines: Sequence[int], ended: Any) -> None:
-        results: List[Any] = ended.result()
-        for line, result in zip(lines, results):
+    def _each_ended(
+        self, lines: Sequence[int], ended: asyncio.Future[List[Union[RecordMetadata, BaseException]]]
+    ) -> None:
+        for line, result in zip(lines, ended.result()):
             if isinstance(result, ProduceError) and _is_record_error(result):
                 self.refused += 1
                 self._refuse(line, error_rewriting.with_flags(text_of(result.cause)))
@@ -127,7 +135,7 @@ class RecordSender:
             else:
                 self.sent += 1
 
-    def _many_ended(self, lines: Sequence[int], ended: Any) -> None:
+    def _many_ended(self, lines: Sequence[int], ended: asyncio.Future[int]) -> None:
         error = ended.exception()
         if error is None:
             self.sent += ended.result()
@@ -151,7 +159,7 @@ class RecordSender:
             lines[0], "between this line and line %d, %d records were rejected: %s" % (lines[-1], error.failed, cause)
         )
 
-    def _record_failure(self, line: int, error: Exception) -> None:
+    def _record_failure(self, line: int, error: BaseException) -> None:
         if self.failure is None or line < self.failure[0]:
             self.failure = line, getattr(error, "cause", None) or error
         self._fail()
@@ -178,7 +186,7 @@ class _Chunk:
     def __iter__(self) -> Iterator[Optional[bytes]]:
         return itertools.chain(self._values, self._signal())
 
-    def _signal(self) -> Iterator[Any]:
+    def _signal(self) -> Iterator[None]:
         self.read.set_result(None)
         yield from ()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import io
 import json
-from typing import Any, List, Optional
+from typing import Any, List, Optional, Tuple
 
 from kiel.exc import ConfigurationError, UsageError
 
@@ -23,7 +23,7 @@ _NOT_TEXT = {
 }
 
 
-def _surrogate(error: Any) -> Any:
+def _surrogate(error: Any) -> Tuple[str, int]:
     """Replace an undecodable byte with a lone surrogate, so that encoding its line as UTF-8 fails."""
     return chr(0xDC00 + error.object[error.start]), error.end
 
@@ -50,7 +50,7 @@ class Decoder:
 
     def __init__(self, encoding: Optional[str]) -> None:
         self.encoding = encoding or ""
-        self._decoder: Any = None
+        self._decoder: Optional[codecs.IncrementalDecoder] = None
         self._begin = b""
         self._is_at_start = True
 
@@ -61,13 +61,13 @@ class Decoder:
             if len(data) < 4 and not is_last and not _is_plain(data):
                 return ""
             self._decoder = self._decoder_for(data)
-        text: str = self._decoder.decode(data, is_last)
+        text = self._decoder.decode(data, is_last)
         if text and self._is_at_start:
             self._is_at_start = False
             return text[1:] if text[0] == "\ufeff" else text
         return text
 
-    def _decoder_for(self, data: bytes) -> Any:
+    def _decoder_for(self, data: bytes) -> codecs.IncrementalDecoder:
         if self.encoding == BINARY:
             # Latin-1 maps every byte to one character.
             return codecs.getincrementaldecoder("latin-1")()

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import functools
 import logging
 from typing import Any, Dict, List, Optional, Set
 
-from kiel import Record, SingleConsumer, settings
+from kiel import Record, settings
 from kiel.cli.commands import output
 from kiel.cli.commands.records import filters, offset_bounds
 from kiel.cli.commands.records.range_reader import LOOK_MS, begin
 from kiel.clients import processing
+from kiel.clients.single import SingleConsumer
 from kiel.exc import ConfigurationError, UsageError
 from kiel.processing import dead_letters, retry_topics
 from kiel.processing.dead_letters import GROUP, RETRY_TEMPLATE
@@ -25,7 +27,7 @@ AT_A_TIME = 500
 class Replay:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: Any, client_settings: Dict[str, Any]) -> None:
+    def __init__(self, chosen: argparse.Namespace, client_settings: Dict[str, Any]) -> None:
         self._topic = chosen.topic
         self._numbers = chosen.partition or ()
         self._is_dry = chosen.dry_run

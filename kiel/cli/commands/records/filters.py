@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
-from typing import Any, Callable, List
+from typing import Any, Callable, List, Union
 
 from kiel import Record
 from kiel.cli.commands import running
@@ -28,7 +28,7 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def of(chosen: Any) -> List[Filter]:
+def of(chosen: argparse.Namespace) -> List[Filter]:
     """Build the filters from the parsed options."""
     return [_contains(text) for text in chosen.filter] + [_where(text) for text in chosen.where]
 
@@ -57,7 +57,7 @@ def _where(text: str) -> Filter:
     return matches
 
 
-def _parsed(text: Any) -> Any:
+def _parsed(text: Union[str, bytes]) -> Any:
     """Parse JSON, or return _NOTHING if it is invalid."""
     try:
         return json.loads(text)

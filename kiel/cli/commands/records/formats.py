@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from typing import Any, Callable, Dict, List, Optional, Sequence
+from typing import Callable, Dict, List, Optional, Sequence
 
 from kiel import Record
 from kiel.cli.commands import output
@@ -151,7 +151,7 @@ def _template(form: str, show: Shown) -> Rows:
     return lambda records: b"".join([whole % tuple([make(record) for make in makers]) for record in records])
 
 
-def _unescaped(escape: Any) -> bytes:
+def _unescaped(escape: str) -> bytes:
     if len(escape) == 3:
         return bytes([int(escape[1:], 16)])
     if escape not in _ESCAPES:

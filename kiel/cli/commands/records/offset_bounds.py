@@ -5,10 +5,11 @@ from __future__ import annotations
 import argparse
 import datetime
 import re
-from typing import Any, Collection, Dict, Iterable, List, Mapping, NamedTuple, Sequence, Union
+from typing import Collection, Dict, Iterable, List, Mapping, NamedTuple, Sequence, Union
 
 from kiel import SingleConsumer, settings
 from kiel.cli.commands import output
+from kiel.clients.client import Client
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 
 BEGINNING = SingleConsumer.BEGINNING
@@ -112,9 +113,9 @@ def parse_until(text: str) -> OffsetBound:
     return bound
 
 
-def refuse_timestamp(option: str, offset: Any, ends: Iterable[int]) -> None:
+def refuse_timestamp(option: str, offset: int, ends: Iterable[int]) -> None:
     """Raise UsageError for an offset that is past all the end offsets and looks like a time since 1970."""
-    if isinstance(offset, int) and offset > max(ends) and (offset in _EPOCH_MS or offset in _EPOCH_SECONDS):
+    if offset > max(ends) and (offset in _EPOCH_MS or offset in _EPOCH_SECONDS):
         raise UsageError(
             "%s %d is past the end offset of every partition and looks like a timestamp; use %s @%d for that time, "
             "or %s end" % (option, offset, option, offset if offset in _EPOCH_MS else offset * 1000, option)
@@ -132,13 +133,13 @@ def warn_if_clamped(topic: str, wanted: Mapping[int, int], actual: Mapping[int, 
         output.warn("offset out of range in topic %s; using %s" % (topic, abridged(moved)))
 
 
-def abridged(items: Sequence[Any]) -> str:
+def abridged(items: Sequence[object]) -> str:
     """Join the first few items for a message."""
     rest = " and %d more" % (len(items) - MOST_LISTED) if len(items) > MOST_LISTED else ""
     return ", ".join(map(str, items[:MOST_LISTED])) + rest
 
 
-async def partitions_of(client: Any, topic: str, chosen: Collection[int] = ()) -> List[int]:
+async def partitions_of(client: Client, topic: str, chosen: Collection[int] = ()) -> List[int]:
     """Return the `chosen` partitions, or all by default. Raise UsageError for an unknown topic or partition."""
     try:
         there = sorted(await client.cluster.topic(topic, TOPIC_MS))

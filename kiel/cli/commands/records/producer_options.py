@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict
+import argparse
+from typing import Any, Dict, Protocol
 
-from kiel import Producer, constants
+from kiel import constants
+from kiel.clients.producer import Producer
 from kiel.exc import ConfigurationError
 
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 PARTITIONERS = {"java": "murmur2_random", "librdkafka": "consistent_random"}
 
 
-def add_to(parser: Any) -> None:
+class OptionGroup(Protocol):
+    """A parser or an argument group. Their common base class in argparse is private."""
+
+    def add_argument(self, *flags: str, **options: Any) -> argparse.Action: ...
+
+
+def add_to(parser: OptionGroup) -> None:
     parser.add_argument("-z", "--compression", choices=CODECS, default="none", help="compression codec (default: none)")
     parser.add_argument(
         "--any-partition",
@@ -25,7 +33,7 @@ def add_to(parser: Any) -> None:
     )
 
 
-def create_producer(chosen: Any, client_settings: Dict[str, Any], is_copy: bool) -> Any:
+def create_producer(chosen: argparse.Namespace, client_settings: Dict[str, Any], is_copy: bool) -> Producer:
     """Return a Producer of raw bytes. `is_copy` means that the records come from a topic or its dump."""
     given = dict(client_settings)
     given["compression"] = None if chosen.compression == "none" else chosen.compression

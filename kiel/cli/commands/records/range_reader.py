@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import collections
-from typing import Any, Deque, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+import datetime
+from typing import Any, Deque, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 
-from kiel import Record, SingleConsumer
+from kiel import Record
 from kiel.cli.commands import output
 from kiel.cli.commands.records import offset_bounds
 from kiel.cli.commands.records.offset_bounds import BEGINNING, END, OffsetBound
 from kiel.clients import internal_api
+from kiel.clients.consumer import BaseConsumer
 from kiel.clients.lookup import OffsetLookup
+from kiel.clients.single import SingleConsumer
 from kiel.clients.times import milliseconds
 from kiel.consuming.delivery import as_values
 from kiel.exc import UsageError
@@ -34,7 +37,7 @@ class OffsetRange(NamedTuple):
         """The number of offsets, which is at least the number of records."""
         return sum(max(0, end - self.starts[number]) for number, end in self.ends.items())
 
-    async def open(self, consumer: Any, topic: str) -> RangeReader:
+    async def open(self, consumer: BaseConsumer, topic: str) -> RangeReader:
         """Seek a SingleConsumer to the start and return the range's reader."""
         await consumer.determine_offsets(topic, BEGINNING)
         for number, offset in self.starts.items():
@@ -43,7 +46,7 @@ class OffsetRange(NamedTuple):
 
 
 async def begin(
-    consumer: Any,
+    consumer: BaseConsumer,
     topic: str,
     numbers: List[int],
     start: OffsetBound,
@@ -109,10 +112,10 @@ class RangeResolver(OffsetLookup):
             )
         return bound.offsets
 
-    async def _at_time(self, time: Any, ends: Dict[int, int]) -> Dict[int, int]:
+    async def _at_time(self, time: Union[datetime.datetime, int], ends: Dict[int, int]) -> Dict[int, int]:
         if time == END:
             return ends
-        found = await self._lookup(time if time == BEGINNING else milliseconds(time))
+        found = await self._lookup(BEGINNING if time == BEGINNING else milliseconds(time))
         return {number: offset if 0 <= offset < ends[number] else ends[number] for number, offset in found.items()}
 
     async def _lookup(self, time: int) -> Dict[int, int]:
@@ -163,7 +166,7 @@ class RangeReader:
     :param ends: {partition: exclusive end offset}, or None to read indefinitely
     """
 
-    def __init__(self, consumer: Any, topic: str, ends: Optional[Mapping[int, int]] = None) -> None:
+    def __init__(self, consumer: BaseConsumer, topic: str, ends: Optional[Mapping[int, int]] = None) -> None:
         self._consumer = consumer
         self._topic = topic
         self._ends = ends

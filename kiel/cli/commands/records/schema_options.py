@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import argparse
 import os
-from typing import Any, List, Optional
+from typing import Callable, Dict, Optional, Sequence, Tuple, TypeVar, Union
 
 from kiel import serde, settings
-from kiel.cli.commands.files.line_formats import Attributes
+from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import ConfigurationError, SchemaMismatchError
+
+T = TypeVar("T")
 
 AUTH = "KIEL_REGISTRY_AUTH"
 TOKEN = "KIEL_REGISTRY_TOKEN"
@@ -37,7 +39,7 @@ def add_to(parser: argparse.ArgumentParser, is_producer: bool) -> None:
     parser.set_defaults(schema_file=None)
 
 
-def of(chosen: Any) -> Optional[RecordTranscoder]:
+def of(chosen: argparse.Namespace) -> Optional[RecordTranscoder]:
     """Return the RecordTranscoder, or None without ``--schema-registry``."""
     if chosen.schema_registry is not None:
         return RecordTranscoder(chosen)
@@ -49,7 +51,7 @@ def of(chosen: Any) -> Optional[RecordTranscoder]:
 class RecordTranscoder:
     """``values`` and ``keys`` are formats whose values are JSON text. ``keys`` is None for raw keys."""
 
-    def __init__(self, chosen: Any) -> None:
+    def __init__(self, chosen: argparse.Namespace) -> None:
         # Most commands run without a registry, and need not import its client.
         from kiel.schemas import Registry, base_format, json_transcoder
 
@@ -72,11 +74,11 @@ class RecordTranscoder:
         self._timeout_ms = chosen.timeout_ms
         self._json_text = json_transcoder.json_text
 
-    def without_id_headers(self, headers: Any) -> Any:
+    def without_id_headers(self, headers: Sequence[Tuple[str, T]]) -> Sequence[Tuple[str, T]]:
         """Remove the headers that would override the new schema ids."""
         return serde.without_id_header(serde.without_id_header(headers, self.values, False), self.keys, True)
 
-    async def encode(self, records: Any, is_csv: bool) -> Any:
+    async def encode(self, records: Records, is_csv: bool) -> Records:
         """Return parsed input Records with encoded keys and values. Lines that do not match move to ``refused``."""
         from kiel.schemas.json_transcoder import CSV, DUMP, JSON
 
@@ -98,18 +100,17 @@ class RecordTranscoder:
                 keys.append(key)
                 kept.append(index)
 
-        def select(column: Any) -> Optional[List[Any]]:
-            return column and [column[index] for index in kept]
-
         return records._replace(
             values=values,
             keys=records.keys and keys,
-            lines=select(records.lines),
+            lines=[records.lines[index] for index in kept],
             refused=sorted(refused),
-            attributes=select(attributes or None),
+            attributes=[attributes[index] for index in kept] if attributes else None,
         )
 
-    async def _encode(self, text: Optional[bytes], is_key: bool, origin: str, types: Any) -> Optional[bytes]:
+    async def _encode(
+        self, text: Optional[bytes], is_key: bool, origin: str, types: Optional[Dict[str, str]]
+    ) -> Optional[bytes]:
         transcoder = self.keys if is_key else self.values
         if transcoder is None or text is None:
             return text
@@ -117,13 +118,14 @@ class RecordTranscoder:
         return data if type(data) is bytes else await serde.when_ready(data.encode, self._timeout_ms)
 
 
-def _auth() -> Any:
+def _auth() -> Union[Tuple[str, str], Callable[[], str], None]:
     basic = os.environ.get(AUTH)
     token = os.environ.get(TOKEN)
     if basic and (token or ":" not in basic):
         raise ConfigurationError("set either %s to USER:PASSWORD, or %s" % (AUTH, TOKEN))
     if basic:
-        return tuple(basic.split(":", 1))
+        user, password = basic.split(":", 1)
+        return user, password
     return (lambda: token) if token else None
 
 

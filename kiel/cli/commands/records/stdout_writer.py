@@ -7,13 +7,16 @@ import os
 import queue
 import select
 import threading
-from typing import Any
+from typing import Callable, Optional, Tuple
 
 from kiel.exc import KielError
 from kiel.futures import shielded
 
 # How long shutdown waits for a write in progress. The pipe's reader may have stalled.
 LAST_SECONDS = 1.0
+
+# (data, a callback that receives the error or None)
+Write = Tuple[bytes, Callable[[Optional[OSError]], object]]
 
 
 class Printer:
@@ -25,7 +28,7 @@ class Printer:
     def __init__(self, target: int) -> None:
         self._target = target
         self.is_done = True
-        self._waiting: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        self._waiting: queue.SimpleQueue[Optional[Write]] = queue.SimpleQueue()
         # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
         threading.Thread(target=self._run, daemon=True).start()
 
@@ -37,7 +40,7 @@ class Printer:
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[None] = loop.create_future()
 
-        def end(error: Any) -> None:
+        def end(error: Optional[OSError]) -> None:
             self.is_done = error is None
             if not ended.done():
                 ended.set_result(None) if error is None else ended.set_exception(error)
