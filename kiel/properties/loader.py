@@ -11,7 +11,8 @@ from kiel.properties import security
 from kiel.properties.property_file import BOOLEANS, PropertyFile
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional, Tuple  # noqa: F401
+    import os  # noqa: F401
+    from typing import Any, Callable, Dict, Optional, Tuple, Union  # noqa: F401
 
 log = escaping.logger("kiel.properties")
 
@@ -26,12 +27,12 @@ _PREFETCH_BYTES = 16 * 1024 * 1024
 
 
 def _choice(*same, **others):
-    # type: (*str, **Any) -> Any
+    # type: (*str, **object) -> Callable[..., Any]
     return lambda source, *names: source.take_choice(dict(zip(same, same), **others), *names)
 
 
 def _limit(least=1, disabled=()):
-    # type: (int, Tuple[int, ...]) -> Any
+    # type: (int, Tuple[int, ...]) -> Callable[..., Optional[float]]
     """Return a reader of a number for which other clients accept less than `least`, or have `disabled` values."""
 
     def read(source, *names):
@@ -110,7 +111,7 @@ _PROTOCOL_PREFIX = re.compile(r"\b((?:SASL_)?(?:SSL|PLAINTEXT))://", re.IGNORECA
 
 
 def load(path, client=None, **overrides):
-    # type: (Any, Optional[type], **Any) -> Dict[str, Any]
+    # type: (Union[str, os.PathLike[str]], Optional[type], **Any) -> Dict[str, Any]
     """Read a ``client.properties`` file and return keyword arguments for a client.
 
     One warning names the properties that kiel ignores.
@@ -167,7 +168,7 @@ def _convert(source, client, overrides):
 
 
 def _cap_fetch_size(size, client, overrides):
-    # type: (int, Any, Dict[str, Any]) -> int
+    # type: (int, Optional[type], Dict[str, Any]) -> int
     """Return the largest max_bytes up to `size` that `client` accepts. Larger records are still delivered."""
     most = constants.MAX_FRAME_BYTES // 2
     if "prefetch_bytes" in settings.names(client):

@@ -10,7 +10,7 @@ from kiel import config_files, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Optional  # noqa: F401
+    from typing import Any, Dict, List, Optional, Union  # noqa: F401
 
 # Only librdkafka has these properties, and its tools treat a backslash as an ordinary character.
 _LITERAL_LINE = re.compile(r"^[ \t]*(sasl\.(username|password)|ssl\.(ca|certificate|key)\.location)\b.*", re.MULTILINE)
@@ -25,7 +25,7 @@ class PropertyFile(object):
     """Each ``take`` method marks its properties as used. An empty value counts as absent."""
 
     def __init__(self, path):
-        # type: (Any) -> None
+        # type: (Union[str, os.PathLike[str]]) -> None
         try:
             data = config_files.read(os.path.expanduser(path))
         except (EnvironmentError, AttributeError, TypeError, ValueError) as error:

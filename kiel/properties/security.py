@@ -12,7 +12,7 @@ from kiel.exc import ConfigurationError
 from kiel.properties.property_file import BOOLEANS
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional  # noqa: F401
+    from typing import Any, Dict, Match, Optional, Union  # noqa: F401
 
     from kiel.properties.property_file import PropertyFile  # noqa: F401
 
@@ -37,7 +37,7 @@ _JAAS_ESCAPES = dict(zip("abfnrtv", "\a\b\f\n\r\t\v"))
 
 
 def ssl_options(source):
-    # type: (PropertyFile) -> Any
+    # type: (PropertyFile) -> Union[bool, Dict[str, Any]]
     """Return True or a dict."""
     for name in "ssl.crl.location", "ssl.engine.factory.class", "ssl.engine.location":
         source.refuse(name, "pass an ssl.SSLContext as ssl_options=")
@@ -148,7 +148,7 @@ def _unquote(value):
     """Decode a quoted string like Java's StreamTokenizer, which Kafka uses for JAAS entries."""
 
     def unescape(match):
-        # type: (Any) -> Any
+        # type: (Match[str]) -> str
         octal, character = match.groups()
         return six.unichr(int(octal, 8)) if octal else _JAAS_ESCAPES.get(character, character)
 

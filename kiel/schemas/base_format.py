@@ -7,18 +7,34 @@ import contextlib
 import copy
 import json
 import os
-from typing import Any, Callable, Dict, Generic, Iterable, List, Literal, Mapping, Optional, Tuple, TypeVar, Union
+from typing import (
+    Any,
+    Callable,
+    Dict,
+    Generic,
+    Iterable,
+    Iterator,
+    List,
+    Literal,
+    Mapping,
+    Optional,
+    Tuple,
+    TypeVar,
+    Union,
+)
 
 from kiel import settings
 from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
 from kiel.schemas import json_comments, model_adapters, wire_format
 from kiel.schemas.lookup_cache import LookupCache
 from kiel.schemas.registry import IdLookup, Registry, ResolvedSchema, SchemaReference, SchemaSource, store_of
+from kiel.schemas.wire_format import Headers
 from kiel.serde import Deferred, NotReady, Serde
 
 T = TypeVar("T")
 Read = Callable[[bytes], Any]
 Write = Callable[[Any], bytes]
+Compiled = TypeVar("Compiled", Read, Write)
 Strategy = Literal["topic", "record", "topic-record"]
 Register = Union[bool, Literal["latest"]]
 References = Optional[Mapping[str, Tuple[str, int]]]
@@ -83,8 +99,8 @@ class RegistryFormat(Format[T]):
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
         raise NotImplementedError
 
-    def _compile(self, what: str, build: Callable[..., Any], *schemas: ResolvedSchema) -> Any:
-        def run() -> Any:
+    def _compile(self, what: str, build: Callable[..., Compiled], *schemas: ResolvedSchema) -> Compiled:
+        def run() -> Compiled:
             with _compiling(what):
                 return build(*schemas)
 
@@ -154,7 +170,7 @@ class RegistryFormat(Format[T]):
         locate = wire_format.locate
         prefix_bytes = wire_format.PREFIX_BYTES
 
-        def decode(data: bytes, headers: Any = None) -> T:
+        def decode(data: bytes, headers: Optional[Headers] = None) -> T:
             if headers:
                 encoded_id, start = locate(data, headers, is_key)
             else:
@@ -186,9 +202,9 @@ class RegistryFormat(Format[T]):
         return read
 
     def prefetch(
-        self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool, topic: Optional[str] = None
-    ) -> List[Any]:
-        requests: List[Any] = []
+        self, upcoming: Iterable[Tuple[Optional[bytes], Optional[Headers]]], is_key: bool, topic: Optional[str] = None
+    ) -> List[asyncio.Task[None]]:
+        requests: List[asyncio.Task[None]] = []
         found = [wire_format.locate(data, headers, is_key)[0] for data, headers in upcoming if data is not None]
         for encoded_id in dict.fromkeys(found):
             # An invalid id is reported when its record is decoded.
@@ -198,7 +214,7 @@ class RegistryFormat(Format[T]):
 
 
 @contextlib.contextmanager
-def _compiling(what: str) -> Any:
+def _compiling(what: str) -> Iterator[None]:
     try:
         yield
     except KeyError as error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import decimal
 import json
 import re
-from typing import Any, List
+from typing import Any, List, Union
 
 # A float keeps 15 digits, and exponents of two digits.
 _LONG_NUMBER = re.compile(rb"[\d.]{17}|\d[eE][-+]?\d{3}")
@@ -18,7 +18,7 @@ class ExactNumber(float):
         self.text = text
 
 
-def loads(text: Any) -> Any:
+def loads(text: Union[str, bytes]) -> Any:
     return json.loads(text, parse_float=ExactNumber)
 
 

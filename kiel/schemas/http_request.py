@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
-from typing import Any, List, Optional, Tuple
+from typing import Any, Callable, List, Optional, Tuple, TypeVar, Union
 from urllib.parse import urlsplit
 
 from tornado.httpclient import HTTPClientError, HTTPResponse
@@ -15,6 +15,10 @@ from tornado.simple_httpclient import SimpleAsyncHTTPClient
 
 from kiel import clock, futures
 from kiel.connection import reaching
+
+T = TypeVar("T")
+# A socket address: (host, port), with two more fields for IPv6
+Address = Tuple[Union[str, int], ...]
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 # Tornado's code for a timeout or a closed connection
@@ -33,8 +37,8 @@ async def fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **o
     addresses = await result_by(deadline, resolving, resolving.cancel)
     connector = HttpConnector(host, context if uses_tls else None)
     # The shared client would queue this request behind the application's.
-    client: Any = SimpleAsyncHTTPClient(force_instance=True, max_body_size=MAX_RESPONSE_BYTES)
-    client.tcp_client = connector
+    client = SimpleAsyncHTTPClient(force_instance=True, max_body_size=MAX_RESPONSE_BYTES)
+    client.tcp_client = connector  # type: ignore[assignment]
     with contextlib.closing(client), contextlib.closing(connector):
         await connector.open(addresses, deadline)
         # Tornado 5 would turn connection errors into responses without a body if raise_error were False.
@@ -47,7 +51,7 @@ async def fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **o
             return error.response
 
 
-async def result_by(deadline: float, future: Any, abort: Any) -> Any:
+async def result_by(deadline: float, future: asyncio.Future[T], abort: Callable[[], object]) -> T:
     """Return the Future's result. On a timeout or a cancellation, call `abort`, and wait for the Future to end."""
     try:
         await asyncio.wait([futures.keep_quiet(future)], timeout=max(0, deadline - clock.now()))
@@ -66,13 +70,16 @@ async def result_by(deadline: float, future: Any, abort: Any) -> Any:
 class HttpConnector:
     """Replaces the HTTP client's TCPClient for one request, and owns its sockets."""
 
+    # Set by open()
+    _connected: IOStream
+
     def __init__(self, host: str, context: Optional[ssl.SSLContext]) -> None:
         self._host = host
         self._context = context
         self._is_closed = False
         self._streams: List[IOStream] = []
 
-    async def open(self, addresses: List[Any], deadline: float) -> None:
+    async def open(self, addresses: List[Tuple[int, Address]], deadline: float) -> None:
         """Connect to the first (family, address) that answers."""
         racing = futures.first_answer(
             addresses, lambda each: asyncio.ensure_future(self._open(*each)), lambda _: reaching.STAGGER, IOStream.close
@@ -83,7 +90,7 @@ class HttpConnector:
             # A TLS error explains more than another address's refusal.
             raise max(errors, key=lambda each: isinstance(each, ssl.SSLError))
 
-    async def _open(self, family: int, address: Any) -> Tuple[Any, Optional[BaseException]]:
+    async def _open(self, family: int, address: Address) -> Tuple[Union[IOStream, Address], Optional[BaseException]]:
         try:
             if self._is_closed:
                 raise StreamClosedError()
@@ -94,8 +101,8 @@ class HttpConnector:
         except (OSError, asyncio.CancelledError) as error:  # asyncio.run() cancels every task when it ends.
             return address, getattr(error, "real_error", None) or error
 
-    async def connect(self, *args: Any, **kwargs: Any) -> IOStream:
-        """Hand the open stream to the HTTP client."""
+    async def connect(self, *args: object, **kwargs: object) -> IOStream:
+        """Return the open stream to the HTTP client."""
         if self._connected.closed():
             raise StreamClosedError(self._connected.error)
         return self._connected

@@ -25,6 +25,7 @@ from kiel.schemas.base_format import (
 )
 from kiel.schemas.model_classes import child_of, layout_of
 from kiel.schemas.registry import Registry, ResolvedSchema
+from kiel.schemas.wire_format import Headers
 
 log = escaping.logger(__name__)
 
@@ -61,7 +62,7 @@ class Json(Format[T]):
     def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., T]:
         read = self._model.from_json
 
-        def decode(data: bytes, headers: Any = None) -> T:
+        def decode(data: bytes, headers: Optional[Headers] = None) -> T:
             try:
                 return read(data)
             except Exception as error:
@@ -175,7 +176,7 @@ def _omissions(errors: Iterable[Any], value: Any) -> List[Tuple[Any, ...]]:
 def _is_omissible(value: Any, path: Tuple[Any, ...]) -> bool:
     """Whether `path` leads to a computed field, or to an optional field that is None."""
     owner = functools.reduce(child_of, path[:-1], value)
-    kind: Any = type(owner)
+    kind: type = type(owner)
     layout = layout_of(kind)
     name = path[-1]
     if layout is None or name not in layout.attributes:

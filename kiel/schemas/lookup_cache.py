@@ -1,6 +1,6 @@
 """Caches the results of asynchronous lookups for synchronous callers.
 
-Callers drive the retries: a lookup makes another attempt only if somebody still asks for it. An attempt belongs to the
+Callers drive the retries: a lookup makes another attempt only while a caller still needs it. An attempt belongs to the
 caller that started it, so the cache needs no closing.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from typing import Any, Awaitable, Callable, Dict, Hashable, Optional
+from typing import Any, Awaitable, Callable, Dict, Hashable, Optional, TypeVar
 
 from kiel import backoff, clock, futures
 from kiel.exc import KielError, SchemaError, SchemaMismatchError
@@ -23,7 +23,8 @@ REFUSAL_SECONDS = 30.0
 # Beyond this many unresolved lookups, refused and abandoned ones are evicted.
 MAX_UNRESOLVED = 1024
 
-Operation = Callable[[], Awaitable[Any]]
+T = TypeVar("T")
+Operation = Callable[[], Awaitable[T]]
 
 
 class RegistryUnavailable(KielError):
@@ -47,7 +48,7 @@ class UnknownSchemaId(NotRegistered):
 class SchemaLookup:
     """One unresolved lookup. ``refusal`` is its permanent error, or None."""
 
-    def __init__(self, what: str, operation: Operation, missing_seconds: float, store: Callable[[Any], None]) -> None:
+    def __init__(self, what: str, operation: Operation[T], missing_seconds: float, store: Callable[[T], None]) -> None:
         self._what = what
         self._operation = operation
         self._missing_left = missing_seconds
@@ -134,12 +135,12 @@ class LookupCache:
         self._unresolved: Dict[Hashable, SchemaLookup] = {}
         self._evict_at = MAX_UNRESOLVED
 
-    def get(self, key: Hashable, what: str, operation: Operation, missing_seconds: float = 0) -> Any:
+    def get(self, key: Hashable, what: str, operation: Operation[T], missing_seconds: float = 0) -> T:
         """Return the result, or raise NotReady or the refusal. `what` names the result in messages."""
         if key in self._results:
             return self._results[key]
 
-        def store(result: Any) -> None:
+        def store(result: T) -> None:
             self._results[key] = result
             self._unresolved.pop(key, None)
 

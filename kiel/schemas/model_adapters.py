@@ -23,7 +23,7 @@ MAX_ERROR_CHARACTERS = 500
 class FieldError(ValueError):
     """A value is invalid at ``path``, a list of field names, map keys and array indexes."""
 
-    def __init__(self, reason: str, *path: Any) -> None:
+    def __init__(self, reason: str, *path: object) -> None:
         super().__init__(reason)
         self.path = list(path)
 
@@ -31,14 +31,14 @@ class FieldError(ValueError):
         return (f"field {'.'.join(map(str, self.path))}: " if self.path else "") + self.args[0]
 
 
-def inside(step: Any, error: Exception) -> FieldError:
+def inside(step: object, error: Exception) -> FieldError:
     """Return `error` as a FieldError whose path starts with `step`."""
     if isinstance(error, FieldError):
         return type(error)(error.args[0], step, *error.path)
     return FieldError(str(error), step)
 
 
-def check_leaves(value: Any, check: Callable[[Any], Any], has_union_tuples: bool = False) -> None:
+def check_leaves(value: Any, check: Callable[[Any], object], has_union_tuples: bool = False) -> None:
     """Raise a FieldError for the first key or scalar that `check` rejects. Call it after an error without a field."""
     if has_union_tuples and type(value) is tuple:
         value = value[1]

@@ -48,7 +48,7 @@ def _record_name(kind: Any) -> str:
     return vars(kind).get("__avro_name__") or kind.__name__
 
 
-def _pydantic_fields(kind: Any) -> Optional[Dict[str, Any]]:
+def _pydantic_fields(kind: type) -> Optional[Dict[str, Any]]:
     return getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", None)
 
 
@@ -94,7 +94,7 @@ def _pydantic_layout(kind: Any) -> Layout:
     )
 
 
-def is_root_model(kind: Any) -> bool:
+def is_root_model(kind: object) -> bool:
     return getattr(kind, "__pydantic_root_model__", False) is True
 
 
@@ -170,7 +170,7 @@ def child_of(value: Any, step: Any) -> Any:
 
 
 @functools.lru_cache(maxsize=1024)
-def annotations_of(kind: Any) -> Dict[str, Any]:
+def annotations_of(kind: type) -> Dict[str, Any]:
     """Return the annotations of a model class, under every name that a field has in serialized data."""
     fields = _pydantic_fields(kind)
     if fields is None:
@@ -200,7 +200,7 @@ class Hint:
     def is_only(self, kind: type) -> bool:
         return bool(self.options) and all(each is kind for each in self.options)
 
-    def classes_named(self, name: str) -> List[Any]:
+    def classes_named(self, name: str) -> List[type]:
         """Return the classes for a record: those with its full name, or else those with its short name."""
         exact = [each for each in self.classes if _record_name(each) == name]
         return exact or [each for each in self.classes if _record_name(each) == name.rpartition(".")[2]]
@@ -226,13 +226,13 @@ class Hint:
         return any(len(set(each)) == len(each) for each in literals)
 
 
-def field_hint(kind: Any, name: str) -> Hint:
+def field_hint(kind: Optional[type], name: str) -> Hint:
     """Return the Hint for a field of a model class. `kind` is None if the class is unknown."""
     annotations = {} if kind is None else annotations_of(kind)
     return Hint(annotations[name]) if name in annotations else Hint()
 
 
-def _is_mapping(kind: Any) -> bool:
+def _is_mapping(kind: object) -> bool:
     return isinstance(kind, type) and issubclass(kind, collections.abc.Mapping)
 
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import collections
 import re
-from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Type, cast
+from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Type, Union, cast
 
 from kiel import libraries
 from kiel.exc import ConfigurationError
 from kiel.schemas import model_adapters, wire_format
 from kiel.schemas.base_format import Register, RegistryFormat, Strategy, T, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
+from kiel.schemas.wire_format import Headers
 
 # Every registry has these files.
 BUILT_IN_IMPORTS = ("google/protobuf/", "google/type/", "confluent/")
@@ -74,7 +76,7 @@ class Protobuf(RegistryFormat[T]):
         previous = None
         start = 0
 
-        def decode(data: bytes, headers: Any = None) -> T:
+        def decode(data: bytes, headers: Optional[Headers] = None) -> T:
             nonlocal previous, start
             payload = data
             try:
@@ -95,8 +97,8 @@ class Protobuf(RegistryFormat[T]):
         return decode
 
     def prefetch(
-        self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool, topic: Optional[str] = None
-    ) -> List[Any]:
+        self, upcoming: Iterable[Tuple[Optional[bytes], Optional[Headers]]], is_key: bool, topic: Optional[str] = None
+    ) -> List[asyncio.Task[None]]:
         """Decoding needs no schemas."""
         return []
 
@@ -104,12 +106,12 @@ class Protobuf(RegistryFormat[T]):
         return model_adapters.display_json(self._to_dict(value, preserving_proto_field_name=True))
 
 
-def _invalid_field(message_class: Any, payload: bytes) -> List[Any]:
+def _invalid_field(message_class: Any, payload: bytes) -> List[Union[str, int]]:
     """Return the path to the first invalid field, as far as it can be found. Protobuf's errors do not name it.
 
     Each field is parsed alone, inside its parents, so the library decides what is valid. An unknown field is a number.
     """
-    path: List[Any] = []
+    path: List[Union[str, int]] = []
     parent_tags: List[bytes] = []
     counts: Dict[int, int] = collections.Counter()
     descriptor = message_class.DESCRIPTOR

@@ -6,7 +6,7 @@ import base64
 import decimal
 import functools
 import json
-from typing import Any, Dict, Iterator, List, Mapping, Tuple
+from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, Tuple
 
 from kiel import libraries
 from kiel.schemas import exact_json
@@ -20,7 +20,7 @@ _COLLECTIONS = list, tuple, set, frozenset
 class PydanticAdapter:
     """The conversions for one type. `classes` are the model classes that it contains."""
 
-    def __init__(self, model: Any, classes: List[Any]) -> None:
+    def __init__(self, model: Any, classes: List[type]) -> None:
         with libraries.required("pydantic"):
             from pydantic import TypeAdapter
             from pydantic_core import to_jsonable_python
@@ -108,11 +108,11 @@ class PydanticAdapter:
         return True
 
 
-def _config(kind: Any) -> Mapping[str, Any]:
+def _config(kind: type) -> Mapping[str, Any]:
     return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
 
 
-def _computed(kind: Any) -> Any:
+def _computed(kind: type) -> FrozenSet[str]:
     layout = layout_of(kind)
     return layout.derived if layout and layout.library == "pydantic" else frozenset()
 
@@ -145,7 +145,7 @@ def _holds_bytes(value: Any) -> bool:
 
 def _binary_fields(value: Any, names: Path, keys: Path) -> Iterator[Tuple[Path, Path]]:
     """Yield the path of each field that holds bytes, as attribute names and as serialized names."""
-    kind: Any = type(value)
+    kind: type = type(value)
     layout = layout_of(kind)
     if is_root_model(kind):
         yield from _binary_fields(value.root, names, keys)

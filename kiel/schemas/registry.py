@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import enum
 import math
@@ -13,7 +14,7 @@ from urllib.parse import quote
 
 from kiel import clock, escaping, settings
 from kiel.exc import SchemaError, SchemaMismatchError
-from kiel.schemas.lookup_cache import LookupCache, NotRegistered, RegistryUnavailable, UnknownSchemaId
+from kiel.schemas.lookup_cache import LookupCache, NotRegistered, RegistryUnavailable, T, UnknownSchemaId
 from kiel.schemas.transport import RegistryTransport
 from kiel.serde import NotReady
 
@@ -58,7 +59,7 @@ class SchemaSource(NamedTuple):
     kind: str
     text: str
     references: Tuple[SchemaReference, ...] = ()
-    imports: Tuple[Tuple[str, Any], ...] = ()
+    imports: Tuple[Tuple[str, SchemaSource], ...] = ()
 
 
 class ResolvedSchema(NamedTuple):
@@ -155,12 +156,12 @@ class SchemaStore:
             return False
         return True
 
-    def _warn(self, *message: Any) -> None:
+    def _warn(self, *message: object) -> None:
         if clock.now() >= self._warn_at:
             self._warn_at = clock.now() + WARNING_SECONDS
             log.warning(*message)
 
-    def prefetch(self, lookup: IdLookup) -> Sequence[Any]:
+    def prefetch(self, lookup: IdLookup) -> Sequence[asyncio.Task[None]]:
         """Request a schema early, and return the new Tasks. Any error is raised when its record is decoded."""
         try:
             if self._cache.has_capacity(lookup):
@@ -189,7 +190,7 @@ class SchemaStore:
 
         return self._get((subject, source, register), f"the schema's id in subject {subject}", fetch)
 
-    def _get(self, key: Hashable, what: str, fetch: Callable[[str], Awaitable[Any]], missing_seconds: float = 0) -> Any:
+    def _get(self, key: Hashable, what: str, fetch: Callable[[str], Awaitable[T]], missing_seconds: float = 0) -> T:
         return self._cache.get(key, what, self._transport.with_failover(fetch), missing_seconds)
 
     async def _resolve(self, url: str, source: SchemaSource) -> ResolvedSchema:

@@ -11,13 +11,15 @@ import threading
 from typing import Any, Awaitable, Callable, Dict, List, Mapping, Optional
 from urllib.parse import urlsplit
 
+from tornado.httpclient import HTTPResponse
+
 from kiel import callbacks, clock, escaping, settings
 from kiel.connection import tls
 from kiel.consuming.deserializing import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
 from kiel.log_once import LogOnce
 from kiel.schemas import http_request
-from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable
+from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable, T
 
 log = escaping.logger(__name__)
 
@@ -30,7 +32,7 @@ NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
 class RegistryTransport:
     """Sends single requests, without retries. It prefers one URL until a request to it fails."""
 
-    def __init__(self, url: Any, auth: Any, ssl_options: Any, headers: Any) -> None:
+    def __init__(self, url: object, auth: object, ssl_options: object, headers: object) -> None:
         self._urls = _parse_urls(url)
         self._preferred = 0
         uses_tls = any(urlsplit(each).scheme == "https" for each in self._urls)
@@ -44,12 +46,12 @@ class RegistryTransport:
         self._failures = 0
         self._log_once = LogOnce(log)
 
-    def with_failover(self, fetch: Callable[[str], Awaitable[Any]]) -> Operation:
+    def with_failover(self, fetch: Callable[[str], Awaitable[T]]) -> Operation[T]:
         """Return a function that makes one attempt of ``fetch(url)``, at another URL after each failure."""
         skipped = 0
         count = len(self._urls)
 
-        async def attempt() -> Any:
+        async def attempt() -> T:
             nonlocal skipped
             async with self._slots():
                 # Choosing only now keeps queued attempts away from a URL that has failed meanwhile.
@@ -68,7 +70,9 @@ class RegistryTransport:
 
         return attempt
 
-    async def request(self, url: str, path: str, expected: Dict[str, type], body: Any = None) -> Dict[str, Any]:
+    async def request(
+        self, url: str, path: str, expected: Dict[str, type], body: Optional[Dict[str, Any]] = None
+    ) -> Dict[str, Any]:
         """GET `path`, or POST `body` to it. Return a response that has the `expected` fields."""
         response = await self._fetch(url, path, body)
         status = response.code
@@ -100,7 +104,7 @@ class RegistryTransport:
             local.slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
         return local.slots
 
-    async def _fetch(self, url: str, path: str, body: Any) -> Any:
+    async def _fetch(self, url: str, path: str, body: Optional[Dict[str, Any]]) -> HTTPResponse:
         headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Content-Type": CONTENT_TYPE, **self._headers}
         authorization = self._authorization or await self._bearer(url)
         self._authorization = authorization
@@ -156,7 +160,7 @@ def _parse_object(body: bytes) -> Dict[str, Any]:
     return parsed if isinstance(parsed, dict) else {}
 
 
-def _parse_urls(given: Any) -> List[str]:
+def _parse_urls(given: object) -> List[str]:
     urls = given.split(",") if isinstance(given, str) else given
     if not (isinstance(urls, (list, tuple)) and urls and all(isinstance(each, str) for each in urls)):
         raise ConfigurationError(f"the registry URL must be a string or a list of them, not {settings.describe(given)}")
@@ -170,7 +174,7 @@ def _parse_urls(given: Any) -> List[str]:
     return urls
 
 
-def _parse_headers(given: Any, has_auth: bool) -> Dict[str, str]:
+def _parse_headers(given: object, has_auth: bool) -> Dict[str, str]:
     """Validate the `headers` argument. The messages quote nothing from it, because a header may hold a secret."""
     if given is None:
         return {}
@@ -189,7 +193,7 @@ def _parse_headers(given: Any, has_auth: bool) -> Dict[str, str]:
     return headers
 
 
-def _basic(auth: Any) -> str:
+def _basic(auth: object) -> str:
     if not isinstance(auth, (tuple, list)) or len(auth) != 2:
         raise ConfigurationError("auth must be (user, password), or a function that returns a bearer token")
     pair = settings.secret("the registry user", auth[0]) + ":" + settings.secret("the registry password", auth[1])

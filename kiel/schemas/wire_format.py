@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import struct
 import uuid
-from typing import Any, Sequence, Tuple, Union
+from typing import Optional, Sequence, Tuple, Union
+
+Headers = Sequence[Tuple[str, Optional[bytes]]]
 
 PREFIX_BYTES = 5
 # Indexed by is_key
@@ -15,7 +17,7 @@ def prefix(schema_id: int) -> bytes:
     return struct.pack(">bi", 0, schema_id)
 
 
-def locate(data: bytes, headers: Any, is_key: bool) -> Tuple[bytes, int]:
+def locate(data: bytes, headers: Optional[Headers], is_key: bool) -> Tuple[bytes, int]:
     """Return (the encoded schema id, where the rest of `data` starts). The last id header takes precedence."""
     for name, value in reversed(headers or ()):
         if name == ID_HEADERS[is_key] and value:

@@ -8,7 +8,7 @@ import decimal
 import math
 import struct
 import uuid
-from typing import Any, Callable, Dict, NamedTuple, Optional, Tuple
+from typing import Any, Callable, Dict, NamedTuple, Optional, Tuple, Union
 
 _EPOCH = datetime.datetime(1970, 1, 1)
 _UTC_EPOCH = _EPOCH.replace(tzinfo=datetime.timezone.utc)
@@ -45,13 +45,13 @@ def _timestamp(name: str, per_second: int) -> LogicalType:
     epoch = _EPOCH if name.startswith("local") else _UTC_EPOCH
     unit = datetime.timedelta(seconds=1) // per_second
 
-    def read(number: int) -> Any:
+    def read(number: int) -> Union[datetime.datetime, int]:
         try:
             return epoch + unit * number
         except OverflowError:
             return number
 
-    def read_nanoseconds(number: int) -> Any:
+    def read_nanoseconds(number: int) -> Union[datetime.datetime, int]:
         return number if number % 1000 else epoch + _MICROSECOND * (number // 1000)
 
     def write(value: datetime.datetime) -> int:
@@ -65,7 +65,7 @@ def _timestamp(name: str, per_second: int) -> LogicalType:
 
 
 def _time(name: str, microseconds: int) -> LogicalType:
-    def read(number: int) -> Any:
+    def read(number: int) -> Union[datetime.time, int]:
         total = number * microseconds
         return (_EPOCH + _MICROSECOND * total).time() if 0 <= total < _MICROSECONDS_PER_DAY else number
 
@@ -79,18 +79,18 @@ _EPOCH_DAY = _EPOCH.toordinal()
 _LAST_DAY = datetime.date.max.toordinal()
 
 
-def _read_date(days: int) -> Any:
+def _read_date(days: int) -> Union[datetime.date, int]:
     return datetime.date.fromordinal(days + _EPOCH_DAY) if 1 <= days + _EPOCH_DAY <= _LAST_DAY else days
 
 
-def _read_uuid(text: str) -> Any:
+def _read_uuid(text: str) -> Union[uuid.UUID, str]:
     try:
         return uuid.UUID(text)
     except ValueError:
         return text
 
 
-def _read_duration(data: bytes) -> Any:
+def _read_duration(data: bytes) -> Union[datetime.timedelta, bytes]:
     """A timedelta has no months, and does not keep days apart from milliseconds."""
     months, days, milliseconds = _DURATION.unpack(data)
     if months or days > datetime.timedelta.max.days or milliseconds * 1000 >= _MICROSECONDS_PER_DAY:
@@ -104,7 +104,7 @@ def _write_duration(value: datetime.timedelta) -> bytes:
     return _DURATION.pack(0, value.days, value.seconds * 1000 + value.microseconds // 1000)
 
 
-def _decimal(precision: Any, scale: Any, size: Optional[int]) -> Optional[LogicalType]:
+def _decimal(precision: object, scale: object, size: Optional[int]) -> Optional[LogicalType]:
     if type(precision) is not int or type(scale) is not int or not 0 <= scale <= precision or not 0 < precision < 2**31:
         return None
     if size is not None and precision > (8 * size - 1) * math.log10(2):
@@ -112,7 +112,7 @@ def _decimal(precision: Any, scale: Any, size: Optional[int]) -> Optional[Logica
     context = decimal.Context(precision, None, decimal.MIN_EMIN, decimal.MAX_EMAX, traps=[decimal.Inexact])
     step = decimal.Decimal(1).scaleb(-scale, _EXACT)
 
-    def read(data: bytes) -> Any:
+    def read(data: bytes) -> Union[decimal.Decimal, bytes]:
         return _EXACT.multiply(int.from_bytes(data, "big", signed=True), step) if data else data
 
     def write(value: decimal.Decimal) -> bytes:
@@ -133,7 +133,7 @@ _TIMESTAMPS = [
     for unit, per_second in (("millis", 10**3), ("micros", 10**6), ("nanos", 10**9))
 ]
 # By (underlying type, or the size of a fixed; name)
-_TYPES: Dict[Tuple[Any, str], LogicalType] = {
+_TYPES: Dict[Tuple[object, str], LogicalType] = {
     (underlying, each.name): each
     for underlying, each in [
         *[("long", timestamp) for timestamp in _TIMESTAMPS],

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import io
-from typing import Any, Optional
+from typing import Any, Iterator, Optional, Sequence, Tuple, Union
 
 from kiel.schemas.avro.resolution import Resolver
 from kiel.schemas.avro.schema import AvroSchema, AvroType, codec, has_no_length, parse_wrapped
-from kiel.schemas.base_format import Read
+from kiel.schemas.base_format import Read, T
 from kiel.schemas.model_adapters import FieldError, Model, inside
 from kiel.schemas.model_classes import Hint
 from kiel.schemas.wire_format import read_zigzag, varint
@@ -101,7 +101,7 @@ class PayloadScanner:
         else:
             self._take(node.definition["size"] if node.kind == "fixed" else _WIDTHS[node.kind])
 
-    def _items(self, node: AvroType) -> Any:
+    def _items(self, node: AvroType) -> Iterator[Tuple[Union[str, int], AvroType]]:
         index = 0
         for count in iter(self._long, 0):
             if count < 0:
@@ -117,7 +117,7 @@ class PayloadScanner:
         number, self._position = read_zigzag(self._data, self._position)
         return number
 
-    def _choose(self, options: Any) -> Any:
+    def _choose(self, options: Sequence[T]) -> T:
         index = self._long()
         if not 0 <= index < len(options):
             raise FieldError(f"index {index} is out of range")

@@ -13,7 +13,7 @@ import functools
 import io
 import itertools
 import re
-from typing import Any, Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Callable, Dict, List, NamedTuple, NoReturn, Optional, Sequence, Tuple
 
 from kiel.exc import SchemaError
 from kiel.schemas.avro import unions, writing
@@ -61,7 +61,7 @@ class Resolver:
         self._model = model
         self._names_branches = names_branches
         self._ambiguous = set() if names_branches else reader.ambiguous_records()
-        self._records: Dict[Any, Plan] = {}
+        self._records: Dict[Tuple[AvroType, Optional[AvroType], Optional[type]], Plan] = {}
         self._names = (f"t{number}" for number in itertools.count())
 
     def plan(self, written: AvroType, wanted: Optional[AvroType], hint: Hint, by_name: bool = False) -> Plan:
@@ -95,7 +95,7 @@ class Resolver:
         keep_branch = None if hint.options else _branch_keeper(match, options)
         return plan if keep_branch is None else plan.then(keep_branch)
 
-    def _refuse(self, reason: str, classes: Sequence[Any], value: Any) -> None:
+    def _refuse(self, reason: str, classes: Sequence[type], value: Any) -> None:
         """Fail a record without a class of its name. One that a class accepts may be misnamed, so it is not skipped."""
         assert self._model is not None
         for kind in classes:
@@ -106,7 +106,7 @@ class Resolver:
             raise SchemaError(f"{reason}, or add a class for it")
         raise FieldError(reason)
 
-    def _resolved(self, written: AvroType, wanted: Optional[AvroType], hint: Hint, kind: Any) -> Plan:
+    def _resolved(self, written: AvroType, wanted: Optional[AvroType], hint: Hint, kind: Optional[type]) -> Plan:
         if written.kind == "record":
             return self._record(written, wanted, kind)
         if written.kind in ("array", "map"):
@@ -171,8 +171,8 @@ class Resolver:
         not_null = [each for each in plans if each != Plan("null")]
         if not any(each.convert for each in plans):
             return Plan(schemas)
-        if len(not_null) == 1 and not_null[0].schema != "null":
-            only: Any = not_null[0].convert
+        if len(not_null) == 1 and not_null[0].schema != "null" and not_null[0].convert is not None:
+            only = not_null[0].convert
             return Plan(schemas, lambda value: None if value is None else only(value))
         # A record with one field has the encoding of that field, and reveals the branch.
         converts = {str(index): each.convert for index, each in enumerate(plans)}
@@ -188,7 +188,7 @@ class Resolver:
 
         return Plan(wrappers, convert)
 
-    def _record(self, written: AvroType, wanted: Optional[AvroType], kind: Any) -> Plan:
+    def _record(self, written: AvroType, wanted: Optional[AvroType], kind: Optional[type]) -> Plan:
         key = written, wanted, kind
         if key in self._records:
             return self._records[key]
@@ -255,8 +255,8 @@ class Resolver:
         return read
 
 
-def _failure(reason: str) -> Callable[..., Any]:
-    def fail(*_: Any) -> Any:
+def _failure(reason: str) -> Callable[..., NoReturn]:
+    def fail(*_: object) -> NoReturn:
         raise FieldError(reason)
 
     return fail
@@ -297,7 +297,9 @@ def _field_names(written: AvroType, wanted: Optional[AvroType]) -> Dict[str, str
     return names
 
 
-def _model_class(written: AvroType, match: AvroType, options: Sequence[AvroType], hint: Hint, by_name: bool) -> Any:
+def _model_class(
+    written: AvroType, match: AvroType, options: Sequence[AvroType], hint: Hint, by_name: bool
+) -> Optional[type]:
     """Return the model class for a record, or None to leave the choice to the model's library."""
     found = hint.classes_named(match.name) or hint.classes_named(written.name)
     if len(found) == 1:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, Iterator, List, Optional, Set
+from typing import Any, Dict, Iterator, List, Optional, Set, Tuple
 
 from kiel import libraries
 from kiel.schemas import json_comments
@@ -52,7 +52,7 @@ class AvroType:
         self.logical = logical_types.of(kind, definition)
         self.children: List[AvroType] = []
 
-    def fields(self) -> Iterator[Any]:
+    def fields(self) -> Iterator[Tuple[Dict[str, Any], AvroType]]:
         """Yield a record's (field definition, type)."""
         return zip(self.definition.get("fields", ()), self.children)
 
