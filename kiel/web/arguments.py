@@ -2,15 +2,29 @@
 
 from __future__ import annotations
 
-from typing import Any, Iterable, Iterator, List
+from typing import Any, Dict, Iterable, Iterator, List, Protocol, Union
 
 from kiel import settings
+from kiel.clients.client import Client
+from kiel.clients.table import Table
 from kiel.exc import ConfigurationError
+from kiel.web.stream.topic_stream import TopicStream
+
+AnyClient = Union[Client, Table[Any, Any], TopicStream]
 
 
-def client_list(clients: Iterable[Any]) -> List[Any]:
-    """Return `clients` as a list, or raise ConfigurationError."""
-    text = "clients must be a list of kiel clients and TopicStreams, "
+class ClientLike(Protocol):
+    """An AnyClient in a public signature.
+
+    Type checkers know an application's clients from ``kiel/__init__.pyi``, whose classes do not derive from Client.
+    """
+
+    def metrics(self) -> Dict[str, Any]: ...
+
+
+def client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> List[AnyClient]:
+    """Return `clients` as a list, or raise a ConfigurationError that starts with `requirement`."""
+    text = "%s kiel clients and TopicStreams, " % requirement
     # Tornado passes the same object to every request, and the first one would exhaust an iterator.
     if isinstance(clients, Iterator) or not isinstance(clients, Iterable):
         raise ConfigurationError(text + "not %s" % settings.describe(clients))

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Optional
+import asyncio
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Dict, Optional, Type, Union
 
 from tornado import web
 
@@ -31,13 +33,15 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
             status_code = UNAVAILABLE
         super().send_error(status_code, **kwargs)
 
-    def finish(self, chunk: Any = None) -> Any:
+    def finish(self, chunk: Union[str, bytes, Dict[str, Any], None] = None) -> asyncio.Future[None]:
         if self._is_full:
             # Set here, so that a custom error page has the header too.
             self.set_header("Retry-After", str(self.retry_after_seconds))
         return super().finish(chunk)
 
-    def log_exception(self, typ: Any, value: Optional[BaseException], tb: Any) -> None:
+    def log_exception(
+        self, typ: Optional[Type[BaseException]], value: Optional[BaseException], tb: Optional[TracebackType]
+    ) -> None:
         if _is_retriable(value):
             # Tornado already logs each request, and there are many during an outage.
             log.debug("%s: %s", self._request_summary(), value)
@@ -45,7 +49,7 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
             super().log_exception(typ, value, tb)
 
 
-def _is_retriable(error: Any) -> bool:
+def _is_retriable(error: Optional[BaseException]) -> bool:
     """Whether the same request may succeed later."""
     while isinstance(error, (ProduceError, TransactionAbortedError)) and isinstance(error.cause, Exception):
         error = error.cause

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import weakref
 from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Optional, Set, Tuple, Union
 
@@ -12,6 +13,7 @@ from kiel.clients import internal_api
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
+from kiel.clients.managed import ManagedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
@@ -20,7 +22,7 @@ from kiel.metrics.latency_histograms import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
 from kiel.type_aliases import TP
-from kiel.web.arguments import client_list
+from kiel.web.arguments import AnyClient, ClientLike, client_list
 from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -35,6 +37,7 @@ BROKER_CHECK_SECONDS = 5.0
 BROKER_TIMEOUT_SECONDS = 10.0
 
 MEMBERS = GroupConsumer, ShareConsumer
+Member = Union[GroupConsumer, ShareConsumer]
 
 
 class Problem(NamedTuple):
@@ -48,9 +51,9 @@ class StallTracker:
     """Tracks how long each partition's position has been unchanged across health checks."""
 
     def __init__(self) -> None:
-        self._since: Dict[TP, Tuple[Any, float]] = {}
+        self._since: Dict[TP, Tuple[object, float]] = {}
 
-    def update(self, positions: Dict[TP, Any], now: float) -> Dict[TP, float]:
+    def update(self, positions: Dict[TP, object], now: float) -> Dict[TP, float]:
         """Return {(topic, partition): seconds stalled}, given the positions of the partitions with pending records."""
         before = self._since
         self._since = {}
@@ -65,9 +68,9 @@ class BrokerCheck:
     def __init__(self) -> None:
         self._responses = 0
         self._checked_at = float("-inf")
-        self._refreshing: Any = None
+        self._refreshing: Optional[asyncio.Future[None]] = None
 
-    def is_reachable(self, client: Any) -> bool:
+    def is_reachable(self, client: Client) -> bool:
         """Return whether a broker responds, and refresh metadata unless other traffic shows that."""
         cluster = client.cluster
         now = clock.now()
@@ -89,11 +92,11 @@ class BrokerCheck:
         return not cluster.is_out_of_reach
 
 
-_broker_checks: MutableMapping[Any, BrokerCheck] = weakref.WeakKeyDictionary()
-_stall_trackers: MutableMapping[Any, StallTracker] = weakref.WeakKeyDictionary()
+_broker_checks: MutableMapping[Client, BrokerCheck] = weakref.WeakKeyDictionary()
+_stall_trackers: MutableMapping[Client, StallTracker] = weakref.WeakKeyDictionary()
 
 
-def problems(client: Union[Client, Table[Any, Any], TopicStream], stuck_ms: float = STUCK_MS) -> List[Problem]:
+def problems(client: AnyClient, stuck_ms: float = STUCK_MS) -> List[Problem]:
     """Return the current problems of a client, Table or TopicStream."""
     if isinstance(client, Table):
         if not (client.health()["loaded"] or client.client.closing):
@@ -134,32 +137,44 @@ def problems(client: Union[Client, Table[Any, Any], TopicStream], stuck_ms: floa
     return []
 
 
-def _of_member(consumer: Any, stuck_ms: float) -> Iterable[Problem]:
+def _of_member(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
-    is_share = isinstance(consumer, ShareConsumer)
-    polling = internal_api.share_delivery(consumer) if is_share else internal_api.group_context(consumer).polling
     if not (health["is_member"] or internal_api.is_rebalancing(consumer)):
         yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
         # After max_poll_interval_ms a hung consumer leaves its group, and has no partitions left that could stall.
-        absent = 0 if polling is None else polling.absent_seconds
+        absent = _seconds_since_poll(consumer)
         if absent * 1000 > stuck_ms:
             yield Problem("stalled: the application has not asked for records for %d s" % absent, is_fatal=True)
-    elif age_ms is not None and age_ms > (SESSION_SECONDS * 1000 if is_share else consumer.session_timeout_ms):
+    elif age_ms is not None and age_ms > _session_timeout_ms(consumer):
         yield Problem("the coordinator of group %s has not responded for %d s" % (consumer.group_name, age_ms / 1000))
     processing = health.get("processing")
     for record in processing["stuck_at"] if processing is not None else ():
         yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
     if processing is not None:
         positions = _processing_at(processing)
-    elif is_share:
+    elif isinstance(consumer, ShareConsumer):
         positions = _oldest_locks(health)
     else:
         positions = _consuming_at(consumer, health, internal_api.group_context(consumer).member.in_doubt)
     yield from _stalls(consumer, positions, stuck_ms)
 
 
-def _stalls(consumer: Any, positions: Dict[TP, Any], stuck_ms: float) -> Iterable[Problem]:
+def _seconds_since_poll(consumer: Member) -> float:
+    if isinstance(consumer, ShareConsumer):
+        return internal_api.share_delivery(consumer).absent_seconds
+    polling = internal_api.group_context(consumer).polling
+    return 0 if polling is None else polling.absent_seconds
+
+
+def _session_timeout_ms(consumer: Member) -> float:
+    """The session timeout at the coordinator. A GroupedConsumer has no session there."""
+    if isinstance(consumer, ShareConsumer):
+        return SESSION_SECONDS * 1000
+    return consumer.session_timeout_ms if isinstance(consumer, ManagedConsumer) else float("inf")
+
+
+def _stalls(consumer: Client, positions: Dict[TP, object], stuck_ms: float) -> Iterable[Problem]:
     seconds = _stall_trackers.setdefault(consumer, StallTracker()).update(positions, clock.now())
     for (topic, partition), each in sorted(seconds.items()):
         if each * 1000 > stuck_ms:
@@ -167,7 +182,7 @@ def _stalls(consumer: Any, positions: Dict[TP, Any], stuck_ms: float) -> Iterabl
             yield Problem(text % (topic, partition, each), is_fatal=True)
 
 
-def _consuming_at(consumer: Any, health: Dict[str, Any], in_doubt: Iterable[TP] = ()) -> Dict[TP, Any]:
+def _consuming_at(consumer: BaseConsumer, health: Dict[str, Any], in_doubt: Iterable[TP] = ()) -> Dict[TP, object]:
     """The position of each partition with pending records that the application could consume."""
     excluded = _deserializer_outages(health).union(in_doubt)
     readers = internal_api.assignment(consumer).fetcher.readers
@@ -181,7 +196,7 @@ def _consuming_at(consumer: Any, health: Dict[str, Any], in_doubt: Iterable[TP] 
     }
 
 
-def _oldest_locks(health: Dict[str, Any]) -> Dict[TP, Any]:
+def _oldest_locks(health: Dict[str, Any]) -> Dict[TP, object]:
     """The oldest offset that a ShareConsumer holds in each partition."""
     excluded = _deserializer_outages(health)
     return {
@@ -201,7 +216,7 @@ def _deserializer_outages(health: Dict[str, Any]) -> Set[TP]:
     }
 
 
-def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
+def _processing_at(processing: Dict[str, Any]) -> Dict[TP, object]:
     """Return each partition's (offset, attempts), except during a retry backoff or with the circuit breaker open.
 
     A partition's oldest record can wait for its key only behind a record from a retry topic, whose partition is
@@ -217,7 +232,7 @@ def _processing_at(processing: Dict[str, Any]) -> Dict[TP, Any]:
     }
 
 
-def _stall_limit(stuck_ms: Any) -> float:
+def _stall_limit(stuck_ms: Union[float, str, None]) -> float:
     """Convert `stuck_ms`, which may be a numeric string from the environment. None means no limit."""
     try:
         return float("inf" if stuck_ms is None else stuck_ms)
@@ -239,7 +254,9 @@ class HealthHandler(web.RequestHandler):
     `details` adds the ``health()`` of group consumers and Tables, whose error messages may quote record contents.
     """
 
-    def initialize(self, clients: Iterable[Any], stuck_ms: Optional[float] = STUCK_MS, details: bool = False) -> None:
+    def initialize(
+        self, clients: Iterable[ClientLike], stuck_ms: Optional[float] = STUCK_MS, details: bool = False
+    ) -> None:
         self._clients = client_list(clients)
         self._stuck_ms = _stall_limit(stuck_ms)
         self._details = details

@@ -12,9 +12,14 @@ import itertools
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Tuple, Union
 
 from kiel.clients import internal_api
+from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.table import Table
+from kiel.consuming.end_offsets import EndOffsets
 from kiel.metrics.latency_histograms import COMMIT, HANDLER, REQUEST
 from kiel.tracing import PARTITION, TOPIC
+from kiel.web.arguments import AnyClient
+from kiel.web.stream.topic_stream import TopicStream
 
 Attributes = Dict[str, Union[str, int]]
 # The value is a number or, for a HISTOGRAM, the result of kiel.metrics.latency_histograms.Histogram.snapshot().
@@ -121,21 +126,21 @@ OPERATION = "messaging.operation.name"
 OPERATION_TYPE = "messaging.operation.type"
 
 
-def end_offset_lookups(clients: Iterable[Any]) -> List[Any]:
+def end_offset_lookups(clients: Iterable[AnyClient]) -> List[EndOffsets]:
     """Return the EndOffsets of the consumers that are running on this event loop."""
     consumers = [each for each in map(own_client, clients) if isinstance(each, BaseConsumer) and not each.closing]
     running = [each for each in consumers if internal_api.is_connected(each) and internal_api.is_on_loop(each)]
     return [internal_api.assignment(each).fetcher.end_offsets for each in running]
 
 
-async def refresh_lag(clients: Iterable[Any]) -> None:
+async def refresh_lag(clients: Iterable[AnyClient]) -> None:
     """Look up the end offsets of paused and backlogged partitions, which no fetch reports."""
     lookups = [each.refresh() for each in end_offset_lookups(clients)]
     if lookups:
         await asyncio.wait(lookups, timeout=LAG_SECONDS)
 
 
-def gather(named: Mapping[str, Any], by_partition: bool = True) -> Iterator[Dict[Instrument, List[Sample]]]:
+def gather(named: Mapping[str, AnyClient], by_partition: bool = True) -> Iterator[Dict[Instrument, List[Sample]]]:
     """Collect {Instrument: [Sample]} from {unique name: client or TopicStream}, in short steps.
 
     Without `by_partition`, values are summed per topic.
@@ -153,7 +158,7 @@ def gather(named: Mapping[str, Any], by_partition: bool = True) -> Iterator[Dict
     yield found
 
 
-def add_names(named: Dict[str, Any], clients: Iterable[Any]) -> None:
+def add_names(named: Dict[str, AnyClient], clients: Iterable[AnyClient]) -> None:
     """Add clients to `named` by client_id, numbering duplicates: "kiel", "kiel-2"."""
     for client in clients:
         # Brokers accept a null client id.
@@ -162,9 +167,9 @@ def add_names(named: Dict[str, Any], clients: Iterable[Any]) -> None:
         named[next(name for name in names if name not in named)] = client
 
 
-def own_client(client: Any) -> Any:
+def own_client(client: AnyClient) -> Client:
     """Return a Table's or TopicStream's consumer, or the client itself."""
-    return getattr(client, "client", client)
+    return client.client if isinstance(client, (Table, TopicStream)) else client
 
 
 def own_attributes(name: str, group: Optional[str]) -> Attributes:
@@ -261,7 +266,7 @@ def _named(labels: Attributes, instrument: Instrument) -> Attributes:
 
 def _by_address(snapshot: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[str, Any]]:
     """Return {(broker id, API): times}, merged by address: the broker at an address may have changed its id."""
-    ids: Dict[Any, int] = {}
+    ids: Dict[Optional[Tuple[str, int]], int] = {}
     found: Dict[Tuple[int, str], Mapping[str, Any]] = {}
     for broker, apis in snapshot["requests"].items():
         first = ids.setdefault(snapshot["brokers"].get(broker), broker)

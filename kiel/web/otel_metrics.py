@@ -6,24 +6,26 @@ import asyncio
 import concurrent.futures
 import functools
 import weakref
-from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping, Optional, Tuple
+from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping, Optional, Tuple, Union
 
 from tornado import ioloop
 
 from kiel import __version__, escaping, exc, futures, libraries, loops
 from kiel.clients import internal_api
+from kiel.clients.client import Client
 from kiel.log_once import LogOnce
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
 from kiel.protocol.chunked_codec import finish
 from kiel.web import metric_definitions
+from kiel.web.arguments import AnyClient, ClientLike, client_list
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
 from kiel.web.stream.topic_stream import TopicStream
 
 log = escaping.logger(__name__)
 
 # The attributes that identify a time series
-Series = Tuple[Tuple[str, Any], ...]
+Series = Tuple[Tuple[str, Union[str, int]], ...]
 
 Found = Dict[Instrument, List[Sample]]
 
@@ -37,25 +39,26 @@ LAG_POLL_SECONDS = 1.0
 MOST_PAST = 2000
 
 
-def instrument(*clients: Any, meter_provider: Any = None) -> None:
+def instrument(*clients: ClientLike, meter_provider: Any = None) -> None:
     """Export the metrics of kiel clients and TopicStreams through OpenTelemetry from now on.
 
     Call it on the clients' event loop, and again for clients created later. It requires the ``opentelemetry`` extra.
     `meter_provider` defaults to the global MeterProvider, which must already be set.
     """
+    checked = client_list(clients, "the argument list of instrument() must consist of")
     with libraries.required("opentelemetry-api"):
         import opentelemetry.metrics as library
     provider = meter_provider or library.get_meter_provider()
     if provider not in _instruments:
         _instruments[provider] = _Instruments(library, provider)
-    _instruments[provider].add(clients)
+    _instruments[provider].add(checked)
 
 
 class _Instruments:
     """One MeterProvider's instruments, shared by the clients of all event loops."""
 
     def __init__(self, library: Any, provider: Any) -> None:
-        self._groups: Dict[Any, _LoopClients] = {}  # keyed by event loop
+        self._groups: Dict[asyncio.AbstractEventLoop, _LoopClients] = {}
         self._histograms: Dict[Instrument, Any] = {}
         self._log_once = LogOnce(log)
         self._totals = {each: Total() for each in INSTRUMENTS if each.kind == COUNTER}
@@ -70,7 +73,7 @@ class _Instruments:
                 create = meter.create_observable_counter if each.kind == COUNTER else meter.create_observable_gauge
                 create(each.name, [functools.partial(self._observe, each, library.Observation)], **details)
 
-    def add(self, clients: Iterable[Any]) -> None:
+    def add(self, clients: Iterable[AnyClient]) -> None:
         """Start exporting these clients' metrics."""
         loop = asyncio.get_running_loop()
         if loop not in self._groups:
@@ -82,12 +85,16 @@ class _Instruments:
             if isinstance(client, TopicStream):
                 client.on_new_client.append(listen)
 
-    def _listen(self, name: str, client: Any) -> None:
+    def _listen(self, name: str, client: Client) -> None:
         # The client holds the listener, so a strong reference would form a cycle.
         internal_api.durations(client).listeners.append(functools.partial(self._record, weakref.ref(client), name))
 
-    def _record(self, client: Any, name: str, what: str, which: Any, error: Optional[str], seconds: float) -> None:
-        client = client()
+    def _record(
+        self, reference: weakref.ref[Client], name: str, what: str, which: Any, error: Optional[str], seconds: float
+    ) -> None:
+        client = reference()
+        if client is None:
+            return
         own = metric_definitions.own_attributes(name, getattr(client, "group_name", None))
         found, attributes = metric_definitions.of_operation(
             own, internal_api.broker_addresses(client), what, which, error
@@ -101,7 +108,7 @@ class _Instruments:
             text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
             self._log_once.warning(text, type(error).__name__, exc.text_of(error))
 
-    def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: Any) -> List[Any]:
+    def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: object) -> List[Any]:
         """The callback for a metric reader, which runs on any thread and observes the instruments in order."""
         if instrument is INSTRUMENTS[0]:
             for group in list(self._groups.values()):
@@ -170,10 +177,10 @@ class _LoopClients:
     ``found`` has the latest samples of open clients, and ``last`` the final samples of newly closed ones.
     """
 
-    def __init__(self, loop: Any) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._named: Dict[str, Any] = {}
-        self._closed: List[Tuple[str, Any]] = []
+        self._named: Dict[str, AnyClient] = {}
+        self._closed: List[Tuple[str, AnyClient]] = []
         self.found: Found = {}
         self.last: Found = {}
         loop.call_soon(self._track_lag)
@@ -184,7 +191,7 @@ class _LoopClients:
             each.keep_refreshing()
         self._loop.call_later(LAG_POLL_SECONDS, self._track_lag)
 
-    def add(self, clients: Iterable[Any]) -> Dict[str, Any]:
+    def add(self, clients: Iterable[AnyClient]) -> Dict[str, AnyClient]:
         """Add clients, and return the new ones by name."""
         self._retire_closed()
         known = {id(client) for client in self._named.values()}
@@ -232,5 +239,5 @@ class _LoopClients:
         self._closed += [(name, client) for name, client in self._named.items() if self._is_over(client)]
         self._named = {name: client for name, client in self._named.items() if not self._is_over(client)}
 
-    def _is_over(self, client: Any) -> bool:
+    def _is_over(self, client: AnyClient) -> bool:
         return self._loop.is_closed() or internal_api.has_closed(metric_definitions.own_client(client))

@@ -9,7 +9,7 @@ from tornado import iostream, web
 
 from kiel import clock, constants, futures, libraries
 from kiel.web import metric_definitions
-from kiel.web.arguments import client_list
+from kiel.web.arguments import AnyClient, ClientLike, client_list
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
 
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}
@@ -30,7 +30,7 @@ class MetricsHandler(web.RequestHandler):
     `by_partition` to False to get totals per topic.
     """
 
-    def initialize(self, clients: Iterable[Any], registry: Any = None, by_partition: bool = True) -> None:
+    def initialize(self, clients: Iterable[ClientLike], registry: Any = None, by_partition: bool = True) -> None:
         self._clients = client_list(clients)
         self._registry = registry
         self._by_partition = by_partition
@@ -44,7 +44,7 @@ class MetricsHandler(web.RequestHandler):
         self.write(library.generate_latest(registry))
         await metric_definitions.refresh_lag(self._clients)
         since = clock.now()
-        named: Dict[str, Any] = {}
+        named: Dict[str, AnyClient] = {}
         metric_definitions.add_names(named, self._clients)
         for text in texts(library, await futures.in_slices(metric_definitions.gather(named, self._by_partition))):
             self.write(text)
@@ -99,6 +99,6 @@ def _metric(library: Any, instrument: Instrument, samples: List[Sample]) -> Any:
     return metric
 
 
-def _bounds(histogram: Any) -> List[Tuple[str, int]]:
+def _bounds(histogram: Dict[str, Any]) -> List[Tuple[str, int]]:
     buckets = [(str(bound), count) for bound, count in histogram["buckets"].items()]
     return buckets + [("+Inf", histogram["count"])]

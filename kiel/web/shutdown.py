@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from typing import Any, Dict, List, Optional, Set
+from typing import Any, Awaitable, Dict, List, Optional, Set, Union
 
 from tornado import process
 from tornado.httpserver import HTTPServer
@@ -21,6 +21,7 @@ from kiel.clients.table import Table
 from kiel.exc import ClosedError, ConfigurationError, KielError
 from kiel.process import original_parent_id
 from kiel.web.active_requests import ActiveRequests
+from kiel.web.arguments import AnyClient, ClientLike
 from kiel.web.stream.topic_stream import TopicStream
 
 log = escaping.logger(__name__)
@@ -70,7 +71,12 @@ def is_shutting_down() -> bool:
     return bool(_shutdowns)
 
 
-async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOUT_MS, delay_ms: float = 0) -> None:
+async def run_until_stopped(
+    server: Union[HTTPServer, ClientLike, Awaitable[object], None],
+    *parts: Union[ClientLike, Awaitable[object]],
+    timeout_ms: float = TIMEOUT_MS,
+    delay_ms: float = 0,
+) -> None:
     """Wait for SIGTERM or SIGINT, then shut down gracefully: the server and streams, consumers, and producers last.
 
     Cancelling the wait closes nothing. A shutdown that has begun continues after cancellation.
@@ -89,7 +95,7 @@ async def run_until_stopped(server: Any, *parts: Any, timeout_ms: float = TIMEOU
     settings.number("timeout_ms", timeout_ms, 1)
     if settings.number("delay_ms", delay_ms) >= timeout_ms:
         raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
-    clients: List[Any] = [each for each in parts if isinstance(each, (Client, Table))]
+    clients: List[Union[Client, Table[Any, Any]]] = [each for each in parts if isinstance(each, (Client, Table))]
     streams = [each for each in parts if isinstance(each, TopicStream)]
     awaited: List[asyncio.Future[Any]] = [
         asyncio.ensure_future(each) for each in parts if asyncio.isfuture(each) or asyncio.iscoroutine(each)
@@ -142,7 +148,7 @@ class _Shutdown:
         self,
         server: Optional[HTTPServer],
         streams: List[TopicStream],
-        clients: List[Any],
+        clients: List[Union[Client, Table[Any, Any]]],
         tasks: List[asyncio.Future[Any]],
         delay: float,
         timeout: float,
@@ -155,7 +161,7 @@ class _Shutdown:
         self._producers = [each for each in clients if isinstance(each, Producer)]
         self._delay = delay
         self._timeout = timeout
-        self._closing: Dict[asyncio.Future[None], Any] = {}  # {task: the client or stream that it closes}
+        self._closing: Dict[asyncio.Future[None], AnyClient] = {}  # {task: what it closes}
         self._errors: List[Exception] = []
         self._has_finished_task = False  # when the shutdown began
         self.requests = ActiveRequests(server) if server is not None else None
@@ -213,23 +219,26 @@ class _Shutdown:
             # A consuming task may still have something to produce, such as an aggregate.
             await _wait(self._tasks, min(end, clock.now() + PARTS_SECONDS))
 
-    async def _close_consumer(self, consumer: Any, end: float) -> None:
+    async def _close_consumer(self, consumer: Union[BaseConsumer, ShareConsumer], end: float) -> None:
         # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may
         # stay unacknowledged forever, for example after a one-off lookup.
-        is_member = isinstance(consumer, (GroupConsumer, ShareConsumer))
-        if is_member and not internal_api.is_processing(consumer) and internal_api.is_on_loop(consumer):
+        if (
+            isinstance(consumer, (GroupConsumer, ShareConsumer))
+            and not internal_api.is_processing(consumer)
+            and internal_api.is_on_loop(consumer)
+        ):
             # A task that has already finished will never acknowledge its records.
             seconds = PARTS_SECONDS if self._has_finished_task else RECORDS_SECONDS
             ack_end = clock.now() + min(seconds, _seconds_until(end) * SHARE_OF_RECORDS)
             await _finish_records(consumer, self._tasks, ack_end)
         await consumer.close(timeout_ms=_seconds_until(end) * 1000)
 
-    def _start_closing(self, client: Any, closing: Any) -> asyncio.Future[None]:
+    def _start_closing(self, client: AnyClient, closing: Awaitable[None]) -> asyncio.Future[None]:
         task = asyncio.ensure_future(self._report(client, closing))
         self._closing[task] = client
         return task
 
-    async def _report(self, client: Any, closing: Any) -> None:
+    async def _report(self, client: AnyClient, closing: Awaitable[None]) -> None:
         name = type(client).__name__
         try:
             await closing
@@ -250,7 +259,7 @@ async def _wait(tasks: List[asyncio.Future[Any]], end: float) -> None:
         await asyncio.wait(tasks, timeout=_seconds_until(end))
 
 
-def _pause_delivery(consumer: Any) -> List[str]:
+def _pause_delivery(consumer: Union[BaseConsumer, ShareConsumer]) -> List[str]:
     """Return the topics that have unacknowledged records."""
     if isinstance(consumer, ShareConsumer):
         delivery = internal_api.share_delivery(consumer)
@@ -263,7 +272,9 @@ def _pause_delivery(consumer: Any) -> List[str]:
     return [each for each in assignment.unacked if assignment.has_unacked(each)]
 
 
-async def _finish_records(consumer: Any, parts: List[asyncio.Future[Any]], end: float) -> None:
+async def _finish_records(
+    consumer: Union[BaseConsumer, ShareConsumer], parts: List[asyncio.Future[Any]], end: float
+) -> None:
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls = 0
     log_at = clock.now() + MOMENT_SECONDS

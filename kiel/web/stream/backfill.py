@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import heapq
 import itertools
-from typing import Any, Callable, Dict, Iterator, List, Set, Tuple
+from typing import Callable, Dict, Iterator, List, Set, Tuple
 
-from kiel import clock, escaping, futures
+from kiel import Record, clock, escaping, futures
 from kiel.clients import internal_api
 from kiel.clients.single import SingleConsumer
 from kiel.consuming.deserializer_holds import OUTAGE, classify
 from kiel.exc import DeadlineError, DeserializationError
 
 # A record, and its size in bytes
-SizedRecord = Tuple[Any, int]
+SizedRecord = Tuple[Record, int]
 
 log = escaping.logger(__name__)
 
@@ -41,7 +41,7 @@ class Backfill:
     """
 
     def __init__(
-        self, consumer: SingleConsumer, topic: str, most: int, most_bytes: int, measure: Callable[[Any], SizedRecord]
+        self, consumer: SingleConsumer, topic: str, most: int, most_bytes: int, measure: Callable[[Record], SizedRecord]
     ) -> None:
         self._consumer = consumer
         self._topic = topic
@@ -220,6 +220,5 @@ class Backfill:
         return heapq.merge(*self._found.values(), key=_time_of)
 
 
-def _time_of(each: SizedRecord) -> float:
-    time: float = each[0].timestamp
-    return time
+def _time_of(each: SizedRecord) -> int:
+    return each[0].timestamp

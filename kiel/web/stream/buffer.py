@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import collections
-from typing import Any, Collection, Deque, Dict, Hashable, List, NamedTuple, Optional, Tuple
+from typing import Collection, Deque, Dict, Hashable, List, NamedTuple, Optional, Tuple
 
+from kiel import Record
 from kiel.web.stream import event_ids
 
 RoutingKeys = Collection[Hashable]
@@ -19,7 +20,7 @@ class Entry(NamedTuple):
     position: event_ids.Blocks  # after the record
     text: str
     data: bytes  # the text as a server-sent event without an id
-    record: Any
+    record: Record
     size: int  # counts towards the byte limits
     routing_keys: RoutingKeys
 
@@ -76,7 +77,7 @@ class StreamBuffer:
         self.offsets.update(offsets)
         self.position = event_ids.advance(self.position, offsets)
 
-    def add(self, record: Any, text: Optional[str], size: int = 0, keys: RoutingKeys = ()) -> Optional[Entry]:
+    def add(self, record: Record, text: Optional[str], size: int = 0, keys: RoutingKeys = ()) -> Optional[Entry]:
         """Append a record of `size` bytes and return its entry. If `text` is None, only advance the offset."""
         partition = record.partition
         offset = record.offset

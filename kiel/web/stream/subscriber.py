@@ -10,12 +10,11 @@ from __future__ import annotations
 import asyncio
 import collections
 import operator
-from typing import Any, Callable, Collection, Deque, Dict, Iterator, List, NamedTuple, Optional, Protocol
+from typing import Callable, Collection, Deque, Dict, Iterator, List, NamedTuple, Optional, Protocol
 
 from tornado import websocket
 
-from kiel import clock, futures
-from kiel.clients.record import Record
+from kiel import Record, clock, futures
 from kiel.web.stream import event_ids
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 
@@ -54,7 +53,7 @@ class RecordSource(Protocol):
 class BrowserConnection(Protocol):
     """The part of TopicStreamHandler that a Subscriber uses."""
 
-    def send(self, entries: List[Entry], missed: Optional[int], mark: str) -> Any: ...
+    def send(self, entries: List[Entry], missed: Optional[int], mark: str) -> asyncio.Future[None]: ...
     def end(self) -> None: ...
     def cut_off(self) -> None: ...
 
@@ -250,7 +249,7 @@ class Subscriber:
             space -= len(entry.data) + id_bytes
         return entries
 
-    def _sent(self, sending: Any) -> None:
+    def _sent(self, sending: asyncio.Future[None]) -> None:
         self._is_writing = False
         if sending.cancelled() or sending.exception() is not None:
             self._source.disconnect(self)

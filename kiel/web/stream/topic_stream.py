@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 from functools import partial
-from typing import Any, Callable, Dict, Iterable, List, Optional
+from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Tuple, Union
 
-from kiel import callbacks, clock, escaping, futures, settings
+from kiel import Record, callbacks, clock, escaping, futures, settings
 from kiel.clients import internal_api
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
@@ -15,6 +15,7 @@ from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
 from kiel.log_once import LogOnce
 from kiel.serde import Serde
+from kiel.type_aliases import TP
 from kiel.web.stream import event_ids
 from kiel.web.stream.backfill import Backfill, SizedRecord
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
@@ -50,17 +51,20 @@ class TopicStream:
         keys, or None for no key. A browser then receives only the records for its handler's ``routing_keys()``
     """
 
+    # The latest end offset lookup, sent at _ends_asked_at
+    _ends: asyncio.Future[Dict[TP, Any]]
+
     @settings.hints_required
     def __init__(
         self,
-        brokers: Any,
+        brokers: Union[str, Sequence[str]],
         topic: str,
-        render: Optional[Callable[[Any], Optional[str]]] = None,
+        render: Optional[Callable[[Record[Any, Any]], Optional[str]]] = None,
         latest: int = 100,
         kept: int = 10000,
         kept_bytes: int = 8 * 1024 * 1024,
         slow: str = SKIP,
-        route: Optional[Callable[[Any], Any]] = None,
+        route: Optional[Callable[[Record[Any, Any]], object]] = None,
         **options: Any,
     ) -> None:
         others = settings.names(SingleConsumer)
@@ -89,7 +93,6 @@ class TopicStream:
         self._log_once = LogOnce(log)
         self._rounds = 0  # incremented once all records consumed so far are in the buffer
         self._waiting = 0  # browsers in `catch_up`
-        self._ends: Any = None
         self._ends_asked_at = float("-inf")
         self._was_asked_to_connect = False
         self._connecting = asyncio.Lock()
@@ -100,7 +103,7 @@ class TopicStream:
         await self.connect()
         return self
 
-    async def __aexit__(self, *_: Any) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def connect(self) -> None:
@@ -196,7 +199,7 @@ class TopicStream:
         await self._fanout.publish(entries)
         self._check_id_length()
 
-    def _text(self, record: Any) -> Optional[str]:
+    def _text(self, record: Record) -> Optional[str]:
         try:
             text = self._render(record)
             if text is not None and not isinstance(text, str):
@@ -207,7 +210,7 @@ class TopicStream:
             self._fanout.log_once("render()", "%s is hidden" % _describe(record))
             return None
 
-    def _routing_keys(self, record: Any) -> RoutingKeys:
+    def _routing_keys(self, record: Record) -> RoutingKeys:
         if self._route is None:
             return ()
         try:
@@ -259,7 +262,7 @@ class TopicStream:
         finally:
             self._waiting -= 1
 
-    def _end_offsets(self, since: float) -> Any:
+    def _end_offsets(self, since: float) -> asyncio.Future[Dict[TP, Any]]:
         """Return a Future of end offsets that were requested after `since`. Waiting browsers share the request."""
         if self._ends_asked_at <= since:
             wanted = {(self.topic, partition): self._consumer.END for partition in self.window.offsets}
@@ -341,7 +344,7 @@ class TopicStream:
         return len(self._fanout)
 
 
-def _describe(record: Any) -> str:
+def _describe(record: Record) -> str:
     return "%s[%d] at offset %d" % (record.topic, record.partition, record.offset)
 
 
@@ -355,7 +358,9 @@ class SizingSerde(Serde):
         decode = self._inner.decoder(topic, is_key)
         return lambda data, headers=None: (len(data), decode(data, headers))
 
-    def prefetch(self, upcoming: Any, is_key: bool, topic: Optional[str] = None) -> Any:
+    def prefetch(
+        self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool, topic: Optional[str] = None
+    ) -> Sequence[asyncio.Task[None]]:
         return self._inner.prefetch(upcoming, is_key, topic)
 
 
@@ -369,11 +374,11 @@ def _with_size(deserialize: Callable[[bytes], Any], raw: bytes) -> Any:
     return _await_with_size(len(raw), value) if callbacks.is_awaitable(value) else (len(raw), value)
 
 
-async def _await_with_size(size: int, value: Any) -> Any:
+async def _await_with_size(size: int, value: Any) -> Tuple[int, Any]:
     return size, await callbacks.as_future(value)
 
 
-def _sized(record: Any) -> SizedRecord:
+def _sized(record: Record[Any, Any]) -> SizedRecord:
     """Unpack the result of `_with_size`: return the plain record and its approximate size in bytes."""
     size, value = (0, None) if record.value is None else record.value
     key_size, key = record.key if isinstance(record.key, tuple) else (len(record.key or b""), record.key)
@@ -381,7 +386,7 @@ def _sized(record: Any) -> SizedRecord:
     return record._replace(key=key, value=value), size
 
 
-def _as_json(encode: Callable[[Any], bytes], record: Any) -> str:
+def _as_json(encode: Callable[[Any], bytes], record: Record) -> str:
     text = "null" if record.value is None else str(encode(record.value), "utf-8")
     if "NaN" in text or "Infinity" in text:
         # JSON.parse rejects these numbers, which Python allows. Use null, as JSON.stringify does.
